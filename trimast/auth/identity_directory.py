@@ -38,15 +38,25 @@ def write_identity(
 
 
 def write_private(path: Path, content: bytes) -> None:
-    """Replace a file atomically with one that only its owner can read. Raises OSError."""
-    draft = path.with_name(f".{path.name}.new")
+    """Replace a file atomically with one that only its owner can read. Raises OSError.
+
+    A master and the commands of root share an identity directory. So each process has its own
+    draft, and root gives the file to the owner of a private directory.
+    """
+    draft = path.with_name(f".{path.name}.{os.getpid()}.new")
     draft.unlink(missing_ok=True)
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with open(descriptor, "wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    draft.replace(path)
+    try:
+        with open(descriptor, "wb") as file:
+            parent = path.parent.stat()
+            if os.geteuid() == 0 and parent.st_uid != 0 and not parent.st_mode & 0o077:
+                os.fchown(descriptor, parent.st_uid, parent.st_gid)
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        draft.replace(path)
+    finally:
+        draft.unlink(missing_ok=True)
     directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(directory)
@@ -70,6 +80,23 @@ def has_authorities(directory: Path, digest: str) -> bool:
         return sha256((directory / CA_FILE).read_bytes()).hexdigest() == digest
     except OSError:
         return False
+
+
+def read_authorities(directory: Path) -> bytes:
+    """Return the trusted authorities in PEM format, or b"" if they cannot be read."""
+    try:
+        return (directory / CA_FILE).read_bytes()
+    except OSError:
+        return b""
+
+
+def trusts_any_of(directory: Path, authorities_pem: bytes) -> bool:
+    """Return whether the directory shares an authority with this bundle, as within one cluster."""
+    own, other = (
+        set(map(bytes.strip, pem.split(b"-----END CERTIFICATE-----")))
+        for pem in (read_authorities(directory), authorities_pem)
+    )
+    return any(own & other)
 
 
 def masters_in(directory: Path) -> dict[str, dict[str, str]]:

@@ -38,7 +38,9 @@ def completion(shell: str) -> None:
 async def _jobs(masters: Masters) -> AsyncIterator[str]:
     from trimast.jobs.client import JobClient
 
-    async with JobClient(masters.addresses, masters.timeout_s) as client:
+    async with JobClient(
+        masters.addresses, masters.timeout_s, identity=masters.own_identity()
+    ) as client:
         for job in reversed(await client.jobs(completed=True)):
             yield job.name
     yield "last"
@@ -65,7 +67,9 @@ async def _agents(masters: Masters) -> AsyncIterator[str]:
 async def _roles(masters: Masters) -> AsyncIterator[str]:
     from trimast.jobs.client import JobClient
 
-    async with JobClient(masters.addresses, masters.timeout_s) as client:
+    async with JobClient(
+        masters.addresses, masters.timeout_s, identity=masters.own_identity()
+    ) as client:
         for role in await client.roles():
             yield role.name
 

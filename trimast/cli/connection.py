@@ -5,7 +5,6 @@ Every command imports this module first, so it imports neither gRPC nor `cryptog
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -14,16 +13,16 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from trimast.auth.known_clusters import directory_for, identity_for
+from trimast.auth.known_clusters import directory_for, load_identity
 from trimast.cli.errors import InvalidUsage
 from trimast.jobs.masters import (
     ADDRESS_DEFAULT,
+    CLUSTER_VARIABLE,
     MASTERS_VARIABLE,
-    FoundCluster,
-    find_default_cluster,
+    ClusterNotChosen,
+    choose_cluster,
     parse_addresses,
 )
-from trimast.local.cluster_file import BadClusterFile, load
 from trimast.model.identity import IdentityKind
 from trimast.net.http_peer import HttpPeer
 
@@ -33,6 +32,7 @@ if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
 TIMEOUT_DEFAULT_S: Final = 10.0
 UNCONFIGURED_TIMEOUT_S: Final = 1.0
 """The leader search timeout on a machine that has no configured cluster and no local master."""
+_CLUSTER_KEY: Final = "trimast.cluster"
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
@@ -44,15 +44,17 @@ class Masters:
     Attributes:
         addresses: at least one gRPC address, as `host:port`.
         timeout_s: the timeout for finding the leader, and for each response.
-        identity: defaults to the identity with which this user logged in.
-        is_local, http: see `FoundCluster`.
+        identity: the directory of the certificate; by default, it is found by the addresses.
+        is_local, http, name, directory: see `FoundCluster`.
     """
 
     addresses: tuple[str, ...]
     timeout_s: float
-    identity: OwnIdentity | None = None
+    identity: Path | None = None
     is_local: bool = False
     http: Mapping[str, str] = field(default_factory=dict)
+    name: str = ""
+    directory: Path | None = None
 
     def agent_at(self, http: str) -> HttpPeer:
         return self._peer(http, IdentityKind.AGENT)
@@ -69,22 +71,21 @@ class Masters:
         return HttpPeer(http, ClientCertificate(directory), kind)
 
     def own_identity(self) -> OwnIdentity | None:
-        own = self.identity or next(filter(None, map(identity_for, self.addresses)), None)
-        if own is not None:
-            from trimast.process.logs import set_up_logs
+        directory = self.certificate_directory()
+        if directory is None:
+            return None
+        from trimast.process.logs import set_up_logs
 
-            set_up_logs("warning", as_json=False)  # Keeps certificate logs out of the output.
-        return own
+        set_up_logs("warning", as_json=False)  # Keeps certificate logs out of the output.
+        return load_identity(directory)
 
     def certificate_directory(self) -> Path | None:
         """Return the directory of `own_identity` without its slow imports."""
-        if self.identity is not None:
-            return self.identity.directory
-        return next(filter(None, map(directory_for, self.addresses)), None)
+        return self.identity or next(filter(None, map(directory_for, self.addresses)), None)
 
 
 def masters_options(command: CommandT) -> CommandT:
-    """Add the options --master, --dir and --timeout; `resolve_masters` evaluates them."""
+    """Add --cluster, --master, --dir and --timeout; `resolve_masters` evaluates them."""
     for option in (
         click.option(
             "--timeout",
@@ -99,55 +100,62 @@ def masters_options(command: CommandT) -> CommandT:
             "--dir",
             "directory",
             type=click.Path(path_type=Path),
-            help="Directory of a local cluster to connect to.",
+            help="Directory of a local cluster, or of a master on this machine.",
         ),
         click.option(
             "--master",
             "master",
             metavar="HOST:PORT,...",
-            help="gRPC addresses of one or more masters. Default: the value of "
-            f"{MASTERS_VARIABLE}, else the local cluster, else the cluster of your last "
-            "login.",
+            help=f"gRPC addresses of one or more masters.  [env var: {MASTERS_VARIABLE}]",
+        ),
+        click.option(
+            "--cluster",
+            metavar="NAME",
+            expose_value=False,
+            callback=_remember_cluster,
+            help="Cluster to use if several are known here; `local` is that of `trimast up`.  "
+            f"[env var: {CLUSTER_VARIABLE}]",
         ),
     ):
         command = option(command)
     return command
 
 
+def _remember_cluster(context: click.Context, _option: click.Parameter, name: str | None) -> None:
+    context.meta[_CLUSTER_KEY] = name or ""
+
+
 def resolve_masters(master: str | None, directory: Path | None, timeout_s: float) -> Masters:
-    if master and directory:
-        raise click.UsageError("--master and --dir are mutually exclusive")
+    """Return the masters that the options of `masters_options` select; see `choose_cluster`."""
+    context = click.get_current_context(silent=True)
+    name = "" if context is None else context.meta.get(_CLUSTER_KEY, "")
+    if directory and (master or name):
+        other = "--master" if master else "--cluster"
+        raise click.UsageError(f"{other} and --dir are mutually exclusive")
     try:
-        if directory is None:
-            found = (
-                FoundCluster(parse_addresses(master, "--master"))
-                if master
-                else find_default_cluster()
-            )
-            is_guess = not master and not os.environ.get(MASTERS_VARIABLE)
-            if (
-                is_guess
-                and found.masters == (ADDRESS_DEFAULT,)
-                and not _is_listening(ADDRESS_DEFAULT)
-            ):
-                click.echo(
-                    "trimast: no cluster is known here: start one with `trimast up`, log in to one"
-                    " with `trimast login`, or name a master with --master HOST:PORT",
-                    err=True,
-                )
-                timeout_s = min(timeout_s, UNCONFIGURED_TIMEOUT_S)
-            return Masters(found.masters, timeout_s, is_local=found.is_local, http=found.http)
-        cluster = load(directory.absolute())
-    except BadClusterFile as error:
+        found = choose_cluster(
+            parse_addresses(master, "--master") if master else (), directory, name
+        )
+    except ClusterNotChosen as error:
         raise InvalidUsage(str(error)) from error
     except ValueError as error:
         raise click.UsageError(str(error)) from error
-    if cluster is None:
-        raise InvalidUsage(
-            f"there is no cluster in {directory}; start one: trimast up --dir {directory}"
+    if found.is_guess and not _is_listening(ADDRESS_DEFAULT):
+        click.echo(
+            "trimast: no cluster is known here: start one with `trimast up`, log in to one"
+            " with `trimast login`, or name a master with --master HOST:PORT. On a master,"
+            " run the command as root",
+            err=True,
         )
+        timeout_s = min(timeout_s, UNCONFIGURED_TIMEOUT_S)
     return Masters(
-        tuple(cluster.master_addresses), timeout_s, is_local=True, http=cluster.http_addresses
+        found.masters,
+        timeout_s,
+        found.identity,
+        found.is_local,
+        found.http,
+        found.name,
+        found.directory,
     )
 
 

@@ -41,7 +41,7 @@ async def leader_channel(masters: Masters) -> AsyncIterator[grpc.aio.Channel]:
     """Open a channel to the leader, for any service. Raises like `connect_to_leader`."""
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
-        leader = await _find_leader(finder, masters.timeout_s)
+        leader = await _find_leader(finder, masters)
         yield finder.channel(leader.grpc)
     finally:
         await finder.close()
@@ -61,7 +61,7 @@ async def send_to_leader(
     try:
         return await submit_to_leader(finder, order, find_outcome, timeout_s=masters.timeout_s)
     except NoLeader as error:
-        raise await diagnose_no_leader(error, finder.addresses) from None
+        raise await diagnose_no_leader(error, masters) from None
     finally:
         await finder.close()
 
@@ -92,7 +92,7 @@ async def job_client(masters: Masters) -> AsyncIterator[JobClient]:
         async with open_job_client(masters) as client:
             yield client
     except NoLeader as error:
-        raise await diagnose_no_leader(error, masters.addresses) from None
+        raise await diagnose_no_leader(error, masters) from None
 
 
 def open_job_client(masters: Masters) -> JobClient:
@@ -104,9 +104,9 @@ def open_job_client(masters: Masters) -> JobClient:
     )
 
 
-async def diagnose_no_leader(error: NoLeader, addresses: tuple[str, ...]) -> Exception:
+async def diagnose_no_leader(error: NoLeader, masters: Masters) -> Exception:
     """Return LeaderUnreachable if one of these masters follows a leader, otherwise `error`."""
-    finder = LeaderFinder(addresses, random=Random())
+    finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
         hidden = await find_hidden_leader(finder)
     finally:
@@ -130,8 +130,8 @@ async def _leader_or_follower(finder: LeaderFinder, timeout_s: float) -> str:
                 raise
 
 
-async def _find_leader(finder: LeaderFinder, timeout_s: float) -> LeaderAddress:
+async def _find_leader(finder: LeaderFinder, masters: Masters) -> LeaderAddress:
     try:
-        return await finder.find(timeout_s)
+        return await finder.find(masters.timeout_s)
     except NoLeader as error:
-        raise await diagnose_no_leader(error, finder.addresses) from None
+        raise await diagnose_no_leader(error, masters) from None

@@ -7,8 +7,8 @@
     for number, output in sorted(job.outputs().items()):
         print(number, output.decode())
 
-The cluster is chosen as in the CLI: TRIMAST_MASTERS, else the local cluster of `trimast up`, else
-the cluster of your last `trimast login`. Pass `masters=` to use another one.
+The cluster is chosen as in the CLI: it is the only one that is known on this machine, or the one
+that TRIMAST_CLUSTER or TRIMAST_MASTERS names. Pass `masters=` to use another one.
 """
 
 from typing import TYPE_CHECKING

@@ -13,10 +13,10 @@ from typing import Any, Final, TypeVar
 import grpc
 import grpc.aio
 
+from trimast.auth.known_clusters import load_identity
 from trimast.jobs.client import JobClient
 from trimast.jobs.errors import ClusterError, ClusterUnreachable
-from trimast.jobs.masters import FoundCluster, find_default_cluster
-from trimast.local.cluster_file import BadClusterFile
+from trimast.jobs.masters import ClusterNotChosen, choose_cluster
 from trimast.net.content import ContentRefused
 from trimast.net.failover import NoResponse
 from trimast.net.leader_finder import NoLeader
@@ -106,15 +106,16 @@ def connect(masters: tuple[str, ...]) -> Iterator[Connection]:
         masters: gRPC addresses, or () for the cluster that the CLI would use.
 
     Raises:
-        ClusterError: the file of the local cluster cannot be read.
+        ClusterError: the choice of cluster is ambiguous or invalid.
     """
     try:
-        cluster = FoundCluster(masters) if masters else find_default_cluster()
-    except BadClusterFile as error:
+        cluster = choose_cluster(masters)
+    except ClusterNotChosen as error:
         raise ClusterError(str(error)) from None
 
     async def open_client() -> JobClient:
-        return JobClient(cluster.masters, TIMEOUT_S, is_local=cluster.is_local)
+        identity = None if cluster.identity is None else load_identity(cluster.identity)
+        return JobClient(cluster.masters, TIMEOUT_S, is_local=cluster.is_local, identity=identity)
 
     client = run(open_client())
     try:

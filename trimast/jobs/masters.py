@@ -1,54 +1,135 @@
-"""Finds the masters of the cluster that this user works with."""
+"""Chooses the cluster that a command or a program works with; see docs/decisions/0048."""
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
 from trimast.auth.identity_directory import masters_in
-from trimast.auth.known_clusters import IDENTITY_VARIABLE, known_clusters
-from trimast.local.cluster_file import BadClusterFile, default_directory, load
+from trimast.auth.known_clusters import (
+    IDENTITY_VARIABLE,
+    KnownCluster,
+    directory_for,
+    known_clusters,
+    master_in,
+)
+from trimast.local.cluster_file import BadClusterFile, ClusterFile, default_directory, load
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
+CLUSTER_VARIABLE: Final = "TRIMAST_CLUSTER"
+LOCAL: Final = "local"
+"""The name that selects the cluster of `trimast up`."""
 ADDRESS_DEFAULT: Final = "127.0.0.1:5052"
+
+
+class ClusterNotChosen(Exception):
+    """The choice of cluster is ambiguous or invalid. The message gives the remedy."""
 
 
 @dataclass(frozen=True, slots=True)
 class FoundCluster:
-    """The addresses of a cluster.
+    """The addresses of a cluster, and the user's certificate for it.
 
     Attributes:
         masters: gRPC addresses.
         is_local: `trimast up` started it, so its agents see the files of this machine.
         http: the HTTP addresses of a local cluster, by master id.
+        name: "" if the user gave only addresses or an identity directory.
+        directory: the directory of a local cluster.
+        identity: the directory of the certificate; None for a cluster without certificates.
+        is_guess: no cluster is known, so `masters` is the default address.
     """
 
     masters: tuple[str, ...]
     is_local: bool = False
     http: Mapping[str, str] = field(default_factory=dict)
+    name: str = ""
+    directory: Path | None = None
+    identity: Path | None = None
+    is_guess: bool = False
 
 
-def find_default_cluster() -> FoundCluster:
-    """Return the cluster of TRIMAST_MASTERS, else the local one, else that of the last login.
+def choose_cluster(
+    masters: tuple[str, ...] = (), directory: Path | None = None, name: str = ""
+) -> FoundCluster:
+    """Return the cluster that the user means.
+
+    Arguments take precedence over TRIMAST_MASTERS, TRIMAST_IDENTITY and TRIMAST_CLUSTER. Without
+    any of them, there must be only one candidate: a running local cluster, a login, or a master
+    that this user owns.
+
+    Args:
+        masters: gRPC addresses. With `name`, they replace the stored addresses of that cluster.
+        directory: the directory of a local cluster, or that of `trimast init` or `trimast join`.
 
     Raises:
-        ValueError: the variable is not a list of addresses.
-        BadClusterFile: the file of the local cluster cannot be read.
+        ClusterNotChosen
     """
-    if variable := os.environ.get(MASTERS_VARIABLE):
-        return FoundCluster(parse_addresses(variable, MASTERS_VARIABLE))
+    if directory is not None:
+        return _cluster_in(directory)
+    if not masters and not name:
+        if variable := os.environ.get(MASTERS_VARIABLE):
+            try:
+                masters = parse_addresses(variable, MASTERS_VARIABLE)
+            except ValueError as error:
+                raise ClusterNotChosen(str(error)) from error
+        elif identity := os.environ.get(IDENTITY_VARIABLE):
+            return _from_known(KnownCluster("", Path(identity)))
+    if masters and not name:
+        return FoundCluster(masters, identity=next(filter(None, map(directory_for, masters)), None))
+    found = _only_candidate(name or os.environ.get(CLUSTER_VARIABLE, ""))
+    return replace(found, masters=masters, http={}) if masters else found
+
+
+def _only_candidate(name: str) -> FoundCluster:
+    known = [_from_known(each) for each in known_clusters()]
+    local = _load(default_directory())
+    if local is not None and local.alive:
+        known.insert(0, _from_local(local, default_directory()))
+    matching = [each for each in known if name in {"", each.name}]
+    if len(matching) == 1:
+        return matching[0]
+    if not name and not known:
+        return FoundCluster((ADDRESS_DEFAULT,), is_guess=True)
+    if not matching:
+        remedy = "start it with `trimast up`" if name == LOCAL else "see `trimast login`"
+        names = ", ".join(each.name for each in known) or "none"
+        raise ClusterNotChosen(f"the cluster {name} is not known here (known: {names}); {remedy}")
+    names = ", ".join(f"{each.name} ({each.identity or 'trimast up'})" for each in matching)
+    remedy = f"--cluster NAME, or export {CLUSTER_VARIABLE}=NAME"
+    if len({each.name for each in matching}) == 1:
+        remedy = f"export {IDENTITY_VARIABLE}=DIRECTORY, or delete the obsolete directory"
+    raise ClusterNotChosen(f"several clusters are known here: {names}. Choose one: {remedy}")
+
+
+def _cluster_in(directory: Path) -> FoundCluster:
+    if (local := _load(directory)) is not None:
+        return _from_local(local, directory)
+    if master := master_in(directory.absolute() / "master") or master_in(directory.absolute()):
+        return _from_known(master)
+    raise ClusterNotChosen(
+        f"there is no cluster in {directory}; start one: trimast up --dir {directory}"
+    )
+
+
+def _load(directory: Path) -> ClusterFile | None:
     try:
-        cluster = load(default_directory().absolute())
+        return load(directory.absolute())
     except BadClusterFile as error:
-        if not isinstance(error.__cause__, PermissionError):
-            raise
-        cluster = None  # HOME belongs to another user, as after `su`.
-    if cluster is not None and cluster.alive:
-        return FoundCluster(
-            tuple(cluster.master_addresses), is_local=True, http=cluster.http_addresses
-        )
-    return FoundCluster(_last_login_masters() or (ADDRESS_DEFAULT,))
+        if isinstance(error.__cause__, PermissionError) and directory == default_directory():
+            return None  # HOME belongs to another user, as after `su`.
+        raise ClusterNotChosen(str(error)) from error
+
+
+def _from_local(cluster: ClusterFile, directory: Path) -> FoundCluster:
+    addresses = tuple(cluster.master_addresses)
+    return FoundCluster(addresses, True, cluster.http_addresses, LOCAL, directory.absolute())
+
+
+def _from_known(known: KnownCluster) -> FoundCluster:
+    addresses = tuple(master["grpc"] for master in masters_in(known.directory).values())
+    return FoundCluster(addresses or (ADDRESS_DEFAULT,), name=known.name, identity=known.directory)
 
 
 def parse_addresses(text: str, where: str) -> tuple[str, ...]:
@@ -70,12 +151,3 @@ def parse_addresses(text: str, where: str) -> tuple[str, ...]:
     if not addresses:
         raise ValueError(f"{where} contains no address; use a list like {ADDRESS_DEFAULT}")
     return addresses
-
-
-def _last_login_masters() -> tuple[str, ...]:
-    """Return the masters of TRIMAST_IDENTITY or of the last login, or () if there is neither."""
-    named = os.environ.get(IDENTITY_VARIABLE)
-    for directory in [Path(named)] if named else known_clusters():
-        if masters := masters_in(directory):
-            return tuple(master["grpc"] for master in masters.values())
-    return ()

@@ -9,7 +9,7 @@ import pytest
 from protos.trimast.v1 import cluster_pb2
 from trimast.auth.identity_directory import MASTERS_FILE, are_fresh
 from trimast.auth.known_clusters import save_masters
-from trimast.jobs.masters import MASTERS_VARIABLE, find_default_cluster
+from trimast.jobs.masters import MASTERS_VARIABLE, choose_cluster
 
 
 def test_addresses_of_masters_are_fresh_once_a_leader_has_confirmed_them(tmp_path: Path) -> None:
@@ -33,4 +33,4 @@ def test_the_home_of_another_user_has_no_clusters_for_this_one(
     monkeypatch.delenv(MASTERS_VARIABLE, raising=False)
     monkeypatch.setattr(Path, "glob", refuse)
     monkeypatch.setattr(Path, "read_text", refuse)
-    assert find_default_cluster().masters == ("127.0.0.1:5052",)
+    assert choose_cluster().masters == ("127.0.0.1:5052",)

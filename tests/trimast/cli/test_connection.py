@@ -9,8 +9,11 @@ from pathlib import Path
 import pytest
 
 from tests.trimast.cli.command import ROOT
+from trimast.auth.identity_directory import write_identity
+from trimast.auth.known_clusters import link_master
 from trimast.cli.connection import resolve_masters
 from trimast.cli.errors import InvalidUsage
+from trimast.jobs.masters import ClusterNotChosen, choose_cluster
 from trimast.local.cluster_file import plan_cluster, save
 from trimast.local.processes import identify_process
 
@@ -56,3 +59,46 @@ def test_commands_start_without_the_code_for_certificates() -> None:
     """Importing it takes 50 ms."""
     check = "import sys, trimast.cli.connection; sys.exit('cryptography' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", check], cwd=ROOT, check=False).returncode == 0
+
+
+def a_login(directory: Path, address: str, authority: bytes = b"one") -> Path:
+    masters = {"m1": {"grpc": address, "http": ""}}
+    write_identity(
+        directory, authorities_pem=authority, certificate_pem=b"", key_pem=b"", masters=masters
+    )
+    return directory
+
+
+def a_master(directory: Path, cluster: str, authority: bytes = b"one") -> Path:
+    identity = a_login(directory / "master" / "identity", "master:1", authority)
+    (identity.parent / "settings.toml").write_text(f'cluster = "{cluster}"')
+    link_master(cluster, "m2", identity)
+    return identity
+
+
+def test_several_clusters_need_a_choice(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    a_login(tmp_path / "clusters" / "prod", "prod:1")
+    assert resolve_masters(None, None, 1).addresses == ("prod:1",)
+    a_cluster(tmp_path / "trimast", runs=True)
+    with pytest.raises(InvalidUsage, match=r"several clusters .* local .* prod .* --cluster NAME"):
+        resolve_masters(None, None, 1)
+    monkeypatch.setenv("TRIMAST_CLUSTER", "prod")
+    assert resolve_masters(None, None, 1).addresses == ("prod:1",)
+    assert choose_cluster(name="local").is_local
+    with pytest.raises(ClusterNotChosen, match=r"test is not known here \(known: local, prod\)"):
+        choose_cluster(name="test")
+
+
+def test_the_owner_of_a_master_needs_no_login(tmp_path: Path) -> None:
+    identity = a_master(tmp_path / "machine", "prod")
+    assert resolve_masters(None, None, 1).identity == identity
+    assert resolve_masters(None, tmp_path / "machine", 1).identity == identity
+    login = a_login(tmp_path / "clusters" / "prod", "prod:1")
+    assert resolve_masters(None, None, 1).identity == login
+
+
+def test_clusters_with_the_same_name_are_told_apart_by_their_authority(tmp_path: Path) -> None:
+    a_master(tmp_path / "machine", "prod", b"two")
+    a_login(tmp_path / "clusters" / "prod", "prod:1")
+    with pytest.raises(InvalidUsage, match="TRIMAST_IDENTITY"):
+        resolve_masters(None, None, 1)

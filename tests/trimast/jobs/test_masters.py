@@ -3,12 +3,12 @@ whole order."""
 
 import pytest
 
-from trimast.jobs.masters import FoundCluster, find_default_cluster, parse_addresses
+from trimast.jobs.masters import FoundCluster, choose_cluster, parse_addresses
 
 
 def test_the_variable_names_the_masters(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TRIMAST_MASTERS", "b:1, c:2")
-    assert find_default_cluster() == FoundCluster(("b:1", "c:2"))
+    assert choose_cluster() == FoundCluster(("b:1", "c:2"))
 
 
 @pytest.mark.parametrize("text", ["", "host", "host:x", "host:70000"])

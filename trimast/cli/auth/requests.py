@@ -12,7 +12,6 @@ from protos.trimast.v1 import access_pb2, access_pb2_grpc
 from protos.trimast.v1 import access_pb2 as pb
 from trimast.auth.certificates import key_digest
 from trimast.auth.identity_directory import masters_in
-from trimast.auth.known_clusters import identity_for
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, InvalidUsage
@@ -83,7 +82,7 @@ async def new_token(
 
 def identity_of(masters: Masters) -> OwnIdentity:
     """Return this user's identity. Raises Failed if the user has not logged in."""
-    found = next(filter(None, map(identity_for, masters.addresses)), None)
+    found = masters.own_identity()
     if found is None:
         raise Failed(
             f"the cluster at {', '.join(masters.addresses)} has no authority, or you have not"

@@ -113,7 +113,7 @@ async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSumm
 @asynccontextmanager
 async def _any_master(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.ClusterStub]:
     """Connect to the reachable master with the highest applied index."""
-    finder = LeaderFinder(masters.addresses, random=Random())
+    finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     best: tuple[int, str] | None = None
     try:
         for address in masters.addresses:

@@ -43,7 +43,7 @@ def masters(master: str | None, directory: Path | None, timeout_s: float, as_jso
 
 async def master_rows(masters: Masters) -> list[Row]:
     """Return rows sorted by id, unreachable masters last. An unknown id shows as the address."""
-    finder = LeaderFinder(masters.addresses, random=Random())
+    finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     timeout_s = min(RESPONSE_TIMEOUT_S, masters.timeout_s) or RESPONSE_TIMEOUT_S
     try:
         replies = await _query_all(finder, list(masters.addresses), timeout_s)

@@ -122,7 +122,7 @@ class HttpJobClient:
         try:
             return await request(self._client)
         except NoLeader as error:
-            raise await diagnose_no_leader(error, self._masters.addresses) from None
+            raise await diagnose_no_leader(error, self._masters) from None
 
 
 async def _submit(client: "JobClient", fields: Fields, lost: Sequence[str]) -> "SubmitJobReply":

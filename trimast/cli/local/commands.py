@@ -7,8 +7,10 @@ from pathlib import Path
 
 import click
 
+from trimast.auth.known_clusters import known_clusters
 from trimast.cli.connection import TIMEOUT_DEFAULT_S
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
+from trimast.jobs.masters import CLUSTER_VARIABLE, LOCAL
 from trimast.local.cluster_file import BadClusterFile, ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import (
@@ -129,6 +131,13 @@ def up(
         print(json.dumps(cluster.to_json_output()))
     else:
         _describe(cluster)
+    others = ", ".join(each.name for each in known_clusters())
+    if others and directory == default_directory():
+        click.echo(
+            f"trimast: you also use {others}, so commands need a choice now: pass --cluster "
+            f"{LOCAL}, or export {CLUSTER_VARIABLE}={LOCAL}",
+            err=True,
+        )
     if browse:
         click.launch(f"http://{cluster.masters[0].http}/")
 

@@ -1,7 +1,6 @@
 """The directory layout of the processes that `trimast init` and `trimast join` set up."""
 
 import json
-import os
 import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -12,6 +11,7 @@ import click
 import psutil
 
 from trimast.auth.identity_directory import Addresses, write_private
+from trimast.auth.known_clusters import default_machine_directory, link_master
 from trimast.cli.errors import InvalidUsage
 
 HTTP_PORT: Final = 5050
@@ -89,6 +89,7 @@ class Machine:
                 "ready_file": str(self.ready_file),
             }
         )
+        link_master(cluster, name, self.identity)
 
 
 def addresses_at(host: str) -> dict[str, str]:
@@ -99,10 +100,7 @@ def addresses_at(host: str) -> dict[str, str]:
 
 def machine(directory: Path | None, kind: str) -> Machine:
     """Return the layout of a process, below the directory of all processes on this machine."""
-    if directory is None:
-        is_root = os.geteuid() == 0
-        directory = Path("/var/lib/trimast" if is_root else Path.home() / ".local/share/trimast")
-    return Machine(directory.absolute() / kind, kind)
+    return Machine((directory or default_machine_directory()).absolute() / kind, kind)
 
 
 def detect_address(towards: str | None = None) -> str:

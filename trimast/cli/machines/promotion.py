@@ -29,7 +29,7 @@ async def admit_masters(own: OwnIdentity, replaced: str = "") -> None:
         replaced: the id of a lost master, which is removed and whose certificate is revoked.
     """
     addresses = tuple(master["grpc"] for master in masters_in(own.directory).values())
-    masters = Masters(addresses, TIMEOUT_DEFAULT_S, own)
+    masters = Masters(addresses, TIMEOUT_DEFAULT_S, own.directory)
     voting, waiting = await _voting_and_waiting(masters)
     name = own.identity.name
     if replaced and replaced not in voting:
