@@ -43,6 +43,7 @@ from agent.server.routes import add_routes
 from agent.server.startup import RealStamps, ReconfigurationRefused, restore
 from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
+from trimast.model.addresses import is_wildcard, join_host_port
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
 from trimast.net.http_server import HttpServer, new_application
@@ -268,7 +269,7 @@ class RunningAgent:
         self._state.info = replace(self._state.info, http_port=self._http.port)
         held = list(sandboxes_in_use(self._state))
         self._state.endpoint = _endpoint(self._for_executors)
-        self._state.address = machine.address(self._config.http_host)
+        self._state.address = machine.address(self._config.http_host, self._config.hostname)
         for effect in self._first_effects:
             self._performer.perform(effect)
         self._containerizer.end_unknown()
@@ -398,5 +399,5 @@ def _stop_on_signals(agent: RunningAgent) -> None:
 
 def _endpoint(server: HttpServer) -> str:
     """Return the address at which processes on this machine reach the server."""
-    host = "127.0.0.1" if server.host in {"", "0.0.0.0", "::"} else server.host
-    return f"{host}:{server.port}"
+    host = "127.0.0.1" if is_wildcard(server.host) else server.host
+    return join_host_port(host, server.port)

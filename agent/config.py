@@ -8,7 +8,7 @@ from pathlib import Path
 
 from agent.core.limits import ImagePull, Isolation
 from agent.core.reconfiguration import Reconfiguration
-from trimast.model.addresses import check_origins
+from trimast.model.addresses import check_origins, split_host_port
 from trimast.model.attributes import attributes_from_text
 from trimast.model.listen_policy import check_may_listen
 from trimast.model.resource_syntax import resources_from_text
@@ -309,9 +309,10 @@ class AgentConfig:
         if not self.masters:
             raise ValueError("masters must contain at least one address, like 127.0.0.1:5052")
         for address in self.masters:
-            host, _, port = address.rpartition(":")
-            if not host or not port.isdigit() or not 0 < int(port) < 65_536:
-                raise ValueError(f"masters must be host:port each, not {address!r}")
+            try:
+                split_host_port(address)
+            except ValueError as error:
+                raise ValueError(f"masters: {error}") from None
         if self.identity is not None and self.open:
             raise ValueError("identity and open cannot be combined: remove one of them")
         check_may_listen(

@@ -57,6 +57,7 @@ from replication.node.fail_stop import Fatal
 from replication.node.raft_log import RaftLog
 from replication.storage.data_directory import check_data_format
 from trimast.mesos.zookeeper.server import ZooKeeperServer
+from trimast.model.addresses import join_host_port
 from trimast.model.agent_link import Order
 from trimast.model.ids import MasterId
 from trimast.net.grpc_server import new_grpc_server
@@ -272,7 +273,7 @@ async def run_master(config: MasterConfig) -> None:
             await dns.start(config.host, config.dns_port)
         if config.zookeeper_port is not None:
             await zookeeper.start(config.host, config.zookeeper_port)
-        grpc_address = f"{config.host}:{grpc_port}"
+        grpc_address = join_host_port(config.host, grpc_port)
         if not config.peers:
             directory.set_own_addresses(grpc=grpc_address, http=http.address)
         log.info("master_started", id=own_id, grpc=grpc_address, http=http.address)

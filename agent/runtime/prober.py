@@ -20,6 +20,7 @@ from agent.runtime.command_line import (
 from agent.runtime.errors import report_internal_error
 from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
 from agent.sandbox.sandboxes import Sandboxes
+from trimast.model.addresses import join_host_port
 from trimast.model.checks import CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.ids import LaunchId
@@ -137,7 +138,7 @@ def _describe_failure(result: CheckResult, probe: Probe) -> str | None:
 
 async def _get_http_status(probe: Probe, host: str) -> int:
     """Return the status code of an HTTP check, without following redirects."""
-    url = f"{probe.scheme}://{host}:{probe.port}{probe.path}"
+    url = f"{probe.scheme}://{join_host_port(host, probe.port)}{probe.path}"
     try:
         async with (
             aiohttp.ClientSession() as session,

@@ -17,13 +17,13 @@ def hostname() -> str:
     return socket.gethostname() or "localhost"
 
 
-def address(host: str) -> str:
+def address(host: str, advertised: str = "") -> str:
     """Return the address at which others reach an agent that listens on `host`; "" if unknown."""
     try:
         listens_on = ipaddress.ip_address(host)
     except ValueError:
-        return _resolve(host or hostname())
-    return _resolve(hostname()) if listens_on.is_unspecified else host
+        return _resolve(host or advertised or hostname())
+    return _resolve(advertised or hostname()) if listens_on.is_unspecified else host
 
 
 def _resolve(name: str) -> str:

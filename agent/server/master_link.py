@@ -14,6 +14,7 @@ from agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableO
 from agent.core.tasks.unsent_reports import UnsentReports
 from agent.server.link_codec import message_to_protos, order_from_proto, reports_to_protos
 from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
+from trimast.model.addresses import host_in
 from trimast.model.agent_link import (
     AgentMessage,
     LinkId,
@@ -147,7 +148,7 @@ class MasterLink:
         self._link_id = LinkId(self._link_id + 1)
         link_id = self._link_id
         outbox = self._outbox = _Outbox()
-        self.leader_host = leader.grpc.rpartition(":")[0]
+        self.leader_host = host_in(leader.grpc)
         log.info("link_opened", link_id=link_id, master_id=leader.master_id, grpc=leader.grpc)
         call = agent_link_pb2_grpc.AgentLinkStub(self._finder.channel(leader.grpc)).Connect()
         self._submit(LinkOpened(link_id))

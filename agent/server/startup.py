@@ -19,7 +19,7 @@ from agent.runtime.bridge import validate_bridge_support
 from agent.server import machine
 from agent.server.journal import read_journal
 from agent.server.work_dir import WorkDir
-from trimast.model.addresses import is_loopback
+from trimast.model.addresses import host_in, is_loopback
 from trimast.model.agent import AgentInfo
 from trimast.model.attributes import attributes_from_text
 from trimast.model.ids import LaunchId
@@ -131,8 +131,8 @@ def task_users(config: AgentConfig, own_uid: int) -> TaskUsers:
 
 
 def _is_on_one_machine(config: AgentConfig) -> bool:
-    hosts = (config.http_host, *(master.rpartition(":")[0] for master in config.masters))
-    return all(is_loopback(host.strip("[]")) for host in hosts)
+    hosts = (config.http_host, *map(host_in, config.masters))
+    return all(map(is_loopback, hosts))
 
 
 def _user_name(uid: int) -> str:

@@ -10,7 +10,7 @@ import grpc.aio
 
 from master.server.grpc_status import abort, status_of
 from master.server.leader_check import LeaderCheck, await_callback
-from master.server.peers import MasterAddress, host_and_port
+from master.server.peers import MasterAddress
 from protos.trimast.v1 import cluster_pb2
 from replication.config import ID_PATTERN, PeerAddress
 from replication.membership import (
@@ -21,6 +21,7 @@ from replication.membership import (
     MembershipStatus,
     NewMember,
 )
+from trimast.model.addresses import split_host_port
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -77,9 +78,9 @@ def _parse_change(request: cluster_pb2.ChangeMembersRequest) -> MembershipChange
         if not ID_PATTERN.fullmatch(member.id):
             raise ValueError(f"{member.id!r} is not a valid master id")
         for address in (member.raft, member.grpc, member.http):
-            host_and_port(address)
+            split_host_port(address)
         note = MasterAddress(member.raft, member.grpc, member.http).note
-        added[member.id] = NewMember(PeerAddress(*host_and_port(member.raft)), note)
+        added[member.id] = NewMember(PeerAddress(*split_host_port(member.raft)), note)
     return MembershipChange(added, frozenset(request.remove))
 
 

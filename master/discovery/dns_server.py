@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry, Counter
 
 from master.discovery.catalog import AddressReader
 from master.discovery.dns_resolver import Forwarder, HostAddresses, QueryHandler
+from trimast.model.addresses import join_host_port
 from trimast.net.errors import CannotListen, reason_of
 from trimast.process.event_loop import Throttle
 
@@ -76,8 +77,8 @@ class DnsServer:
         except OSError as error:
             self.stop()
             raise CannotListen("DNS", host, port, reason_of(error)) from error
-        log.info("dns_listening", address=f"{host}:{port}")
-        return f"{host}:{port}"
+        log.info("dns_listening", address=join_host_port(host, port))
+        return join_host_port(host, port)
 
     def stop(self) -> None:
         if self._tcp is not None:

@@ -151,7 +151,7 @@ def _agent_document(view: RegistryView, agent: AgentRecord, offered: Resources) 
         "hostname": info.hostname,
         "port": info.http_port,
         "attributes": attributes_document(info.attributes),
-        "pid": f"{AGENT}@{info.hostname}:{info.http_port}",
+        "pid": f"{AGENT}@{info.http_address}",
         "registered_time": agent.admitted_at_ms / 1000,
         "resources": flat_resources(total),
         "used_resources": flat_resources(view.used_on(agent)),

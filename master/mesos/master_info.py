@@ -5,10 +5,11 @@ from typing import Any, Final
 
 from master.config import MasterConfig
 from master.server.leadership import ActiveLeader
-from master.server.peers import PeerDirectory, host_and_port
+from master.server.peers import PeerDirectory
 from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.facts import MASTER, MASTER_CAPABILITIES, MESOS_VERSION, version_document
 from trimast.mesos.legacy_routes import flags_of
+from trimast.model.addresses import join_host_port, split_host_port
 
 
 def master_info(directory: PeerDirectory) -> mesos_pb2.MasterInfo:
@@ -23,12 +24,12 @@ def info_of(master_id: str, http: str, ip: str = "") -> mesos_pb2.MasterInfo:
         http: The master's HTTP address, as host:port.
         ip: The IP address of the host, if `http` has a host name and the client needs the address.
     """
-    host, port = host_and_port(http)
+    host, port = split_host_port(http)
     info = mesos_pb2.MasterInfo(
         id=master_id,
         ip=_ip_to_int(ip or host),
         port=port,
-        pid=f"{MASTER}@{ip or host}:{port}",
+        pid=f"{MASTER}@{join_host_port(ip or host, port)}",
         hostname=host,
         version=MESOS_VERSION,
     )

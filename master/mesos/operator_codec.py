@@ -49,7 +49,7 @@ def agent_to_proto(
         active=connected and agent.drain is None,
         deactivated=agent.drain is not None,
         version=info.version,
-        pid=f"{AGENT}@{info.hostname}:{info.http_port}",
+        pid=f"{AGENT}@{info.http_address}",
         registered_time=_time(agent.admitted_at_ms),
         total_resources=resources_to_proto(total),
         allocated_resources=_resources_by_role(used),

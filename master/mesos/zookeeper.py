@@ -13,10 +13,10 @@ import structlog
 from master.mesos.master_info import info_of
 from master.registry.state import RegistryState
 from master.server.leader_check import LeaderCheck
-from master.server.peers import host_and_port
 from trimast.mesos.json_writer import message_to_json
 from trimast.mesos.zookeeper.nodes import Nodes, nodes_for
 from trimast.mesos.zookeeper.server import ZooKeeperServer
+from trimast.model.addresses import split_host_port
 from trimast.process.clock import monotonic_ms
 
 log = structlog.get_logger()
@@ -69,7 +69,7 @@ class LeaderPublisher:
         leader = self._leader_check.directory.find(leader_id)
         if leader_id is None or leader is None or not leader.http:
             return Nodes(epoch)
-        info = info_of(leader_id, leader.http, await _resolve_ip(host_and_port(leader.http)[0]))
+        info = info_of(leader_id, leader.http, await _resolve_ip(split_host_port(leader.http)[0]))
         return nodes_for(epoch, message_to_json(info))
 
 

@@ -21,7 +21,7 @@ from master.recovery.data_directories import (
 )
 from master.registry.state import RegistryState
 from master.registry.summary import format_counts
-from master.server.peers import MasterAddress, host_and_port, peers_from_text
+from master.server.peers import MasterAddress, peers_from_text
 from replication.config import ID_PATTERN, PeerAddress
 from replication.membership import Configuration, Member
 from replication.recovery.backup_file import (
@@ -38,6 +38,7 @@ from replication.storage.configuration_codec import MEMBERS_MAX, encode
 from replication.storage.data_directory import IGNORED_FILES, locked
 from replication.storage.files import OsDirectory
 from replication.storage.identity import DataDirectoryRefused, Identity
+from trimast.model.addresses import split_host_port
 from trimast.model.ids import MasterId
 
 _MIB: Final = 1024 * 1024
@@ -181,7 +182,7 @@ def restored_configuration(
         {
             str(name): Member(
                 disk_id_of(info.sha256, restore_id, name),
-                PeerAddress(*host_and_port(address.raft)),
+                PeerAddress(*split_host_port(address.raft)),
                 f"{address.grpc}/{address.http}",
             )
             for name, address in sorted(masters.items())

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from replication.membership import Configuration, Member
+from trimast.model.addresses import host_in, join_host_port, split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
 from trimast.net.http_peer import HttpPeer
@@ -72,7 +73,7 @@ class PeerDirectory:
     def host_names(self) -> set[str]:
         """Return the host names in the addresses of all masters."""
         return {
-            address.rpartition(":")[0]
+            host_in(address)
             for master in self.masters.values()
             for address in (master.raft, master.grpc, master.http)
         }
@@ -86,8 +87,7 @@ class PeerDirectory:
         if not slash:
             # Older configurations have no addresses.
             return self._named.get(MasterId(name), MasterAddress("", "", ""))
-        host, port = member.address
-        return MasterAddress(f"{host}:{port}", grpc, http)
+        return MasterAddress(join_host_port(*member.address), grpc, http)
 
 
 _FORMAT = "id=raft/grpc/http with host:port each"
@@ -106,15 +106,8 @@ def peers_from_text(peers: Iterable[str]) -> dict[MasterId, MasterAddress]:
         if not (master_id and equals) or len(parts) != 3:
             raise ValueError(f"peer {peer!r} should be {_FORMAT}")
         for part in parts:
-            host_and_port(part)
+            split_host_port(part)
         if master_id in masters:
             raise ValueError(f"peers lists {master_id} twice")
         masters[MasterId(master_id)] = MasterAddress(*parts)
     return masters
-
-
-def host_and_port(text: str) -> tuple[str, int]:
-    host, colon, port = text.rpartition(":")
-    if not (host and colon) or not port.isdigit() or not 0 < int(port) < 65_536:
-        raise ValueError(f"{text!r} should be host:port")
-    return host, int(port)

@@ -9,9 +9,10 @@ from typing import Final
 
 from master.config import MasterConfig
 from master.registry.versions import COMMAND_VERSION
-from master.server.peers import MasterAddress, PeerDirectory, host_and_port, peers_from_text
+from master.server.peers import MasterAddress, PeerDirectory, peers_from_text
 from replication.config import PeerAddress, ReplicationConfig, TlsFiles
 from trimast.auth.identity_directory import CA_FILE, CERTIFICATE_FILE, KEY_FILE, write_private
+from trimast.model.addresses import join_host_port, split_host_port
 from trimast.model.ids import MasterId
 from trimast.model.version import VERSION
 
@@ -28,9 +29,9 @@ def named_masters(config: MasterConfig) -> dict[MasterId, MasterAddress]:
         last = {} if config.identity is None else read_last_members(config.identity)
         return {**last, **peers_from_text(config.peers)}
     own = MasterAddress(
-        raft=f"{config.host}:{config.raft_port}",
-        grpc=f"{config.host}:{config.grpc_port}",
-        http=f"{config.host}:{config.http_port}",
+        raft=join_host_port(config.host, config.raft_port),
+        grpc=join_host_port(config.host, config.grpc_port),
+        http=join_host_port(config.host, config.http_port),
     )
     return {MasterId(config.id): own}
 
@@ -49,7 +50,7 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         listen_host=config.host,
         listen_port=config.raft_port,
         peers={
-            master_id: PeerAddress(*host_and_port(address.raft))
+            master_id: PeerAddress(*split_host_port(address.raft))
             for master_id, address in masters.items()
             if master_id != config.id
         },
@@ -73,7 +74,7 @@ def _advertised(own: MasterAddress) -> PeerAddress | None:
     """Return the advertised address, or None for an ephemeral port, which peers cannot know."""
     if own.raft.endswith(":0"):
         return None
-    return PeerAddress(*host_and_port(own.raft))
+    return PeerAddress(*split_host_port(own.raft))
 
 
 def _tls_files(directory: Path | None) -> TlsFiles | None:

@@ -326,7 +326,7 @@ def _http_of(registry: RegistryState, agent_id: AgentId) -> str:
     agent = registry.agents.get(agent_id)
     if agent is None or not agent.info.http_port:
         return ""
-    return f"{agent.info.hostname}:{agent.info.http_port}"
+    return agent.info.http_address
 
 
 def holder_of(state: LeaderState, agent_id: AgentId, resource: str) -> str:

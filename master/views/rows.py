@@ -258,7 +258,7 @@ def _agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> Agent
         id=agent.agent_id,
         state=state,
         hostname=info.hostname,
-        http=f"{info.hostname}:{info.http_port}" if info.http_port else "",
+        http=info.http_address if info.http_port else "",
         resources=str(_total_on(registry, agent)),
         used=str(registry.used_on(agent.agent_id)),
         tasks=registry.number_holding_on(agent.agent_id),

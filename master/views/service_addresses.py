@@ -5,6 +5,7 @@ from typing import NamedTuple
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentState
 from master.registry.state import RegistryState
+from trimast.model.addresses import join_host_port
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.ports import ports_in
@@ -29,8 +30,7 @@ class InstanceAddress(NamedTuple):
     @property
     def first(self) -> str:
         """The address with the first port, as `HOST:PORT`."""
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{host}:{self.ports[0]}"
+        return join_host_port(self.host, self.ports[0])
 
 
 def numbers_of(registry: RegistryState, name: JobName) -> list[int]:

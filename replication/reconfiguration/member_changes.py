@@ -36,6 +36,7 @@ from replication.reconfiguration.store import MembershipStore
 from replication.storage.configuration_codec import MEMBERS_MAX
 from replication.storage.wal import Wal
 from replication.transport.messages import ReplicaInfo
+from trimast.model.addresses import join_host_port
 
 log = structlog.get_logger(__name__)
 
@@ -246,9 +247,9 @@ class MembershipChanger:
         unready: list[str] = []
         for name, new in sorted(change.added.items()):
             lacks = self.lag_of(name)
-            host, port = new.address
+            address = join_host_port(*new.address)
             if lacks is None:
-                unready.append(f"{name} was not reached at {host}:{port}; is it running there?")
+                unready.append(f"{name} was not reached at {address}; is it running there?")
             elif lacks > _LAG_MAX:
                 unready.append(f"{name} still lacks {lacks} entries")
         return "; ".join(unready)

@@ -21,7 +21,8 @@ from replication.transport.session import Session
 from replication.transport.tls_channel import TlsFailure
 from replication.transport.wire import MalformedFrame, info_from_proto, info_to_proto, parse_frame
 from trimast.auth.local_users import LocalUsers
-from trimast.net.errors import CannotListen, reason_of
+from trimast.model.addresses import host_in
+from trimast.net.listener import open_listener
 
 if TYPE_CHECKING:
     from replication.transport.tls import LinkTls
@@ -350,7 +351,7 @@ class Network:
         if session.dialed is not None:
             return self._is_new_peer_problem(session.dialed, text)
         # The peer is unknown, and retries from a different port each time.
-        host = (session.address or "").rpartition(":")[0]
+        host = host_in(session.address)
         if (reason := f"{host} {text}") in self._recent_refusals:
             return False
         self._recent_refusals.append(reason)
@@ -469,13 +470,7 @@ class Listener:
 
     def start(self, host: str, port: int) -> None:
         """Start listening. Raises `CannotListen` on failure."""
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        try:
-            listener = socket.create_server((host, port), family=family, backlog=self._backlog)
-        except OSError as error:
-            raise CannotListen("other masters", host, port, reason_of(error)) from error
-        self._listener = listener
-        self._listener.setblocking(False)
+        self._listener = open_listener("other masters", host, port, self._backlog)
         self._resume()
 
     def stop(self) -> None:

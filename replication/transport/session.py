@@ -7,6 +7,7 @@ from typing import Final, Protocol, cast
 
 from replication.transport.tls_channel import TlsChannel, TlsFailed, TlsFailure, looks_like_tls
 from replication.transport.wire import FRAME_BYTES_MAX
+from trimast.model.addresses import join_host_port
 from trimast.model.identity import Identity
 
 _LENGTH_BYTES: Final = 4
@@ -66,7 +67,7 @@ class Session(asyncio.Protocol):
     @property
     def address(self) -> str:
         name = None if self._transport is None else self._transport.get_extra_info("peername")
-        return "unknown" if name is None else f"{name[0]}:{name[1]}"
+        return "unknown" if name is None else join_host_port(name[0], name[1])
 
     @property
     def transport(self) -> asyncio.Transport | None:

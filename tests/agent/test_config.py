@@ -13,7 +13,7 @@ CONFIG = AgentConfig(masters=("127.0.0.1:5052",), work_dir=Path("w"))
     ("changed", "text"),
     [
         ({"masters": ()}, "masters must contain at least one"),
-        ({"masters": ("localhost",)}, "masters must be host:port each, not 'localhost'"),
+        ({"masters": ("localhost",)}, "masters: 'localhost' should be host:port"),
         ({"masters": ("h:0",)}, "masters must be host:port"),
         ({"masters": ("h:70000",)}, "masters must be host:port"),
         ({"http_port": -1}, "http_port must be between 0 and 65535"),

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.auth.connection_owner import ConnectionOwners
-from trimast.model.addresses import is_loopback
+from trimast.model.addresses import is_loopback, split_host_port
 
 ROOT: Final = 0
 _ALL_UIDS: Final = 2**32 - 1
@@ -90,12 +90,11 @@ class PortOwners:
             is_connected: This process is connected to the address, so also check the owner of the
                 peer socket: another process may listen there by now.
         """
-        host, _, port = address.rpartition(":")
-        host = host.strip("[]")
+        host, port = split_host_port(address)
         if not is_loopback(host):
             return None
         for each in _LOCALHOST if host == "localhost" else (host,):
-            uids = self._owners.uids_at((each, int(port)), with_connections=is_connected)
+            uids = self._owners.uids_at((each, port), with_connections=is_connected)
             for uid in uids - self._trusted:
                 user = name_of(uid)
                 return f"belongs to {user}; if it is a master of yours, add --allow-users {user}"

@@ -23,6 +23,7 @@ from trimast.jobs.masters import (
     choose_cluster,
     parse_addresses,
 )
+from trimast.model.addresses import split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.net.http_peer import HttpPeer
 
@@ -160,9 +161,8 @@ def resolve_masters(master: str | None, directory: Path | None, timeout_s: float
 
 
 def _is_listening(address: str) -> bool:
-    host, _, port = address.rpartition(":")
     try:
-        with socket.create_connection((host, int(port)), timeout=1):
+        with socket.create_connection(split_host_port(address), timeout=1):
             return True
     except OSError:
         return False

@@ -22,7 +22,7 @@ from trimast.mesos.proxy.driver_api import DriverApi, serve_zookeeper
 from trimast.mesos.proxy.liveness import MasterUnresponsive, await_while_responsive
 from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
-from trimast.model.addresses import address_in, is_loopback
+from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port
 from trimast.net.errors import CannotListen
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, json_error, new_application
@@ -31,7 +31,6 @@ from trimast.net.relay import run_until_first_done, whole_chunks
 from trimast.process.logs import set_up_logs
 
 LOOPBACK: Final = "127.0.0.1"
-WILDCARD_HOSTS: Final = ("0.0.0.0", "::")
 PORT_DEFAULT: Final = 5080
 CONNECT_TIMEOUT_S: Final = 2.0
 REFRESH_INTERVAL_S: Final = 60.0
@@ -84,7 +83,7 @@ def proxy(
     This is for Mesos frameworks and tools that accept only one address, have no certificates, or
     use the libmesos driver. Only processes of this Unix user and of root can use it.
     """
-    if zookeeper_port is not None and (host in WILDCARD_HOSTS or not _is_ipv4(host)):
+    if zookeeper_port is not None and (is_wildcard(host) or not _is_ipv4(host)):
         raise click.UsageError("--zookeeper-port needs an IPv4 address in --host to advertise")
     masters = resolve_masters(master, directory, timeout_s)
     run_async(lambda: _serve(masters, host, port, zookeeper_port))
@@ -121,8 +120,8 @@ async def _serve(
     try:
         for server in servers:
             await server.start()
-        seen_at = LOOPBACK if host in WILDCARD_HOSTS else host
-        served = [f"{seen_at}:{server.port}" for server in servers]
+        seen_at = LOOPBACK if is_wildcard(host) else host
+        served = [join_host_port(seen_at, server.port) for server in servers]
         local_addresses |= zip(["", *known], served, strict=True)
         url = f"http://{served[0]}"
         click.echo(f"serving {', '.join(known)} at {url}; stop with Ctrl-C", err=True)

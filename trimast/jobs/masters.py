@@ -15,6 +15,7 @@ from trimast.auth.known_clusters import (
     master_in,
 )
 from trimast.local.cluster_file import BadClusterFile, ClusterFile, default_directory, load
+from trimast.model.addresses import split_host_port
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
 CLUSTER_VARIABLE: Final = "TRIMAST_CLUSTER"
@@ -143,11 +144,12 @@ def parse_addresses(text: str, where: str) -> tuple[str, ...]:
     """
     addresses = tuple(filter(None, (part.strip() for part in text.split(","))))
     for address in addresses:
-        host, _, port = address.rpartition(":")
-        if not host or not port.isdigit() or not 0 < int(port) < 65_536:
+        try:
+            split_host_port(address)
+        except ValueError:
             raise ValueError(
-                f"{where} should look like 127.0.0.1:5052,127.0.0.1:5152, not {address!r}"
-            )
+                f"{where} should look like 127.0.0.1:5052,[fd00::1]:5052, not {address!r}"
+            ) from None
     if not addresses:
         raise ValueError(f"{where} contains no address; use a list like {ADDRESS_DEFAULT}")
     return addresses

@@ -36,6 +36,41 @@ def is_loopback(hostname: str) -> bool:
     return hostname == "localhost" if address is None else ip_address(address).is_loopback
 
 
+def is_wildcard(host: str) -> bool:
+    """Return whether a server that listens on this host listens on every address."""
+    return host == "" or address_in(host) in {"0.0.0.0", "::"}
+
+
+def join_host_port(host: str, port: int) -> str:
+    """Return `host:port`, with an IPv6 address in brackets."""
+    return f"[{host}]:{port}" if ":" in host and not host.startswith("[") else f"{host}:{port}"
+
+
+def split_host_port(address: str) -> tuple[str, int]:
+    """Return the host, without brackets, and the port of `host:port`, or raise ValueError."""
+    written, _, port = address.rpartition(":")
+    if ":" in written and not is_host(written if written.startswith("[") else ""):
+        raise ValueError(f"{address!r} should be host:port, and for IPv6 like [fd00::1]:5052")
+    if not written or not port.isdecimal() or not 0 < int(port) < 65_536:
+        raise ValueError(f"{address!r} should be host:port")
+    return host_in(address), int(port)
+
+
+def host_in(address: str) -> str:
+    """Return the host of a `host:port` address without brackets, or "" if it has none."""
+    return address.rpartition(":")[0].removeprefix("[").removesuffix("]")
+
+
+def parse_host(text: str) -> str:
+    """Return a host name or a normalized IP address without brackets, or raise ValueError."""
+    if not is_host(text):
+        raise ValueError(
+            f"{text!r} is not a host name or an IP address without a port "
+            "(examples: m1.example.org, 10.0.0.1, fd00::1)"
+        )
+    return address_in(text.strip("[]")) or text
+
+
 def parse_ip_and_port(setting: str, text: str, default_port: int) -> tuple[str, int]:
     """Parse `10.0.0.2`, `10.0.0.2:5353`, `::1` or `[::1]:5353`, or raise ValueError."""
     if address_in(text) is not None:

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.model.addresses import join_host_port
 from trimast.model.attributes import Attribute
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.resources import NOTHING, Resources, milli_text
@@ -73,6 +74,11 @@ class AgentInfo(Value):
     attributes: tuple[Attribute, ...] = ()
     boot_id: str = ""
     version: str = ""
+
+    @property
+    def http_address(self) -> str:
+        """The `host:port` at which other machines reach the agent's HTTP server."""
+        return join_host_port(self.hostname, self.http_port)
 
     @property
     def traits(self) -> AgentTraits:

@@ -11,6 +11,7 @@ import hashlib
 from dataclasses import dataclass
 from typing import Final
 
+from trimast.model.addresses import is_host, join_host_port, split_host_port
 from trimast.model.identity import IdentityKind
 
 PORT_DEFAULT: Final = 5050
@@ -73,6 +74,9 @@ def parse_token(text: str) -> JoinToken:
 
 
 def _with_port(address: str) -> str:
-    _, colon, port = address.rpartition(":")
-    has_port = bool(colon) and port.isdigit() and not address.endswith("]")
-    return address if has_port else f"{address}:{PORT_DEFAULT}"
+    if is_host(address):
+        return join_host_port(address, PORT_DEFAULT)
+    try:
+        return join_host_port(*split_host_port(address))
+    except ValueError as error:
+        raise BadToken(f"the token has an invalid address after its @: {error}") from None

@@ -27,6 +27,8 @@ CHANNEL_OPTIONS: Final = (
     ("grpc.max_reconnect_backoff_ms", 500),
     # Despite its name, this is the timeout of one connection attempt.
     ("grpc.min_reconnect_backoff_ms", 2_000),
+    # A name may have got another address. By default gRPC keeps the old one for 30 s.
+    ("grpc.dns_min_time_between_resolutions_ms", 1_000),
     # Ignore proxies in the environment.
     ("grpc.enable_http_proxy", 0),
 )

@@ -5,7 +5,9 @@ from typing import Final
 import grpc
 import grpc.aio
 
+from trimast.model.addresses import join_host_port
 from trimast.net.errors import CannotListen
+from trimast.net.listener import open_listener
 
 MESSAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 CALLS_WAITING_MAX: Final = 50_000
@@ -82,16 +84,15 @@ async def start_grpc_server(
     Args:
         credentials: None for plaintext.
     """
-    address = f"{host}:{port}"
+    # gRPC does not report why it cannot listen, so find that out first.
+    open_listener("gRPC", host, port, backlog=1).close()
+    address = join_host_port(host, port)
     try:
         if credentials is None:
             bound = server.add_insecure_port(address)
         else:
             bound = server.add_secure_port(address, credentials)
     except RuntimeError as error:
-        reason = "address already in use, or not an address of this machine"
-        raise CannotListen("gRPC", host, port, reason) from error
-    if bound == 0:
-        raise CannotListen("gRPC", host, port, "address already in use")
+        raise CannotListen("gRPC", host, port, str(error)) from error
     await server.start()
     return bound

@@ -9,8 +9,10 @@ from typing import Any, Final
 import structlog
 from aiohttp import web
 
+from trimast.model.addresses import join_host_port
 from trimast.model.listen_policy import REFUSED_BY_BROWSERS
-from trimast.net.errors import CannotListen, reason_of
+from trimast.net.errors import CannotListen
+from trimast.net.listener import open_listener
 from trimast.net.tls_listener import TlsListener
 
 log = structlog.get_logger()
@@ -178,7 +180,7 @@ class HttpServer:
 
     @property
     def address(self) -> str:
-        return f"{self.host}:{self.port}"
+        return join_host_port(self.host, self.port)
 
     async def start(self) -> None:
         """Start listening, or raise CannotListen."""
@@ -210,17 +212,11 @@ class HttpServer:
     async def _listen(self) -> int:
         if self._tls_listener is not None:
             return self._tls_listener.start(self.host, self.port)
-        try:
-            self._listening = await asyncio.get_running_loop().create_server(
-                self._connections,
-                self.host,
-                self.port,
-                backlog=BACKLOG,
-                reuse_port=False,
-            )
-        except OSError as error:
-            raise CannotListen("HTTP", self.host, self.port, reason_of(error)) from error
-        return int(self._listening.sockets[0].getsockname()[1])
+        listener = open_listener("HTTP", self.host, self.port, BACKLOG)
+        self._listening = await asyncio.get_running_loop().create_server(
+            self._connections, sock=listener, backlog=BACKLOG
+        )
+        return int(listener.getsockname()[1])
 
     async def _serve(self, connection: socket.socket) -> None:
         try:

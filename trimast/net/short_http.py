@@ -8,6 +8,8 @@ import socket
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
+from trimast.model.addresses import split_host_port
+
 if TYPE_CHECKING:  # Most commands need no certificates.
     import ssl
 
@@ -36,10 +38,10 @@ class ShortConnection:
         self, address: str, context: "ssl.SSLContext | None", server_name: str, timeout_s: float
     ) -> None:
         self._address = address
-        host, _, port = address.rpartition(":")
+        host, port = split_host_port(address)
         # Pass bytes, since Python imports `encodings.idna` for a string.
-        name: Any = host.strip("[]").encode("ascii" if host.isascii() else "idna")
-        self._socket = socket.create_connection((name, int(port)), timeout_s)
+        name: Any = host.encode("ascii" if host.isascii() else "idna")
+        self._socket = socket.create_connection((name, port), timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is not None:
             self._socket = context.wrap_socket(self._socket, server_hostname=server_name)

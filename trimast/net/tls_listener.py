@@ -11,7 +11,7 @@ from typing import Final
 
 import structlog
 
-from trimast.net.errors import CannotListen, reason_of
+from trimast.net.listener import open_listener
 from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
@@ -44,12 +44,7 @@ class TlsListener:
 
     def start(self, host: str, port: int) -> int:
         """Start listening and return the port; 0 picks a free one. Raises CannotListen."""
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        try:
-            listener = socket.create_server((host, port), family=family, backlog=BACKLOG)
-        except OSError as error:
-            raise CannotListen(self._name, host, port, reason_of(error)) from error
-        listener.setblocking(False)
+        listener = open_listener(self._name, host, port, BACKLOG)
         self._listener = listener
         self._accepting = start_critical_task(self._accept(listener))
         return int(listener.getsockname()[1])

@@ -22,6 +22,7 @@ from agent.core.tasks.task import Kill, Phase, Task
 from agent.core.timers import Timer, TimerKind
 from agent.core.write_ahead import write
 from trimast.model import agent_link
+from trimast.model.addresses import host_in
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -214,7 +215,7 @@ def executor_environment(state: AgentState, executor: Executor) -> tuple[tuple[s
         ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", duration_text(shutdown_grace_ms(state, executor))),
         ("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", metadata.token),
         ("MESOS_HTTP_COMMAND_EXECUTOR", "0"),
-        ("LIBPROCESS_IP", state.endpoint.rpartition(":")[0]),
+        ("LIBPROCESS_IP", host_in(state.endpoint)),
         ("LIBPROCESS_PORT", "0"),
     ]
     if metadata.framework.checkpoint:

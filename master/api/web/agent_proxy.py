@@ -168,7 +168,7 @@ class AgentProxy:
         agent = self._registry.agents.get(agent_id)
         if agent is None or not agent.info.http_port:
             raise AgentUnavailable("the agent of this task is no longer registered")
-        return f"{agent.info.hostname}:{agent.info.http_port}"
+        return agent.info.http_address
 
 
 def _task_in_url(params: Params) -> str:

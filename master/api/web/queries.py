@@ -120,7 +120,7 @@ class Queries:
             "id": agent.agent_id,
             "state": agent_state(agent),
             "hostname": info.hostname,
-            "http": f"{info.hostname}:{info.http_port}" if info.http_port else "",
+            "http": info.http_address if info.http_port else "",
             "total": dict(info.resources.amounts.scalars),
             "used": dict(registry.used_on(agent.agent_id).amounts.scalars),
             "tasks": registry.number_holding_on(agent.agent_id),

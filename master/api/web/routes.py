@@ -18,7 +18,7 @@ from master.api.web.watch_hub import WatchHub
 from master.server.leader_check import LeaderCheck
 from master.server.peers import PeerDirectory
 from master.server.registry_log import RegistryLog
-from trimast.model.addresses import is_loopback
+from trimast.model.addresses import host_in, is_loopback
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity
@@ -104,7 +104,7 @@ def web_ui_addresses(directory: PeerDirectory) -> Iterator[str]:
         host, _, port = master.http.rpartition(":")
         if host:
             yield master.http
-            if is_loopback(host):
+            if is_loopback(host_in(master.http)):
                 yield f"localhost:{port}"
 
 

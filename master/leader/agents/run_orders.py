@@ -8,7 +8,7 @@ from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentRecord, TaskRecord
 from master.registry.retention import truncate_framework_info
 from master.registry.state import RegistryState
-from trimast.model.addresses import address_in
+from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import TaskKey
@@ -96,6 +96,6 @@ def peers_of(
         host = host_of(registry.agents[task.agent_id])
         ports = ports_in(task.info.resources) if job.info.ports else ()
         if ports:
-            host = f"[{host}]:{ports[0]}" if ":" in host else f"{host}:{ports[0]}"
+            host = join_host_port(host, ports[0])
         found.append(host)
     return tuple(found)

@@ -115,7 +115,7 @@ def test_a_port_in_use_is_named() -> None:
             second = HttpServer(new_application(), host="127.0.0.1", port=server.port)
             with pytest.raises(CannotListen) as error:
                 await second.start()
-            assert str(error.value).endswith("for HTTP: address already in use")
+            assert "for HTTP: address already in use; stop" in str(error.value)
 
     asyncio.run(main())
 

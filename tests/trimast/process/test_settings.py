@@ -157,4 +157,4 @@ def test_an_agent_exits_with_code_2_on_an_invalid_setting() -> None:
         timeout=60,
     )
     assert done.returncode == 2
-    assert "masters must be host:port each, not 'nowhere'" in done.stderr
+    assert "masters: 'nowhere' should be host:port" in done.stderr

@@ -16,6 +16,7 @@ from trimast.cli.connection import masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors, run_async
 from trimast.cli.leader import job_client
 from trimast.jobs.client import JobClient
+from trimast.model.addresses import split_host_port
 from trimast.net.errors import reason_of
 from trimast.process.logs import set_up_logs
 
@@ -103,10 +104,9 @@ class ServicePort:
         while time.monotonic() < deadline_s:
             addresses = await self._find()
             for address in self._random.sample(addresses, len(addresses)):
-                host, _, port = address.rpartition(":")
                 with suppress(OSError):
                     async with asyncio.timeout(CONNECT_MAX_S):
-                        return await asyncio.open_connection(host.strip("[]"), int(port))
+                        return await asyncio.open_connection(*split_host_port(address))
             await asyncio.sleep(_PAUSE_S)
         return None
 

@@ -13,6 +13,7 @@ import psutil
 from trimast.auth.identity_directory import Addresses, write_private
 from trimast.auth.known_clusters import default_machine_directory, link_master
 from trimast.cli.errors import InvalidUsage
+from trimast.model.addresses import host_in, join_host_port
 
 HTTP_PORT: Final = 5050
 AGENT_PORT: Final = 5051
@@ -84,7 +85,7 @@ class Machine:
                 "cluster": cluster,
                 "data_dir": str(self.data),
                 "identity": str(self.identity),
-                "host": masters[name]["raft"].rpartition(":")[0],
+                "host": host_in(masters[name]["raft"]),
                 "peers": peers,
                 "ready_file": str(self.ready_file),
             }
@@ -95,7 +96,7 @@ class Machine:
 def addresses_at(host: str) -> dict[str, str]:
     """Return the addresses of a master that uses the default ports."""
     ports = {"raft": RAFT_PORT, "grpc": GRPC_PORT, "http": HTTP_PORT}
-    return {name: f"{host}:{port}" for name, port in ports.items()}
+    return {name: join_host_port(host, port) for name, port in ports.items()}
 
 
 def machine(directory: Path | None, kind: str) -> Machine:

@@ -22,6 +22,7 @@ from trimast.mesos.proxy.framework import ClientGone, Framework
 from trimast.mesos.proxy.leader_stream import LeaderStream, subscribe
 from trimast.mesos.zookeeper.nodes import Nodes, nodes_for
 from trimast.mesos.zookeeper.server import ZooKeeperServer
+from trimast.model.addresses import join_host_port
 from trimast.net.http_peer import HttpPeer
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Throttle
@@ -78,7 +79,7 @@ class Driver:
             async with self._session.post(
                 self._url,
                 data=event.SerializeToString(),
-                headers={"Libprocess-From": f"master@{ip}:{port}"},
+                headers={"Libprocess-From": f"master@{join_host_port(ip, port)}"},
                 timeout=aiohttp.ClientTimeout(RESPONSE_TIMEOUT_S),
             ) as response:
                 await response.read()
@@ -240,7 +241,7 @@ def own_nodes(ip: str, port: int, started_ms: int) -> Nodes:
         id=str(uuid.uuid4()),
         ip=int.from_bytes(bytes(map(int, ip.split("."))), "little"),
         port=port,
-        pid=f"{MASTER}@{ip}:{port}",
+        pid=f"{MASTER}@{join_host_port(ip, port)}",
         hostname=ip,
         version=MESOS_VERSION,
     )

@@ -12,6 +12,7 @@ from trimast.auth.local_users import LocalUsers
 from trimast.mesos.zookeeper import wire
 from trimast.mesos.zookeeper.nodes import Nodes
 from trimast.mesos.zookeeper.wire import BadRequest, RequestReader
+from trimast.model.addresses import join_host_port
 from trimast.net.errors import CannotListen, reason_of
 from trimast.process.clock import monotonic_ms
 from trimast.process.event_loop import Throttle, rest
@@ -72,7 +73,7 @@ class ZooKeeperServer:
             )
         except OSError as error:
             raise CannotListen("ZooKeeper clients", host, port, reason_of(error)) from error
-        address = f"{host}:{self._server.sockets[0].getsockname()[1]}"
+        address = join_host_port(host, self._server.sockets[0].getsockname()[1])
         log.info("zookeeper_clients_served", address=address)
         return address
 
