@@ -170,7 +170,7 @@ FAULT_TESTS := $(addprefix tests/integration/test_,short_of_space.py full_agents
 
 soak: setup test-long test-containers
 	SEEDS=$(SEEDS) $(BIN)/pytest -q --timeout=0 tests/simulation
-	$(BIN)/trimast drill kill-leader --times 200
+	$(BIN)/trimast drill kill-leader --temporary --times 200
 	AGENT_KILLS=200 $(BIN)/pytest -q -s --timeout=0 tests/integration/test_killed_agents.py
 	MASTERS_AWAY_S=60 $(BIN)/pytest -q -s --timeout=0 tests/integration/test_masters_away.py
 	$(BIN)/python -m tests.fuzz.end_to_end --seconds $(REQUEST_FUZZ_SECONDS)

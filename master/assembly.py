@@ -12,6 +12,7 @@ from master.api.backups import BackupSender, LogPosition
 from master.api.cluster_service import ClusterService
 from master.api.content_service import ContentService, sync_content_periodically
 from master.api.content_store import ContentStore
+from master.api.drills import DrillRoutes
 from master.api.job_requests import JobRequests, JobWaiters
 from master.api.job_routes import JobRoutes
 from master.api.job_service import JobService
@@ -37,6 +38,7 @@ from master.metrics.gauges import StateCollector
 from master.server.agent_service import AgentService
 from master.server.failover_recorder import FailoverRecorder
 from master.server.health import add_health_routes
+from master.server.leader_changes import LeaderChanges
 from master.server.leader_check import LeaderCheck, transfer_before_shutdown
 from master.server.leadership import Leadership
 from master.server.operator_requests import OperatorRequests
@@ -45,6 +47,7 @@ from master.server.peers import PeerDirectory
 from master.server.registry_log import RegistryLog
 from master.server.replication_settings import named_masters, persist_members, replication_config
 from master.server.streams import Streams
+from master.server.supervision import Supervision
 from protos.trimast.v1 import (
     access_pb2_grpc,
     agent_link_pb2_grpc,
@@ -110,6 +113,8 @@ async def run_master(config: MasterConfig) -> None:
     registry_log.launched = access.launch_log.record_launch
     registry_log.before_snapshot = access.before_snapshot
     metrics = MasterMetrics(prometheus, registry_log.state)
+    leader_changes = LeaderChanges(prometheus, wall_ms())
+    registry_log.observers.append(leader_changes.on_applied)
     throttle = Throttle()
     links: Streams[Order] = Streams(throttle)
     streams: Streams[StreamEffect] = Streams(throttle)
@@ -223,6 +228,15 @@ async def run_master(config: MasterConfig) -> None:
     add_health_routes(app, leader_check, registry_log)
     add_openapi_route(app)
     JobRoutes(leader_check, job_requests, waits).mount(app)
+    supervision = Supervision(config.supervisor, own_id, config.local_dir)
+    DrillRoutes(
+        config.cluster,
+        leader_check,
+        operator_requests,
+        leader_changes,
+        supervision,
+        replicated_log.peers,
+    ).mount(app)
     addresses = AddressReader(registry_log.state, replicated_log)
     ServiceRoutes(addresses).mount(app)
     WebEndpoints(

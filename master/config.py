@@ -9,6 +9,7 @@ from trimast.model.addresses import check_origins, is_loopback, parse_ip_and_por
 from trimast.model.listen_policy import check_may_listen
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
+SUPERVISORS = ("systemd", "external", "self")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,6 +158,10 @@ class MasterConfig:
 
     It lets the web UI kill the leader to demonstrate a failover. Allowed only on loopback.
     """
+    supervisor: str = "systemd"
+    """What restarts this master after `trimast drill kill-leader`: systemd (the master checks that
+    its unit does), external (such as Kubernetes), or self (a helper process of the master).
+    """
     ready_file: Path | None = None
     """File to write once the master is listening: JSON with its id, pid, http and grpc address."""
     log_level: str = "info"
@@ -179,6 +184,8 @@ class MasterConfig:
             raise ValueError("identity and open cannot be combined: remove one of them")
         if self.local_dir is not None and not is_loopback(self.host):
             raise ValueError(f"local_dir is only for masters on loopback, not on {self.host}")
+        if self.supervisor not in SUPERVISORS:
+            raise ValueError(f"supervisor must be one of {', '.join(SUPERVISORS)}")
         if self.log_level not in LOG_LEVELS:
             raise ValueError(f"log_level must be one of {', '.join(LOG_LEVELS)}")
         if self.job_order not in {order.value for order in QueuePolicy}:

@@ -17,11 +17,14 @@ x-settings: &settings
 x-master-settings: &master-settings
   <<: *settings
   TRIMAST_HOST: 0.0.0.0
+  TRIMAST_SUPERVISOR: external
   TRIMAST_PEERS: m1=m1:5053/m1:5052/m1:5050,m2=m2:5053/m2:5052/m2:5050,m3=m3:5053/m3:5052/m3:5050
 
 x-master: &master
   image: ${TRIMAST_IMAGE:-localhost/trimast}
   command: master
+  # Process 1 cannot freeze itself in a drill.
+  init: true
   restart: always
   depends_on:
     identities: {condition: service_completed_successfully}

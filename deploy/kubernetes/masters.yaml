@@ -40,6 +40,7 @@ spec:
             - name: TRIMAST_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: TRIMAST_CLUSTER, value: trimast}
+            - {name: TRIMAST_SUPERVISOR, value: external}
             - {name: TRIMAST_HOST, value: 0.0.0.0}
             # Its certificate; the first one is in the secret.
             - {name: TRIMAST_IDENTITY, value: /var/lib/trimast/identity}

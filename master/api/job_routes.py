@@ -51,9 +51,9 @@ class JobRoutes:
             await self._wait(request)
             leader = self._leader_check.leadership.leader
             if leader is None:
-                return self._redirect(request)
+                return redirect_to_leader(self._leader_check, request)
             if request.method == "GET" and not await self._leader_check.is_confirmed():
-                return self._redirect(request)
+                return redirect_to_leader(self._leader_check, request)
             try:
                 return web.json_response(await handler(request, leader))
             except JobRefused as refused:
@@ -70,16 +70,6 @@ class JobRoutes:
             with suppress(JobRefused):
                 job = self._requests.find(leader, request.match_info["name"])
                 await self._waits.wait_until_finished(job.info.name, int(wait_ms))
-
-    def _redirect(self, request: web.Request) -> web.Response:
-        status = self._leader_check.replicated_log.status()
-        leader = self._leader_check.directory.find(status.leader_id)
-        if leader is None or status.leader_id == self._leader_check.directory.own_id:
-            response = json_error(503, "no master leads; try again")
-            response.headers["Retry-After"] = "1"  # Unlike after `LeadershipLost`, a retry is safe.
-            return response
-        location = self._leader_check.directory.master_at(leader.http).url(request.path_qs)
-        return web.Response(status=307, headers={"Location": str(location)})
 
     async def _list(self, request: web.Request, leader: ActiveLeader) -> Any:
         completed = request.query.get("completed", "") in {"1", "true"}
@@ -126,6 +116,17 @@ class JobRoutes:
     async def _reset_role(self, request: web.Request, leader: ActiveLeader) -> Any:
         await self._requests.set_role(leader, request.match_info["name"], ROLE_SETTINGS)
         return {}
+
+
+def redirect_to_leader(leader_check: LeaderCheck, request: web.Request) -> web.Response:
+    status = leader_check.replicated_log.status()
+    leader = leader_check.directory.find(status.leader_id)
+    if leader is None or status.leader_id == leader_check.directory.own_id:
+        response = json_error(503, "no master leads; try again")
+        response.headers["Retry-After"] = "1"  # Unlike after `LeadershipLost`, a retry is safe.
+        return response
+    location = leader_check.directory.master_at(leader.http).url(request.path_qs)
+    return web.Response(status=307, headers={"Location": str(location)})
 
 
 async def _read_description(request: web.Request) -> str:

@@ -13,6 +13,7 @@ from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.auth import EnrollIdentity
 from master.registry.command import Command
 from master.registry.epochs import ConfirmQuorum
+from master.registry.failovers import BeginDrill
 from master.registry.jobs.command import validate_start
 from master.registry.jobs.records import JobRecord
 from master.registry.jobs.submission import SubmitJob
@@ -27,13 +28,14 @@ from trimast.auth.http_guard import Routes
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.principal import Principal, current_principal
 from trimast.model.access import Verb, validate_run
+from trimast.model.drill import DRILL_PATH
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
 from trimast.net.messages import BadMessage
 
 _CLUSTER_COMMANDS: Final = (
-    *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum),
+    *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),
     *(ScheduleMaintenance, SetMachineMode),
 )
 
@@ -166,6 +168,7 @@ MASTER_ROUTES: Final = Routes(
         ("/api/v1/scheduler(/.*)?", "", Verb.RUN),
         # The operator API also has commands, which `validate_event_access` checks.
         ("/api/v1(/.*)?", "", Verb.VIEW),
+        (DRILL_PATH, "", Verb.OPERATE),
         ("/jobs", "POST", Verb.RUN),
         ("/jobs/[^/]+", "PUT DELETE", Verb.CONTROL),
         ("/jobs(/.*)?", "GET HEAD", Verb.VIEW),

@@ -1,9 +1,9 @@
-"""A new leader's record of the failover that elected it."""
+"""A new leader's record of the failover that elected it, and an old leader's notice of a drill."""
 
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome
 from master.registry.state import RegistryState
-from trimast.model.ids import MasterId
+from trimast.model.ids import JobName, MasterId
 from trimast.model.value import Value
 
 
@@ -81,3 +81,24 @@ class RecordFailover(Command):
 
     def __str__(self) -> str:
         return f"record the failover to {self.new_leader}"
+
+
+class BeginDrill(Command):
+    """Announces that the leader is about to kill or freeze itself. Changes nothing in the registry.
+
+    Attributes:
+        freeze_s: 0 for a kill.
+        canary: The job that runs as long as the drill goes on, or "".
+    """
+
+    master_id: MasterId
+    freeze_s: int
+    canary: JobName
+
+    def apply(self, _state: RegistryState, _commit: Commit) -> Outcome:
+        return APPLIED
+
+    def __str__(self) -> str:
+        if self.freeze_s:
+            return f"drill: freeze the leader {self.master_id} for {self.freeze_s} s"
+        return f"drill: kill the leader {self.master_id}"

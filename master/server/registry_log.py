@@ -56,6 +56,8 @@ class RegistryLog:
         before it is written."""
         self.request_failed: Callable[[RecordInternalError, int], None] = lambda _record, _at: None
         """Called with a leader's record of an internal error, and the time of the record."""
+        self.observers: list[Callable[[Entry], None]] = []
+        """Called for each command that was not refused."""
         self.jobs_changed: Callable[[], None] = lambda: None
         """Called after each command about jobs."""
         self.failed: Callable[[str], None] = lambda _where: None
@@ -107,6 +109,9 @@ class RegistryLog:
             case _:
                 pass
         self.history.applied(self.state, index, entry, outcome)
+        if not isinstance(outcome, Refused):
+            for observe in self.observers:
+                observe(entry)
         if isinstance(entry.command, JobCommand):
             self.jobs_changed()
         if isinstance(entry.command, RecordInternalError):

@@ -111,7 +111,7 @@ def test_every_expression_is_answered_after_three_failovers(
         trimast("role", "set", "eng", "--dir", directory, "--weight", "2")
         trimast("submit", "--dir", directory, "--", "sleep", "1000")
         until(lambda: bool(server.ask("trimast_master_jobs_running == 1")))
-        trimast("drill", "kill-leader", "--dir", directory, "--times", "3")
+        trimast("drill", "kill-leader", "--dir", directory, "--times", "3", "--yes")
         trimast("run", "--dir", directory, "--", "true")
         until(lambda: bool(server.ask("increase(trimast_master_tasks_ended_total[1m]) > 0")))
         # A local cluster has no certificates; `test_provisioned_cluster` checks that metric.

@@ -1,62 +1,66 @@
-"""Runs drills as a user does: leaders are killed while tasks run, and no task is affected."""
+"""Runs drills as an operator does, on a local cluster and on one with certificates."""
 
 import json
+import signal
 import subprocess
 import sys
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 from tests.integration.conftest import StartCluster
+from tests.integration.joined_cluster import JoinedCluster, until
+from trimast.local.lifecycle import cluster_in
 
 pytestmark = pytest.mark.long
 
-KEYS = {
-    "kill_to_leader_s",
-    "kill_to_commit_s",
-    "kill_to_offer_s",
-    "tasks_lost",
-    "tasks_doubled",
-    "tasks_restarted",
-}
 
-
-def test_a_drill_affects_no_task(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=3, agents=2)
-    command = ["drill", "kill-leader", "--dir", str(cluster.directory), "--times", "3", "--json"]
-    done = subprocess.run(
-        [sys.executable, "-m", "trimast.cli", *command], capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    report = json.loads(done.stdout)
-    assert [set(trial) for trial in report["trials"]] == [KEYS] * 3
+def check_report(output: str, rounds: int) -> None:
+    report = json.loads(output)
     summary = report["summary"]
-    assert (summary["lost"], summary["doubled"], summary["restarted"]) == (0, 0, 0)
-    assert 0 < summary["commit_p50_s"] <= summary["commit_p99_s"]
+    assert len(report["rounds"]) == rounds
+    assert (summary["lost"], summary["duplicated"], summary["restarted"]) == (0, 0, 0)
+    assert 0 < summary["recovery_p50_s"] <= summary["recovery_p99_s"]
 
 
-@pytest.mark.parametrize("more", [[], ["--with-launcher"]])
-def test_a_drill_that_kills_agents_affects_no_task(
-    start_cluster: StartCluster, more: list[str]
+@pytest.mark.parametrize("drill", ["kill-leader", "kill-agent", "kill-agent --with-launcher"])
+def test_a_drill_of_a_local_cluster_affects_no_task(
+    start_cluster: StartCluster, drill: str
 ) -> None:
-    cluster = start_cluster(masters=1, agents=2)
-    command = [
-        "drill",
-        "kill-agent",
-        "--dir",
-        str(cluster.directory),
-        "--times",
-        "3",
-        "--json",
-        *more,
-    ]
-    done = subprocess.run(
-        [sys.executable, "-m", "trimast.cli", *command], capture_output=True, text=True, check=False
-    )
+    cluster = start_cluster(masters=3, agents=2)
+    options = ["--dir", str(cluster.directory), "--times", "3", "--json", "--yes"]
+    command = [sys.executable, "-m", "trimast.cli", "drill", *drill.split(), *options]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    report = json.loads(done.stdout)
-    assert [set(trial) for trial in report["trials"]] == [
-        {"kill_to_back_s", "tasks_lost", "tasks_doubled", "tasks_restarted"}
-    ] * 3
-    summary = report["summary"]
-    assert (summary["lost"], summary["doubled"], summary["restarted"]) == (0, 0, 0)
-    assert 0 < summary["back_p50_s"] <= summary["back_p99_s"]
+    check_report(done.stdout, 3)
+    assert len(cluster_in(cluster.directory).alive) == 5
+
+
+def test_an_operator_drills_the_cluster_of_the_login(tmp_path: Path) -> None:
+    with closing(JoinedCluster(tmp_path)) as cluster:
+        cluster.set_up("init")
+        assert "at least 3 masters" in cluster.run("drill", "kill-leader", "--yes", code=1)
+        for _ in range(2):
+            cluster.set_up("join", cluster.token("master"))
+        assert "canary job" in cluster.run("drill", "kill-leader", "--yes", code=1)
+        cluster.set_up("join", cluster.token("agent"))
+        cluster.log_in("vera", "viewer")
+        cluster.log_in("otto", "operator")
+        assert "vera" in cluster.run("kill-leader", "--yes", user="vera", code=1)
+        assert "--yes" in cluster.run("kill-leader", user="otto", code=2)
+
+        leader = cluster.leader()
+        pid = cluster.pid(leader)
+        check_report(cluster.run("kill-leader", "--yes", "--json", user="otto"), 1)
+        assert cluster.pid(leader) != pid
+        assert "drill: kill the leader" in cluster.run("audit", "--by", "otto")
+        freeze = ("drill", "freeze-leader", "--seconds", "2", "--yes", "--json")
+        check_report(cluster.run(*freeze, user="otto"), 1)
+
+        with cluster.begin("drill", "kill-leader", "--yes", "--times", "100") as endless:
+            assert until(lambda: cluster.run("audit").count("drill: kill") > 1)
+            endless.send_signal(signal.SIGINT)
+        assert endless.returncode == 130
+        assert json.loads(cluster.run("jobs", "--completed", "--json")) == []
+        assert until(lambda: "unreachable" not in cluster.run("masters"))

@@ -63,6 +63,8 @@ def ask(shared_cluster: ClusterFile) -> Ask:
 def test_answers_have_the_described_form(ask: Ask) -> None:
     ask("GET", "/health")
     ask("GET", "/ready")
+    ask("GET", "/drill")
+    assert "confirm" in ask("POST", "/drill")["error"]
     submitted = ask("POST", "/jobs", body=JOB)
     assert submitted == {"name": "described", "has_ended": False, "warnings": []}
     job = "/jobs/{name}"

@@ -25,8 +25,8 @@ from urllib.request import urlopen
 
 from master.recovery.data_directories import inspect_directory, registry_after
 from tests.integration.joined_cluster import until
+from tests.integration.long_task import TASK_SCRIPT, read_ledger
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
-from trimast.cli.local.drill_runner import TASK_SCRIPT, read_ledger
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
 from trimast.local.processes import ProcessIdentity, is_alive, stop

@@ -28,13 +28,13 @@ INTERRUPTED = 130
             "demo": ("local.demo:demo", "Kill the leader while a job runs, and verify the result."),
             "up": ("local.commands:up", "Start a local cluster."),
             "down": ("local.commands:down", "Stop the local cluster and its tasks."),
-            "kill-leader": (
-                "local.commands:kill_leader",
-                "Kill the leader of the local cluster (kill -9).",
-            ),
+            "kill-leader": ("drill.commands:kill_leader", "Kill the leading master (kill -9)."),
             "start-master": ("local.commands:start_master", "Restart one stopped master."),
             "revive": ("local.commands:revive_dead", "Restart all stopped masters and agents."),
-            "drill": ("local.drill:drill", "Measure failovers by killing masters or agents."),
+            "drill": (
+                "drill.commands:drill",
+                "Kill or freeze the leader, and verify the failover.",
+            ),
         },
         MACHINES: {
             "init": ("machines.init:init", "Create a cluster on this machine."),

@@ -57,6 +57,7 @@ def master_arguments(cluster: ClusterFile, master: Master) -> list[str]:
         *("--http-port", _port(master.http), "--grpc-port", _port(master.grpc)),
         *("--raft-port", _port(master.raft), "--peers", peers),
         *("--ready-file", str(_ready_file(cluster, master)), "--local-dir", str(cluster.directory)),
+        *("--supervisor", "self"),
         *_allow_users(cluster),
         *_settings_of(cluster),
     ]

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 from aiohttp import web
 
 from trimast.model.addresses import address_in, is_loopback, origin_of
+from trimast.model.identity import MEMBER_HOST, IdentityKind, host_name_of
 from trimast.net.http_server import json_error
 
 # With DNS rebinding, a web site makes its own name resolve to this server, so that browsers treat
@@ -70,6 +71,7 @@ def _name_in(host: str) -> str | None:
 
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+_CERTIFIED_NAMES: Final = frozenset({MEMBER_HOST, *map(host_name_of, IdentityKind)})
 _ELSEWHERE: Final = frozenset({"cross-site", "same-site"})
 
 OTHER_NAME: Final = (
@@ -109,7 +111,10 @@ class CrossSiteGuard:
         return await handler(request)
 
     def _validate(self, request: web.Request) -> str | None:
-        if not self._names.include(request.headers.get("Host", "")):
+        host = request.headers.get("Host", "")
+        # Over TLS, the client has verified that such a name is in this server's certificate.
+        is_certified = request.secure and _name_in(host) in _CERTIFIED_NAMES
+        if not is_certified and not self._names.include(host):
             return OTHER_NAME
         if "jsonp" in request.query:
             # Any web page can load a script from here, and JSONP passes the response to its

@@ -10,7 +10,10 @@ Every Python uses these functions, so that tests with one hold for the others.
 import ctypes
 import errno
 import os
-from collections.abc import Iterable, Mapping, Sequence
+import struct
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import cache
 from typing import Final
 
@@ -35,6 +38,23 @@ def pidfd_open(pid: int) -> int:
 def pidfd_send_signal(handle: int, number: int) -> None:
     """Send a signal to the process of a pidfd, or raise OSError."""
     _syscall(_PIDFD_SEND_SIGNAL, handle, number, 0, 0)
+
+
+@contextmanager
+def signal_self_after(number: int, seconds: int) -> Iterator[None]:
+    """Let the kernel signal this process after a delay, even if it is stopped. Raises OSError."""
+    library = _LIBC if hasattr(_LIBC, "timer_create") else ctypes.CDLL("librt.so.1", use_errno=True)
+    timer = ctypes.c_void_p()
+    # A `struct sigevent` has a value, the signal, and SIGEV_SIGNAL, which is 0.
+    event = ctypes.create_string_buffer(struct.pack("Pii", 0, number, 0), 64)
+    if library.timer_create(time.CLOCK_MONOTONIC, event, ctypes.byref(timer)):
+        raise OSError(ctypes.get_errno(), "cannot create a timer")
+    try:
+        if library.timer_settime(timer, 0, (ctypes.c_long * 4)(0, 0, seconds, 0), None):
+            raise OSError(ctypes.get_errno(), "cannot set a timer")
+        yield
+    finally:
+        library.timer_delete(timer)
 
 
 def bpf(command: int, attributes: bytes) -> int:

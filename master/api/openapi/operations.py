@@ -6,9 +6,18 @@ from typing import Any, Final
 from aiohttp import web
 
 from master.api.openapi.responses import SCHEMAS
-from master.api.openapi.schemas import Schema, choice, closed_object, integer, reference, string
+from master.api.openapi.schemas import (
+    Schema,
+    choice,
+    closed_object,
+    integer,
+    reference,
+    response_object,
+    string,
+)
 from master.registry.jobs.submission import JobAction
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
+from trimast.model.drill import DRILL_PATH, FREEZE_MAX_S, FREEZE_MIN_S
 from trimast.model.identity import IdentityKind
 from trimast.model.version import VERSION
 
@@ -220,6 +229,45 @@ MONITORING: Final[Mapping[str, Mapping[str, Operation]]] = {
         "get": _operation("getDescription", "This OpenAPI document.", _json({"type": "object"}))
     },
 }
+_DRILL_PARAMETERS: Final = (
+    _query(
+        "freeze_s",
+        integer(f"Freeze for at least {FREEZE_MIN_S} seconds; 0 kills instead.", 0, FREEZE_MAX_S),
+    ),
+    _query("canary", string("A job. Drills that name another are refused while it runs.")),
+)
+_DRILL_STATE: Final = response_object(
+    cluster=string("Name of the cluster."),
+    leader=string("Id of the leader."),
+    epoch=integer("Epoch of the leader.", 0),
+    obstacle=string("Why this leader cannot be drilled, or empty."),
+    quorum_risk=string("Why the other masters could lose their quorum, or empty."),
+    failover_epoch=integer("Epoch that began with the latest failover; 0 if none is known.", 0),
+    elected_ms=integer("Time from the old leader's last message to the election.", 0),
+    committed_ms=integer("Time from the old leader's last message to the first commit.", 0),
+)
+DRILLS: Final[Mapping[str, Mapping[str, Operation]]] = {
+    DRILL_PATH: {
+        "get": _leader_operation(
+            "checkDrill",
+            "Report whether a drill is safe now, and the times of the latest failover.",
+            _DRILL_STATE,
+            400,
+            parameters=_DRILL_PARAMETERS,
+        ),
+        "post": _leader_operation(
+            "beginDrill",
+            "Kill or freeze the leader right after the response, unless that is unsafe.",
+            _DRILL_STATE,
+            400,
+            409,
+            parameters=(
+                *_DRILL_PARAMETERS,
+                _query("confirm", string("Name of the cluster."), required=True),
+            ),
+        ),
+    }
+}
 WEB_UI: Final[Mapping[str, Mapping[str, Operation]]] = {
     "/": {"get": _operation("getWebPage", "The web UI.", _text("text/html"), 403)},
     "/page/{file}": {
@@ -331,7 +379,7 @@ JOINING: Final[Mapping[str, Mapping[str, Operation]]] = {
         )
     },
 }
-PATHS: Final = {**JOBS, **ROLES, **MONITORING, **WEB_UI, **JOINING}
+PATHS: Final = {**JOBS, **ROLES, **DRILLS, **MONITORING, **WEB_UI, **JOINING}
 
 
 ABOUT = """Jobs, monitoring and certificates. docs/jobs.md explains jobs.

@@ -14,7 +14,7 @@ from master.registry.agents import (
 )
 from master.registry.command import Command
 from master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
-from master.registry.failovers import Reconnection, Reconnections, RecordFailover
+from master.registry.failovers import BeginDrill, Reconnection, Reconnections, RecordFailover
 from master.registry.frameworks import (
     AdmitFramework,
     MarkFrameworkDisconnected,
@@ -174,6 +174,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     RunCronJob(JOB, 60_000),
     AdoptRules(2),
     ConfirmQuorum(),
+    BeginDrill(MasterId("m1"), 5, JobName("drill-1")),
     RecordFailover(
         epoch=2,
         old_leader=MasterId("m1"),

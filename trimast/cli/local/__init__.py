@@ -1,1 +1,1 @@
-"""Commands for the local cluster: up, down, the demo and drills."""
+"""Commands for the local cluster: up, down and the demo."""

@@ -1,4 +1,4 @@
-"""`trimast up`, `down`, `kill-leader`, `start-master`, `revive`: manage a local cluster."""
+"""`trimast up`, `down`, `start-master`, `revive`: manage a local cluster."""
 
 import json
 from collections.abc import Iterator
@@ -8,7 +8,6 @@ from pathlib import Path
 import click
 
 from trimast.auth.known_clusters import known_clusters
-from trimast.cli.connection import TIMEOUT_DEFAULT_S
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.jobs.masters import CLUSTER_VARIABLE, LOCAL
 from trimast.local.cluster_file import BadClusterFile, ClusterFile, Master
@@ -162,19 +161,7 @@ def down(directory: Path, grace_s: float, delete: bool) -> None:
     click.echo(f"{stopped} processes stopped; {data}", err=True)
 
 
-@click.command("kill-leader")
-@directory_option
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=click.FloatRange(min=0),
-    default=TIMEOUT_DEFAULT_S,
-    show_default=True,
-    metavar="SECONDS",
-    help="How long to wait for a leader.",
-)
-@json_option
-def kill_leader(directory: Path, timeout_s: float, as_json: bool) -> None:
+def kill_local_leader(directory: Path, timeout_s: float, *, as_json: bool) -> None:
     """Kill the leading master of a local cluster (kill -9) and print its id."""
     with local_cluster_errors():
         cluster = cluster_in(directory)
@@ -184,7 +171,7 @@ def kill_leader(directory: Path, timeout_s: float, as_json: bool) -> None:
     if as_json:
         print(json.dumps({"id": killed.id, "pid": killed.process.pid}))
     else:
-        print(f"{killed.id} was the leader and has been killed (pid {killed.process.pid})")
+        print(f"{killed.id} led the local cluster and was killed (pid {killed.process.pid})")
 
 
 @click.command("start-master")

@@ -31,7 +31,10 @@ def start(machine: Machine) -> dict[str, Any]:
         _chown_to_unit_user(unit, machine)
         subprocess.run(["systemctl", "enable", "--now", unit], check=True)
     else:
-        process = start_detached(machine.kind, ["--config", str(machine.settings)], machine.log)
+        arguments = ["--config", str(machine.settings)]
+        if machine.kind == "master":
+            arguments += ["--supervisor", "self"]
+        process = start_detached(machine.kind, arguments, machine.log)
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:
         ready = _ready(machine)

@@ -1,0 +1,57 @@
+"""Tells planned changes of the leader from failures."""
+
+from typing import Final
+
+from prometheus_client import CollectorRegistry, Counter
+
+from master.registry.command import Entry
+from master.registry.failovers import BeginDrill, RecordFailover
+
+DRILL_BEGINS_WITHIN_MS: Final = 30_000
+"""A later failure of a leader that has announced a drill is not that drill."""
+
+
+class LeaderChanges:
+    """Follows the drills and failovers in the log. All masters count the same changes.
+
+    Args:
+        started_at_ms: Earlier changes are not counted, since a restart replays them.
+
+    Attributes:
+        drill: The latest drill.
+        drill_at_ms: Its time, by the clock of its leader.
+        failover: The latest failover.
+    """
+
+    def __init__(self, registry: CollectorRegistry, started_at_ms: int) -> None:
+        self._started_at_ms = started_at_ms
+        self._drill_epoch = 0
+        self.drill: BeginDrill | None = None
+        self.drill_at_ms = 0
+        self.failover: RecordFailover | None = None
+        self._changes = Counter(
+            "trimast_master_leader_changes",
+            "Changes of the leader, by cause. A transfer, which includes an orderly shutdown, and "
+            "a drill are planned; a failure is not.",
+            ["cause"],
+            registry=registry,
+        )
+        for cause in ("transfer", "drill", "failure"):
+            self._changes.labels(cause)
+
+    def on_applied(self, entry: Entry) -> None:
+        command = entry.command
+        if isinstance(command, BeginDrill):
+            self.drill, self.drill_at_ms, self._drill_epoch = command, entry.at_ms, entry.epoch
+        elif isinstance(command, RecordFailover):
+            is_new = self.failover is None or self.failover.epoch != command.epoch
+            self.failover = command
+            if is_new and entry.at_ms >= self._started_at_ms:
+                self._changes.labels(self._cause_of(command)).inc()
+
+    def _cause_of(self, failover: RecordFailover) -> str:
+        if failover.is_handover:
+            return "transfer"
+        is_next = self.drill is not None and failover.epoch == self._drill_epoch + 1
+        is_soon = failover.began_at_ms - self.drill_at_ms < DRILL_BEGINS_WITHIN_MS
+        return "drill" if is_next and is_soon else "failure"

@@ -1,0 +1,35 @@
+import pytest
+
+from trimast.cli.drill.canary import Damage, Record, judge_long, judge_short
+from trimast.cli.drill.commands import nearest_rank
+
+FIRST = {0: Record(("a",), 10)}
+
+
+@pytest.mark.parametrize(
+    ("after", "running", "damage"),
+    [
+        ({0: Record(("a",), 11)}, 1, Damage()),
+        ({0: Record(("a",), 10)}, 1, Damage(lost=1)),
+        ({}, 1, Damage(lost=1)),
+        ({0: Record(("a",), 11)}, 0, Damage(lost=1)),
+        ({0: Record(("a", "b"), 20)}, 1, Damage(duplicated=1)),
+        ({0: Record(("b",), 11)}, 1, Damage(restarted=1)),
+    ],
+)
+def test_a_long_instance_must_go_on_writing_in_its_first_process(
+    after: dict[int, Record], running: int, damage: Damage
+) -> None:
+    assert judge_long(FIRST, FIRST, after, running) == damage
+
+
+def test_a_short_instance_counts_only_if_the_masters_and_its_own_record_agree() -> None:
+    assert judge_short(FIRST, 1, done=1) == Damage()
+    assert judge_short({}, 1, done=1) == judge_short(FIRST, 1, done=0) == Damage(lost=1)
+    assert judge_short({0: Record(("a", "b"))}, 1, done=1) == Damage(duplicated=1)
+    assert judge_short({0: Record(("b",), attempt=1)}, 1, done=1) == Damage(restarted=1)
+
+
+def test_a_percentile_is_one_of_the_values() -> None:
+    assert nearest_rank([3.0, 1.0, 2.0], 0.99) == 3.0
+    assert nearest_rank(range(1, 201), 0.99) == 198

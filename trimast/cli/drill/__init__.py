@@ -1,0 +1,1 @@
+"""Drills: commands that kill or freeze processes, and verify that no work is affected."""

@@ -1,0 +1,245 @@
+"""`trimast drill` and `trimast kill-leader`: cause faults, and verify that no work is affected."""
+
+import asyncio
+import json
+import math
+import shutil
+import signal
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from statistics import median
+from typing import Any, Final
+
+import click
+
+from trimast.cli.connection import CommandT, Masters, masters_options, resolve_masters
+from trimast.cli.drill.canary import START_TIMEOUT_S, Canary, Damage
+from trimast.cli.drill.faults import AgentFault, Fault, LeaderFault, Recovery
+from trimast.cli.errors import Failed, InvalidUsage, SignalReceived, run_async
+from trimast.cli.leader import job_client
+from trimast.cli.local.commands import json_option, kill_local_leader, local_cluster_errors
+from trimast.local.lifecycle import bring_down, bring_up
+from trimast.model.drill import FREEZE_MAX_S, FREEZE_MIN_S, RECOVERY_MAX_S
+
+TASKS_DEFAULT: Final = 6
+TEMPORARY_CLUSTER_RESOURCES: Final = "cpus:4;mem:2048;disk:1024"
+ROUND_MAX_S: Final = RECOVERY_MAX_S + 2 * round(START_TIMEOUT_S)
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    master: str | None
+    directory: Path | None
+    timeout_s: float
+    yes: bool
+    as_json: bool
+    times: int = 1
+    tasks: int = TASKS_DEFAULT
+    role: str | None = None
+    temporary: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Round:
+    recovery: Recovery
+    damage: Damage
+
+
+_yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+
+
+def _drill_options(command: CommandT) -> CommandT:
+    for option in (
+        json_option,
+        masters_options,
+        click.option(
+            "--temporary", is_flag=True, help="Drill a new local cluster, and delete it afterwards."
+        ),
+        _yes_option,
+        click.option("--role", help="Role of the canary jobs, for clusters with quotas."),
+        click.option(
+            "--tasks",
+            type=click.IntRange(1, 1_000),
+            default=TASKS_DEFAULT,
+            show_default=True,
+            help="Number of instances of each canary job.",
+        ),
+        click.option(
+            "--times",
+            type=click.IntRange(1, 10_000),
+            default=1,
+            show_default=True,
+            help="Number of rounds. The cluster recovers completely between them.",
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+@click.group()
+def drill() -> None:
+    """Kill or freeze processes of your cluster, and verify that no work is lost or duplicated."""
+
+
+@drill.command("kill-leader")
+@_drill_options
+def drill_kill_leader(**options: Any) -> None:
+    """Kill the leading master (kill -9), and wait until its supervisor has restarted it.
+
+    The cluster refuses unless all masters are ready. Exits with 0 only if the canary jobs prove
+    that nothing was lost, duplicated or restarted.
+    """
+    _run(Options(**options), lambda masters: LeaderFault(masters, 0))
+
+
+@drill.command("freeze-leader")
+@click.option(
+    "--seconds", type=click.IntRange(FREEZE_MIN_S, FREEZE_MAX_S), default=5, show_default=True
+)
+@_drill_options
+def freeze_leader(seconds: int, **options: Any) -> None:
+    """Freeze the leading master (SIGSTOP) for some seconds. Otherwise like kill-leader."""
+    _run(Options(**options), lambda masters: LeaderFault(masters, seconds))
+
+
+@drill.command("kill-agent")
+@click.option(
+    "--with-launcher",
+    is_flag=True,
+    help="Also kill the agent's launcher, the parent process of its tasks.",
+)
+@_drill_options
+def kill_agent(with_launcher: bool, **options: Any) -> None:
+    """Kill a random agent of a local cluster (kill -9), and restart it."""
+    _run(Options(**options), lambda masters: AgentFault(masters, with_launcher=with_launcher))
+
+
+@click.command("kill-leader")
+@_yes_option
+@masters_options
+@json_option
+def kill_leader(**given: Any) -> None:
+    """Kill the leading master (kill -9).
+
+    In a cluster from `trimast up`, it stays down until `trimast revive`. In any other cluster, this
+    is one round of `trimast drill kill-leader`.
+    """
+    options = Options(**given)
+    directory = resolve_masters(options.master, options.directory, options.timeout_s).directory
+    if directory is None:
+        _run(options, lambda masters: LeaderFault(masters, 0))
+    else:
+        kill_local_leader(directory, options.timeout_s, as_json=options.as_json)
+
+
+def _run(options: Options, new_fault: Callable[[Masters], Fault]) -> None:
+    rounds: list[Round] = []
+    with local_cluster_errors(), _choose_cluster(options) as masters:
+        fault = new_fault(masters)
+        action = run_async(lambda: fault.check(""))
+        action += " once" if options.times == 1 else f" {options.times} times"
+        _confirm(action, is_confirmed=options.yes or options.temporary)
+        run_async(lambda: _drill(masters, fault, options, rounds))
+    total = sum((each.damage for each in rounds), Damage())
+    stages = {
+        stage: [each.recovery.seconds[stage] for each in rounds]
+        for stage in rounds[0].recovery.seconds
+    }
+    if options.as_json:
+        print(json.dumps(_to_json(action, rounds, stages, total), indent=2))
+    else:
+        print(f"{action}: {len(rounds)} of {options.times} rounds done")
+        for stage, values in stages.items():
+            p50_s, p99_s = median(values), nearest_rank(values, 0.99)
+            print(f"  time to {stage:8}  p50 {p50_s:.3f} s   p99 {p99_s:.3f} s")
+        print(f"  tasks {total}")
+    if total:
+        raise Failed(f"tasks were affected: {total}; see: trimast jobs --completed")
+
+
+@contextmanager
+def _choose_cluster(options: Options) -> Iterator[Masters]:
+    if not options.temporary:
+        yield resolve_masters(options.master, options.directory, options.timeout_s)
+        return
+    if options.master or options.directory:
+        raise InvalidUsage("--temporary cannot be combined with --master or --dir")
+    directory = Path(tempfile.mkdtemp(prefix="trimast-drill-"))
+    try:
+        run_async(lambda: bring_up(directory, resources=TEMPORARY_CLUSTER_RESOURCES))
+        try:
+            yield resolve_masters(None, directory, options.timeout_s)
+        finally:
+            bring_down(directory)
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+def _confirm(action: str, *, is_confirmed: bool) -> None:
+    if is_confirmed:
+        click.echo(f"This drill will {action}.", err=True)
+    elif not sys.stdin.isatty():
+        raise InvalidUsage(f"this drill would {action}; without a terminal, confirm it with --yes")
+    elif not click.confirm(f"This drill will {action}. Continue?", err=True):
+        raise Failed("the drill was not confirmed, so nothing was done")
+
+
+async def _drill(masters: Masters, fault: Fault, options: Options, rounds: list[Round]) -> None:
+    """Run the rounds until one affects a task, and remove the canary whatever happens."""
+    task, is_terminated = asyncio.current_task(), asyncio.Event()
+    assert task is not None
+
+    def terminate() -> None:
+        is_terminated.set()
+        task.cancel()
+
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            asyncio.get_running_loop().add_signal_handler(number, terminate)
+    async with job_client(masters) as client:
+        canary = Canary(client, options.tasks, options.role, (options.times + 1) * ROUND_MAX_S)
+        try:
+            await canary.start()
+            while len(rounds) < options.times and not any(each.damage for each in rounds):
+                await canary.begin_round()
+                recovery = await fault.cause(canary.name)
+                rounds.append(Round(recovery, await canary.verify()))
+                click.echo(_format_round(len(rounds), rounds[-1]), err=True)
+        except asyncio.CancelledError:
+            if is_terminated.is_set():
+                raise SignalReceived from None
+            raise
+        finally:
+            await canary.remove(keep_records=any(each.damage for each in rounds))
+
+
+def _format_round(number: int, done: Round) -> str:
+    times = "  ".join(f"{stage} {value:.3f} s" for stage, value in done.recovery.seconds.items())
+    return f"{number:4}  {done.recovery.target}  {times}  tasks {done.damage}"
+
+
+def _to_json(
+    action: str, rounds: Sequence[Round], stages: dict[str, list[float]], total: Damage
+) -> dict[str, Any]:
+    summary: dict[str, float] = asdict(total)
+    for stage, values in stages.items():
+        summary[f"{stage}_p50_s"] = round(median(values), 6)
+        summary[f"{stage}_p99_s"] = nearest_rank(values, 0.99)
+    rows = [
+        {
+            "target": each.recovery.target,
+            **{f"{stage}_s": value for stage, value in each.recovery.seconds.items()},
+            **asdict(each.damage),
+        }
+        for each in rounds
+    ]
+    return {"drill": action, "rounds": rows, "summary": summary}
+
+
+def nearest_rank(values: Sequence[float], part: float) -> float:
+    """Return the nearest-rank percentile, which the fraction `part` of values do not exceed."""
+    return sorted(values)[max(0, math.ceil(part * len(values)) - 1)]
