@@ -61,8 +61,8 @@ def start(config: MasterConfig) -> None:
     except _CORRUPTION_ERRORS as error:
         _exit_with_error(
             f"{config.data_dir}: {error}. Keep this directory. If other masters are running, start "
-            "this one with an empty directory: it catches up by itself. If not: trimast recover or "
-            "trimast restore"
+            "this one with an empty directory: it catches up by itself. If not: trimast recover, "
+            "or restore a backup"
         )
 
 

@@ -8,7 +8,14 @@ from typing import Final
 import structlog
 from prometheus_client import CollectorRegistry
 
-from master.api.backups import BackupSender, LogPosition
+from master.api.backup_routes import BackupRoutes
+from master.api.backups import (
+    BackupScheduler,
+    BackupSender,
+    BackupSource,
+    LogPosition,
+    add_backup_metrics,
+)
 from master.api.cluster_service import ClusterService
 from master.api.content_service import ContentService, sync_content_periodically
 from master.api.content_store import ContentStore
@@ -35,6 +42,7 @@ from master.mesos.scheduler_service import SchedulerService
 from master.mesos.zookeeper import LeaderPublisher
 from master.metrics.counters import MasterMetrics
 from master.metrics.gauges import StateCollector
+from master.recovery.archive import CONTENT_DIRECTORY
 from master.server.agent_service import AgentService
 from master.server.failover_recorder import FailoverRecorder
 from master.server.health import add_health_routes
@@ -134,6 +142,7 @@ async def run_master(config: MasterConfig) -> None:
     # Set this after the start, so that restoring the master's own snapshot does not trigger it.
     registry_log.replaced = lambda index: access.record_snapshot(index, wall_ms())
     access.revoked = replicated_log.close_revoked_sessions
+    access.knows_all_masters = lambda: leadership.leader is not None
     directory = PeerDirectory(
         own_id,
         named_masters(config),
@@ -141,13 +150,15 @@ async def run_master(config: MasterConfig) -> None:
         access.identity,
     )
     leader_check = LeaderCheck(leadership, directory, replicated_log)
-    backup_sender = BackupSender(
-        config.cluster,
-        leader_check,
-        registry_log,
+    backup_source = BackupSource(
+        config,
+        registry_log.state,
         lambda: _position(replicated_log),
-        prometheus,
+        None if access.signer is None else access.signer.registry_key,
+        leadership,
     )
+    backup_sender = BackupSender(backup_source)
+    add_backup_metrics(prometheus, registry_log.state)
     operator_requests = OperatorRequests()
     cluster = ClusterService(leader_check, registry_log, backup_sender, operator_requests)
     failovers = FailoverRecorder(
@@ -200,7 +211,7 @@ async def run_master(config: MasterConfig) -> None:
     job_requests, waits = JobRequests(operator_requests), JobWaiters(registry_log.state)
     registry_log.jobs_changed = waits.changed
     content = ContentStore(
-        config.data_dir / "content",
+        config.data_dir / CONTENT_DIRECTORY,
         2 * config.disk_reserve_bytes,
         lambda: registry_log.state.jobs.records,
     )
@@ -236,6 +247,9 @@ async def run_master(config: MasterConfig) -> None:
         leader_changes,
         supervision,
         replicated_log.peers,
+    ).mount(app)
+    BackupRoutes(
+        config, registry_log.state, leader_check, operator_requests, access.unknown_identities
     ).mount(app)
     addresses = AddressReader(registry_log.state, replicated_log)
     ServiceRoutes(addresses).mount(app)
@@ -307,6 +321,9 @@ async def run_master(config: MasterConfig) -> None:
             background_tasks.append(
                 start_critical_task(persist_members(config.identity, directory))
             )
+        if config.backup_dir is not None:
+            scheduler = BackupScheduler(backup_source, config.backup_dir.absolute())
+            background_tasks.append(start_critical_task(scheduler.run()))
         if config.zookeeper_port is not None:
             background_tasks.append(start_critical_task(publisher.run()))
         await stopped.wait()

@@ -89,6 +89,15 @@ class MasterConfig:
     """Size of the log that triggers a snapshot and compaction. At least 65536."""
     disk_reserve_bytes: int = 64 * 1024 * 1024
     """Refuse new log entries while less disk space than this is free; 0 disables the check."""
+    backup_dir: Path | None = None
+    """Directory into which this master writes scheduled backups while it leads.
+
+    `trimast init` and `trimast join` set it. Without it, no backups are scheduled.
+    """
+    backup_interval_ms: int = 3_600_000
+    """Interval between scheduled backups. At least 1000."""
+    backups_kept: int = 24
+    """Number of scheduled backups to keep in backup_dir. Older ones are deleted."""
     offer_timeout_ms: int = 30_000
     """How long a framework may hold an offer before it is rescinded. At least 1000."""
     agent_ping_ms: int = 2_000
@@ -196,6 +205,8 @@ class MasterConfig:
             ("election_timeout_max_ms", self.election_timeout_min_ms + 1),
             ("snapshot_after_bytes", 65_536),
             ("disk_reserve_bytes", 0),
+            ("backup_interval_ms", 1_000),
+            ("backups_kept", 1),
             ("offer_timeout_ms", 1_000),
             ("agent_ping_ms", 50),
             ("agent_timeout_ms", 2 * self.agent_ping_ms),

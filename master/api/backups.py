@@ -1,9 +1,14 @@
-"""Streams backups to operators, while the registry keeps changing."""
+"""Makes backups while the registry keeps changing: for operators, and on a schedule."""
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Iterator
+import re
+import shutil
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any, Final
 
 import grpc.aio
@@ -11,20 +16,30 @@ import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from master.api.listings import StreamedReplies, write
-from master.registry.snapshot import RegistrySnapshot
+from master.config import MasterConfig
+from master.leader.events import CommandRequested
+from master.recovery.archive import ArchiveWriter, format_incomplete
+from master.registry.backups import RecordBackup, RecordBackupFailure
+from master.registry.command import Command
+from master.registry.snapshot import RegistrySnapshot, capture
+from master.registry.state import RegistryState
 from master.registry.summary import count
-from master.server.leader_check import LeaderCheck
-from master.server.registry_log import CapturedRegistry, RegistryLog
+from master.server.grpc_status import abort
+from master.server.leadership import Leadership
 from protos.trimast.v1 import cluster_pb2
 from replication.membership import Configuration
-from replication.recovery.backup_file import BackupHeader, backup_parts
-from trimast.process.clock import wall_ms
+from replication.recovery.backup_file import BackupHeader, BackupRefused, write_backup
+from trimast.model.ids import MasterId
+from trimast.process.clock import monotonic_ms, wall_ms
 
 log = structlog.get_logger()
 
 BACKUPS_MAX: Final = 2
 """The maximum number of concurrent backups. Each backup keeps replaced records in memory."""
 PART_BYTES_MAX: Final = 256 * 1024
+CHECK_EVERY_S: Final = 1.0
+RETRY_MS: Final = 60_000
+"""The longest delay after a scheduled backup has failed."""
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -42,31 +57,47 @@ class LogPosition:
     configuration: Configuration
 
 
-class BackupSender:
-    """Streams backups of the registry to operators.
+@dataclass(frozen=True, slots=True)
+class BackupSource:
+    """The parts of a master that a backup is made from.
 
-    Args:
+    Attributes:
         position: Returns the current log position of the registry.
+        seal_key: The key that unseals the authority, or None.
     """
 
-    def __init__(
-        self,
-        cluster_id: str,
-        leader_check: LeaderCheck,
-        registry_log: RegistryLog,
-        position: Callable[[], LogPosition],
-        registry: CollectorRegistry,
-    ) -> None:
-        self._cluster_id = cluster_id
-        self._leader_check = leader_check
-        self._registry_log = registry_log
-        self._position = position
-        self._last_backup = Gauge(
-            "trimast_master_last_backup_timestamp_seconds",
-            "When this master sent its last complete backup, in seconds since 1970; 0 if it has "
-            "sent none since its start.",
-            registry=registry,
+    config: MasterConfig
+    registry: RegistryState
+    position: Callable[[], LogPosition]
+    seal_key: bytes | None
+    leadership: Leadership
+
+    async def begin(self) -> tuple[BackupHeader, RegistrySnapshot, ArchiveWriter]:
+        """Capture the registry. Raises BackupRefused."""
+        # Both calls run in one event loop iteration, so the position matches the captured state.
+        position, snapshot = self.position(), capture(self.registry)
+        header = BackupHeader(
+            self.config.cluster,
+            position.configuration,
+            position.index,
+            position.term,
+            wall_ms(),
+            self.config.id,
+            (await asyncio.to_thread(count, snapshot)).as_fields(),
         )
+        writer = ArchiveWriter(header, snapshot, self.seal_key, self.config.data_dir)
+        return header, snapshot, writer
+
+    def record(self, command: Command) -> None:
+        """Propose a command, unless this master has lost its leadership."""
+        self.leadership.submit(CommandRequested(0, command))
+
+
+class BackupSender:
+    """Streams backups to operators."""
+
+    def __init__(self, source: BackupSource) -> None:
+        self._source = source
         self._replies = StreamedReplies("backups", BACKUPS_MAX)
 
     async def send(self, context: _Context, *, leading: bool) -> None:
@@ -76,27 +107,31 @@ class BackupSender:
             leading: Whether a quorum has just confirmed that this master is the leader.
         """
         async with self._replies.one_reply(context):
-            await self._send(context, leading=leading)
+            try:
+                await self._send(context, leading=leading)
+            except TimeoutError:
+                raise  # The client reads too slowly.
+            except (BackupRefused, OSError) as error:
+                await abort(context, grpc.StatusCode.INTERNAL, f"cannot make a backup: {error}")
 
     async def _send(self, context: _Context, *, leading: bool) -> None:
-        # Both calls run in one event loop iteration, so the position matches the captured state.
-        position = self._position()
-        snapshot = self._registry_log.capture().snapshot
+        header, snapshot, writer = await self._source.begin()
         head = cluster_pb2.BackupHead(
-            cluster_id=self._cluster_id,
-            master_id=self._leader_check.directory.own_id,
+            cluster_id=header.cluster_id,
+            master_id=header.made_by,
             leading=leading,
-            index=position.index,
-            term=position.term,
+            index=header.index,
+            term=header.term,
             epoch=snapshot.epoch,
             agents=len(snapshot.agents),
             frameworks=len(snapshot.frameworks),
             tasks=len(snapshot.tasks),
+            is_encrypted=bool(writer.recipient),
         )
         await write(context, cluster_pb2.BackupReply(head=head))
         digest = hashlib.sha256()
         size_bytes = 0
-        parts = self._parts(position, snapshot)
+        parts = writer.parts()
         while part := await asyncio.to_thread(next, parts, b""):
             digest.update(part)
             size_bytes += len(part)
@@ -104,18 +139,102 @@ class BackupSender:
                 data = part[at : at + PART_BYTES_MAX]
                 await write(context, cluster_pb2.BackupReply(data=data))
         end = cluster_pb2.BackupEnd(size_bytes=size_bytes, sha256=digest.digest())
+        if writer.incomplete_jobs:
+            end.error = format_incomplete(writer.incomplete_jobs)
         await write(context, cluster_pb2.BackupReply(end=end))
-        self._last_backup.set_to_current_time()
-        log.info("backup_sent", index=position.index, size_bytes=size_bytes)
+        if leading and not end.error:
+            self._source.record(RecordBackup(MasterId(header.made_by), writer.recipient))
+        log.info("backup_sent", index=header.index, size_bytes=size_bytes)
 
-    def _parts(self, position: LogPosition, snapshot: RegistrySnapshot) -> Iterator[bytes]:
-        header = BackupHeader(
-            self._cluster_id,
-            position.configuration,
-            position.index,
-            position.term,
-            wall_ms(),
-            self._leader_check.directory.own_id,
-            count(snapshot).as_fields(),
-        )
-        yield from backup_parts(header, CapturedRegistry(snapshot).chunks())
+
+class BackupScheduler:
+    """Writes a backup whenever this master leads and the cluster's last one is old enough."""
+
+    def __init__(self, source: BackupSource, directory: Path) -> None:
+        self._source = source
+        self._config = source.config
+        self._directory = directory
+        self._not_before_ms = 0
+        self._tried_recipient = ""
+        self._is_stopped = False
+
+    async def run(self) -> None:
+        """Take backups until cancelled."""
+        try:
+            while True:
+                await asyncio.sleep(CHECK_EVERY_S)
+                await self.back_up_if_due(wall_ms(), monotonic_ms())
+        finally:
+            self._is_stopped = True
+
+    async def back_up_if_due(self, calendar_ms: int, now_ms: int) -> None:
+        registry, interval_ms = self._source.registry, self._config.backup_interval_ms
+        backups, own_id = registry.backups, MasterId(self._config.id)
+        # A last backup in the future was recorded by a master whose clock was wrong.
+        is_recent = abs(calendar_ms - backups.scheduled_at_ms) < interval_ms
+        is_early = now_ms < self._not_before_ms and backups.recipient == self._tried_recipient
+        is_founding = self._source.seal_key is not None and not registry.access.has_authority
+        if self._source.leadership.leader is None or is_recent or is_early or is_founding:
+            return
+        self._not_before_ms = now_ms + min(interval_ms, RETRY_MS)
+        self._tried_recipient = backups.recipient
+        try:
+            header, _, writer = await self._source.begin()
+            path = await asyncio.to_thread(self._write, header, writer)
+        except (BackupRefused, OSError) as error:
+            log.error("backup_failed", directory=str(self._directory), error=str(error))
+            self._source.record(RecordBackupFailure(own_id, str(error)))
+            return
+        log.info("backup_written", path=str(path), index=header.index)
+        self._source.record(RecordBackup(own_id, writer.recipient, str(path)))
+
+    def _write(self, header: BackupHeader, writer: ArchiveWriter) -> Path:
+        """Write the backup, and then delete the oldest ones. This blocks."""
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._delete_oldest(".backup.partial", kept=0)
+        made = datetime.fromtimestamp(header.made_at_ms / 1000, UTC)
+        path = self._directory / f"{header.cluster_id}-{made:%Y%m%dT%H%M%SZ}.backup"
+        write_backup(path, writer.parts(), overwrite=True, on_progress=self._check_progress)
+        if writer.incomplete_jobs:
+            # Keep the newest of these, but do not let them displace complete backups.
+            path.replace(path.with_name(f"{header.cluster_id}-incomplete.backup"))
+            raise BackupRefused(format_incomplete(writer.incomplete_jobs))
+        self._delete_oldest(".backup", kept=self._config.backups_kept - 1, spared=path)
+        return path
+
+    def _check_progress(self, _size_bytes: int) -> None:
+        if self._is_stopped:
+            raise BackupRefused("the master is stopping")
+        # The directory usually shares its disk with the log, which must not run out of space.
+        if shutil.disk_usage(self._directory).free < 2 * self._config.disk_reserve_bytes:
+            raise BackupRefused(
+                f"the disk of {self._directory} is almost full; free some space, lower "
+                "backups_kept, or change backup_dir"
+            )
+
+    def _delete_oldest(self, suffix: str, *, kept: int, spared: Path | None = None) -> None:
+        """Delete all but the newest files that a scheduler of this cluster has named."""
+        name = re.compile(rf"{re.escape(self._config.cluster)}-\d{{8}}T\d{{6}}Z{re.escape(suffix)}")
+        found = [path for path in self._directory.iterdir() if name.fullmatch(path.name)]
+        for path in sorted(set(found) - {spared or self._directory}, reverse=True)[kept:]:
+            with suppress(FileNotFoundError):  # Masters may share the directory.
+                path.unlink()
+
+
+def add_backup_metrics(prometheus: CollectorRegistry, registry: RegistryState) -> None:
+    Gauge(
+        "trimast_master_last_backup_timestamp_seconds",
+        "When the cluster made its last complete backup, scheduled or requested, in seconds since "
+        "1970; 0 if it has made none since it was created or restored.",
+        registry=prometheus,
+    ).set_function(lambda: registry.backups.made_at_ms / 1000)
+    Gauge(
+        "trimast_master_backup_failing",
+        "1 if the last scheduled backup has failed; GET /backups has the reason.",
+        registry=prometheus,
+    ).set_function(lambda: bool(registry.backups.error))
+    Gauge(
+        "trimast_master_restore_hold",
+        "1 while the work of a restored cluster waits for `trimast hold release`.",
+        registry=prometheus,
+    ).set_function(lambda: registry.restore.is_held)

@@ -77,7 +77,7 @@ class ContentReferences:
 async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
     references = ContentReferences()
     for number, job in enumerate(list(jobs.values())):
-        for sha256 in _content_of(job):
+        for sha256 in content_of(job):
             latest_ms = references.submitted_ms.get(sha256, 0)
             references.submitted_ms[sha256] = max(latest_ms, job.submitted_at_ms)
             if job.ended_at_ms is None:
@@ -87,7 +87,8 @@ async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReference
     return references
 
 
-def _content_of(job: JobRecord) -> Iterator[str]:
+def content_of(job: JobRecord) -> Iterator[str]:
+    """Yield the SHA-256 of each stored file that the job may need."""
     for info in (job.info, *([] if job.good is None else [job.good.info])):
         for uri in info.template.command.uris:
             if uri.source == STORED_FILE_URI and uri.checksum is not None:

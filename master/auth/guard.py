@@ -29,7 +29,9 @@ from master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from master.registry.auth_state import AccessState
+from master.registry.auth_state import AccessState, IdentityKey
+from master.registry.backups import SetRecoveryKey
+from master.registry.collections import keep_newest
 from master.registry.command import Entry
 from master.registry.outcome import Outcome
 from trimast.auth.access_log import AccessLog
@@ -52,6 +54,7 @@ if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not imp
 log = structlog.get_logger()
 
 _CHANGES_OF_AUTHORITY: Final = (CreateAuthority, RotateAuthority, SwitchAuthority, FinishRotation)
+UNKNOWN_IDENTITIES_MAX: Final = 1_000
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
@@ -70,6 +73,9 @@ class MasterAccess:
         client_calls: The number of open calls of each user.
         users: The local users who may connect.
         revoked: Called when an identity is revoked.
+        knows_all_masters: Returns whether this master's registry is current, as a leader's is.
+        unknown_identities: The latest identities that were refused although the authority has
+            signed their certificates, oldest first.
 
     Raises:
         TlsFilesRefused, CredentialsRefused, UnknownUser: The settings or their files are invalid.
@@ -96,6 +102,8 @@ class MasterAccess:
         self.access_log = AccessLog(config.data_dir)
         self.client_calls = ClientCalls(config.user_calls_max)
         self.revoked: Callable[[], None] = lambda: None
+        self.knows_all_masters: Callable[[], bool] = lambda: False
+        self.unknown_identities: Final[dict[IdentityKey, None]] = {}
         self._access = access
         self._seal: Seal | None = None
         self._identifier: Identifier | None = None
@@ -113,7 +121,9 @@ class MasterAccess:
             unpack_identity(self._config.join, directory)
         self.identity = OwnIdentity(directory)
         self._identifier = Identifier(
-            self.cluster, _RegistryIdentities(self._access), now=lambda: datetime.now(UTC)
+            self.cluster,
+            _RegistryIdentities(self._access, self.unknown_identities),
+            now=lambda: datetime.now(UTC),
         )
         if (directory / SEAL_FILE).exists():
             self._seal = Seal.in_directory(directory)
@@ -183,10 +193,16 @@ class MasterAccess:
             asyncio.get_running_loop().call_soon(self.refresh_certificate)
 
     def is_revoked_master(self, certificate: bytes) -> bool:
-        """Return whether a master's DER-encoded certificate has been revoked."""
+        """Return whether a master's DER-encoded certificate has been revoked.
+
+        A restore cannot revoke the masters that joined after the backup, so the leader also refuses
+        keys that it does not know.
+        """
         from trimast.auth.certificates import key_digest_in
 
-        return key_digest_in(certificate) in self._access().revoked_masters
+        access, key = self._access(), key_digest_in(certificate)
+        is_unknown = access.has_authority and key not in access.names_of_keys
+        return key in access.revoked_masters or (is_unknown and self.knows_all_masters())
 
     async def start_grpc(self, server: grpc.aio.Server) -> int:
         """Start the server with this master's certificate, and return its port.
@@ -265,11 +281,16 @@ class MasterAccess:
 class _RegistryIdentities:
     """A `KnownIdentities` that follows `AccessState`, which a snapshot restore replaces."""
 
-    def __init__(self, access: Callable[[], AccessState]) -> None:
+    def __init__(self, access: Callable[[], AccessState], unknown: dict[IdentityKey, None]) -> None:
         self._access = access
+        self._unknown = unknown
 
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
-        return self._access().knows(kind, name, key)
+        is_known = self._access().knows(kind, name, key)
+        if not is_known:
+            self._unknown[kind, name] = None
+            keep_newest(self._unknown, UNKNOWN_IDENTITIES_MAX)
+        return is_known
 
     def grant_of(self, client: str) -> Grant | None:
         return self._access().grant_of(client)
@@ -299,6 +320,8 @@ async def bootstrap_authority(
         initial.authority, initial.identities, admin, initial.tokens, initial.viewers
     )
     while not access().has_authority:
+        if initial.recovery_recipient:
+            submit(CommandRequested(0, SetRecoveryKey(initial.recovery_recipient), by=admin))
         submit(CommandRequested(0, command, by=admin))
         await asyncio.sleep(RETRY_S)
     with suppress(OSError):  # The directory may be read-only, as in a container.

@@ -173,7 +173,9 @@ class JoinRoutes:
         known = self._access().names_of_keys.get(payload["key"])
         if known is None:
             raise _Refusal(
-                403, "this cluster does not know the key: it was revoked or never enrolled"
+                403,
+                "this cluster does not know the key: it was revoked or never enrolled, or is newer "
+                "than the backup from which the cluster was restored",
             )
         return known
 

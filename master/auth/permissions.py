@@ -11,6 +11,7 @@ from master.leader.effects import CloseFrameworkStream
 from master.leader.events import FrameworkSubscribed, LeaderEvent
 from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.auth import EnrollIdentity
+from master.registry.backups import ReleaseHold
 from master.registry.command import Command
 from master.registry.epochs import ConfirmQuorum
 from master.registry.failovers import BeginDrill
@@ -36,7 +37,7 @@ from trimast.net.messages import BadMessage
 
 _CLUSTER_COMMANDS: Final = (
     *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),
-    *(ScheduleMaintenance, SetMachineMode),
+    *(ScheduleMaintenance, SetMachineMode, ReleaseHold),
 )
 
 
@@ -173,6 +174,9 @@ MASTER_ROUTES: Final = Routes(
         ("/jobs/[^/]+", "PUT DELETE", Verb.CONTROL),
         ("/jobs(/.*)?", "GET HEAD", Verb.VIEW),
         ("/v1/services?(/.*)?|/v2/apps/?", "GET HEAD", Verb.VIEW),
+        ("/(backups|hold)", "GET HEAD", Verb.VIEW),
+        ("/backups/key", "PUT", Verb.ADMIN),
+        ("/hold", "DELETE", Verb.OPERATE),
         ("/roles/.+", "PUT DELETE", Verb.ADMIN),
         ("/(un)?reserve(/.*)?", "", Verb.CONTROL),
         ("/((create|destroy)-volumes|teardown)(/.*)?", "", Verb.CONTROL),

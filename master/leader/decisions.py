@@ -29,6 +29,7 @@ from master.leader.jobs.rolling_updates import on_job_submitted
 from master.leader.jobs.starts import on_instances_started, update_jobs
 from master.leader.jobs.stops import on_instances_stopped, on_job_action_decided
 from master.leader.operator_commands import on_operators_conversion_decided
+from master.leader.restore_hold import on_hold_released
 from master.leader.roles import apply_role_changes, validate_role_limits
 from master.leader.state import LeaderState
 from master.registry.agents import (
@@ -39,6 +40,7 @@ from master.registry.agents import (
     TrustAgent,
 )
 from master.registry.auth import AccessCommand
+from master.registry.backups import ReleaseHold
 from master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
 from master.registry.jobs.cron import RunCronJob
 from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
@@ -157,6 +159,9 @@ def on_command_decided(
             return []
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)
+        case ReleaseHold() as command:
+            on_hold_released(state, command, now_ms)
+            return _respond_to_operator(event)
         case SetRoles() as command:
             followed = (
                 [] if isinstance(outcome, Refused) else apply_role_changes(state, command, now_ms)

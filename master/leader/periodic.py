@@ -35,3 +35,4 @@ class PeriodicTask(IntEnum):
     REMOVE_AGENTS = auto()
     COUNT_PAST_USAGE = auto()
     REVOKE_PREFETCHES = auto()
+    RESOLVE_DIFFERENCES = auto()

@@ -8,7 +8,7 @@ from typing import Any, NewType
 
 from trimast.model.agent import AgentInfo, BrokenGpu
 from trimast.model.agent_link import LinkId
-from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
+from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
 
 
 class LinkStage(Enum):
@@ -35,6 +35,8 @@ class AgentLink:
         is_new: Whether it has just been assigned its id.
         can_bridge: Whether tasks without an image can have their own IP address there.
         broken_gpus: The broken GPUs that it last reported.
+        unknown_tasks, missing_tasks: The fences of the tasks that only the agent has, and of those
+            that only the registry has, while the hold after a restore leaves them alone.
     """
 
     link_id: LinkId
@@ -51,6 +53,8 @@ class AgentLink:
     is_new: bool = False
     can_bridge: bool = False
     broken_gpus: tuple[BrokenGpu, ...] = ()
+    unknown_tasks: dict[TaskKey, int] = field(default_factory=dict)
+    missing_tasks: dict[TaskKey, int] = field(default_factory=dict)
 
 
 @dataclass(slots=True)

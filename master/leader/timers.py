@@ -26,6 +26,7 @@ from master.leader.jobs.rolling_updates import advance_rolling_updates
 from master.leader.jobs.starts import place_instances, retry_instances
 from master.leader.jobs.stops import replace_lost_instances, stop_instances
 from master.leader.periodic import PeriodicTask
+from master.leader.restore_hold import resolve_differences
 from master.leader.roles import count_past_usage
 from master.leader.state import LeaderState
 from master.registry.frameworks import RemoveFramework
@@ -98,6 +99,9 @@ def remove_absent_frameworks(state: LeaderState, now_ms: int) -> list[LeaderEffe
     overdue = [f for f, due_ms in removed_at_ms.items() if due_ms <= now_ms]
     effects: list[LeaderEffect] = []
     for framework_id in overdue:
+        oldest = next(state.registry.tasks_of_framework(framework_id), None)
+        if oldest is not None and state.registry.restore.protects(oldest):
+            continue
         del removed_at_ms[framework_id]
         framework = state.registry.frameworks.get(framework_id)
         if framework is not None:
@@ -154,4 +158,5 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.REMOVE_AGENTS: remove_agents,
     PeriodicTask.COUNT_PAST_USAGE: count_past_usage,
     PeriodicTask.REVOKE_PREFETCHES: revoke_overdue_prefetches,
+    PeriodicTask.RESOLVE_DIFFERENCES: resolve_differences,
 }

@@ -7,15 +7,19 @@ from typing import Any
 
 import click
 
-from master.recovery.backup import back_up_directory, restore_command, verify_backup
-from master.recovery.data_directories import inspect_directory
+from master.recovery.archive import format_incomplete
+from master.recovery.backup import back_up_directory, open_backup
+from master.recovery.data_directories import Failed, inspect_directory
 from master.recovery.description import (
     backup_fields,
     backup_lines,
     directory_fields,
     directory_lines,
 )
+from master.recovery.encryption import key_option
 from master.recovery.quorum_loss import apply_command, plan_command
+from master.recovery.restore import first_master_command, restore_command
+from master.registry.summary import format_counts
 
 INTERRUPTED = 130
 
@@ -29,15 +33,19 @@ def cli() -> None:
 @click.argument("path", type=click.Path(path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @click.option("--backup", "is_backup", is_flag=True, hidden=True)
-def inspect(path: Path, as_json: bool, is_backup: bool) -> None:
+@key_option
+def inspect(path: Path, as_json: bool, is_backup: bool, key_file: str) -> None:
     """Show what a master's data directory holds and what is damaged in it, or check a backup.
 
     Changes nothing, so it can be used on a copy, a read-only disk or the directory of a running
-    master. Exit code 1 if no master would start from it, or if the backup is damaged.
+    master. Exit code 1 if no master would start from it, or if a restore would lack anything.
     """
     if is_backup or path.is_file():
-        fields = backup_fields(str(path), verify_backup(path))
+        with open_backup(path, key_file) as verified:
+            fields = backup_fields(str(path), verified)
         _print(fields, backup_lines(fields), as_json=as_json)
+        if verified.incomplete_jobs:
+            raise Failed(format_incomplete(verified.incomplete_jobs))
         return
     fields = directory_fields(inspect_directory(path))
     _print(fields, directory_lines(fields), as_json=as_json)
@@ -49,11 +57,17 @@ def inspect(path: Path, as_json: bool, is_backup: bool) -> None:
 @click.option("--data-dir", required=True, type=click.Path(path_type=Path))
 @click.option("--out", required=True, type=click.Path(path_type=Path))
 @click.option("--force", is_flag=True)
-def backup(data_dir: Path, out: Path, force: bool) -> None:
+@click.option("--identity", type=click.Path(path_type=Path))
+def backup(data_dir: Path, out: Path, force: bool, identity: Path | None) -> None:
     """Make a backup from the data directory of a stopped master."""
-    back_up_directory(inspect_directory(data_dir), out, overwrite=force)
-    fields = backup_fields(str(out), verify_backup(out))
-    click.echo("\n".join(backup_lines(fields)), err=True)
+    identity = identity or data_dir.absolute().parent / "identity"
+    header, incomplete = back_up_directory(
+        inspect_directory(data_dir), identity, out, overwrite=force
+    )
+    counts = format_counts(header.contents)
+    click.echo(f"{out}: {header.cluster_id} after entry {header.index}: {counts}", err=True)
+    if incomplete:
+        raise Failed(format_incomplete(incomplete))
 
 
 @cli.group("recover")
@@ -66,6 +80,7 @@ def recover() -> None:
 
 
 cli.add_command(restore_command)
+cli.add_command(first_master_command)
 recover.add_command(plan_command)
 recover.add_command(apply_command)
 

@@ -1,18 +1,16 @@
 """Reads data directories and backups without a running master."""
 
 import time
-from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from master.registry.restore import begin_restored_cluster
-from master.registry.snapshot import RegistrySnapshot, capture
+from master.registry.snapshot import capture
 from master.registry.state import RegistryState
 from master.registry.summary import RegistryCounts, count
-from master.server.registry_log import CapturedRegistry, RegistryLog
+from master.server.registry_log import RegistryLog
 from replication.recovery.inspection import Findings, inspect
 from replication.storage.data_directory import IGNORED_FILES, check_data_format, is_in_use
 from replication.storage.files import OsDirectory
@@ -74,27 +72,8 @@ def registry_after(findings: Findings, index: int) -> RegistryState:
     return registry.state
 
 
-def load_registry(index: int, chunks: Iterable[bytes]) -> RegistryState:
-    """Load the registry from a snapshot's chunks. Raises `SnapshotUnreadable`."""
-    registry = RegistryLog()
-    restoration = registry.restore(index)
-    for chunk in chunks:
-        restoration.take(chunk)
-    restoration.install()
-    return registry.state
-
-
 def count_records(state: RegistryState) -> RegistryCounts:
     return count(capture(state))
-
-
-def capture_registry(state: RegistryState) -> CapturedRegistry:
-    return CapturedRegistry(capture(state))
-
-
-def capture_for_restore(state: RegistryState) -> CapturedRegistry:
-    snapshot: RegistrySnapshot = begin_restored_cluster(capture(state))
-    return CapturedRegistry(snapshot)
 
 
 class Failed(click.ClickException):

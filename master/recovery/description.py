@@ -1,11 +1,12 @@
 """Describes a data directory or a backup, as JSON fields and as text."""
 
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any, Final
 
+from master.recovery.backup import VerifiedBackup
 from master.recovery.data_directories import InspectedDirectory, count_records, registry_after
 from master.registry.summary import format_counts
-from replication.recovery.backup_file import BackupInfo
 from replication.recovery.inspection import READ_ERRORS, Damage, Findings
 from replication.storage.configuration_codec import as_fields
 
@@ -121,32 +122,41 @@ def directory_lines(fields: dict[str, Any]) -> list[str]:
     return lines
 
 
-def backup_fields(path: str, info: BackupInfo) -> dict[str, Any]:
-    header = info.header
+def backup_fields(path: str, backup: VerifiedBackup) -> dict[str, Any]:
+    header = backup.info.header
+    expires = f"{backup.authorities[0].not_after:%Y-%m-%d}" if backup.authorities else None
     return {
         "backup": path,
-        "sha256": info.sha256,
-        "size_bytes": info.size_bytes,
+        "size_bytes": Path(path).stat().st_size,
+        "is_encrypted": backup.is_encrypted,
+        "authority_expires": expires,
+        "files": len(backup.files),
+        "incomplete_jobs": backup.incomplete_jobs,
         "cluster_id": header.cluster_id,
         "configuration": as_fields(header.configuration),
         "index": header.index,
         "term": header.term,
         "made_at_ms": header.made_at_ms,
         "made_by": header.made_by,
-        "registry": dict(header.contents),
+        "registry": count_records(backup.state).as_fields(),
     }
 
 
 def backup_lines(fields: dict[str, Any]) -> list[str]:
     made = format_time(fields["made_at_ms"])
+    verdict = "incomplete" if fields["incomplete_jobs"] else "intact"
+    expires = fields["authority_expires"]
+    authority = f"can sign until {expires}" if expires else "none: the cluster has no certificates"
     return [
-        f"backup {fields['backup']}: intact, {fields['size_bytes']} bytes",
+        f"backup {fields['backup']}: {verdict}, {fields['size_bytes']} bytes",
         f"  cluster      {fields['cluster_id']}",
         f"  made         {made} from {fields['made_by']}",
         *_configuration_lines(fields["configuration"], is_member=True),
         f"  log          after entry {fields['index']} (term {fields['term']})",
         f"  registry     {format_counts(fields['registry'])}",
-        f"  sha256       {fields['sha256']}",
+        f"  encryption   {'the recovery key is right' if fields['is_encrypted'] else 'none'}",
+        f"  authority    {authority}",
+        f"  job files    {fields['files']}",
     ]
 
 

@@ -15,20 +15,18 @@ from master.recovery.data_directories import (
     Failed,
     InspectedDirectory,
     InvalidUsage,
-    capture_for_restore,
     count_records,
     inspect_directory,
     registry_after,
 )
+from master.registry.restore import begin_restored_cluster
+from master.registry.snapshot import capture
 from master.registry.summary import format_counts
 from master.server.registry_codec import command_from_bytes
+from master.server.registry_log import CapturedRegistry
 from replication.membership import Configuration, Member
 from replication.recovery.inspection import READ_ERRORS, Findings
-from replication.recovery.restored_directory import (
-    NUMBERS_SKIPPED,
-    base_beyond,
-    write_base_snapshot,
-)
+from replication.recovery.restored_directory import Base, base_beyond, write_base_snapshot
 from replication.recovery.survivors import Assessment, RecoveryRefused, Survivor, assess_survivors
 from replication.storage.checked_file import CheckedFileDamaged, read_checked, write_checked
 from replication.storage.configuration_codec import ConfigurationUnreadable, as_fields, from_fields
@@ -148,12 +146,16 @@ def plan(inspected: Sequence[InspectedDirectory]) -> dict[str, Any]:
         notes = "".join(f"\n  {each}" for each in unusable)
         raise Failed(f"{error}{notes}") from error
     best = next(each for each in inspected if str(each.path) == assessment.best.place)
+    now_ms = round(time.time() * 1000)
     base = base_beyond(
-        assessment.best.last_index, max(assessment.best.ballot_term, assessment.best.last_term)
+        assessment.best.last_index,
+        max(assessment.best.ballot_term, assessment.best.last_term),
+        assessment.best.configuration.number,
+        now_ms,
     )
     return {
         "format": _FORMAT,
-        "made_at_ms": round(time.time() * 1000),
+        "made_at_ms": now_ms,
         "cluster_id": assessment.best.cluster_id,
         "survivors": [_survivor_fields(each) for each in survivors],
         "set_aside": [*assessment.set_aside, *unusable],
@@ -164,16 +166,13 @@ def plan(inspected: Sequence[InspectedDirectory]) -> dict[str, Any]:
         "may_be_lost": assessment.may_be_lost,
         "why": assessment.reason,
         **_registry_fields(best.findings, assessment),
-        "configuration": as_fields(_single_member_configuration(assessment, base.index, base.term)),
+        "configuration": as_fields(_single_member_configuration(assessment, base)),
     }
 
 
-def _single_member_configuration(
-    assessment: Assessment, base_index: int, base_term: int
-) -> Configuration:
+def _single_member_configuration(assessment: Assessment, base: Base) -> Configuration:
     best = assessment.best
     before = best.configuration
-    number = before.number + NUMBERS_SKIPPED
     own = before.members.get(best.replica_id)
     if own is None:
         raise Failed(
@@ -182,7 +181,7 @@ def _single_member_configuration(
         )
     others = {name: each for name, each in before.members.items() if name != best.replica_id}
     member = Member(best.disk_id, own.address, own.note)
-    return Configuration(number, {best.replica_id: member}, others, base_index, base_term)
+    return Configuration(base.number, {best.replica_id: member}, others, base.index, base.term)
 
 
 def _survivors(inspected: Sequence[InspectedDirectory]) -> tuple[list[Survivor], list[str]]:
@@ -357,7 +356,8 @@ def _apply_plan(found: InspectedDirectory, fields: dict[str, Any], target: _Targ
     except READ_ERRORS as error:
         raise Failed(f"{found.path}: the registry in it cannot be read: {error}") from error
     _copy_small_files(found.path, target.configuration.number)
-    write_base_snapshot(OsDirectory(found.path), target.configuration, capture_for_restore(state))
+    snapshot = begin_restored_cluster(capture(state), fields["made_at_ms"])
+    write_base_snapshot(OsDirectory(found.path), target.configuration, CapturedRegistry(snapshot))
 
 
 def _copy_small_files(path: Path, number: int) -> None:

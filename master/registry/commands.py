@@ -5,6 +5,7 @@ from typing import Any, Final, TypeGuard
 from master.registry import (
     agents,
     auth,
+    backups,
     epochs,
     failovers,
     frameworks,
@@ -20,6 +21,7 @@ from master.registry.jobs import cron, reports, starts, submission
 _SUBJECTS: Final = (
     *(epochs, agents, frameworks, tasks, tasks, reservations, reservations, roles),
     maintenance,
+    backups,
     *(submission, starts, starts, reports, reports, submission, cron),
     *(auth, auth, auth, failovers, epochs, versions),
 )

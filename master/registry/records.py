@@ -291,3 +291,43 @@ def visible_state(state: TaskState, agent: AgentRecord | None) -> TaskState:
     if state.is_terminal or (agent is not None and agent.state is not AgentState.UNREACHABLE):
         return state
     return TaskState.UNREACHABLE
+
+
+class BackupRecord(Value):
+    """The recovery key, and the outcome of the latest backups.
+
+    Attributes:
+        recipient: The public half of the recovery key, or "" if the cluster has none.
+        made_at_ms, made_by: The time and the master of the last complete backup; 0 and "" if none.
+        path: The file of that backup on that master, or "" if a user fetched it.
+        scheduled_at_ms: The time of the last complete scheduled backup with the current key, or 0.
+        error: Why the last scheduled backup failed, or "" if it did not.
+    """
+
+    recipient: str = ""
+    made_at_ms: int = 0
+    made_by: str = ""
+    path: str = ""
+    scheduled_at_ms: int = 0
+    error: str = ""
+
+
+class RestoreRecord(Value):
+    """The last restore of the cluster. The defaults describe a cluster that was never restored.
+
+    Attributes:
+        first_attempt: The attempt number at which new jobs start. The lost cluster may have run
+            jobs with the same names.
+        is_held: Whether the work of the backup waits for an operator to release it.
+        backup_at_ms: The time at which the backup was made.
+        base_index: The log index after which the restored cluster began.
+    """
+
+    first_attempt: int = 0
+    is_held: bool = False
+    backup_at_ms: int = 0
+    base_index: int = 0
+
+    def protects(self, task: TaskRecord) -> bool:
+        """Return whether the hold keeps the masters from stopping this task on their own."""
+        return self.is_held and task.fence <= self.base_index

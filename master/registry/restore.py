@@ -1,8 +1,9 @@
-"""Prepares the registry of a backup for a restored cluster.
+"""Prepares the registry of a backup, or of a survivor, for a cluster that continues from it.
 
-The lost cluster may have committed commands after the backup, which agents and frameworks have
-seen. The restored cluster must be newer than anything they know, or they would take it for an old
-leader.
+The lost cluster may have committed later commands, which agents, frameworks and storage systems
+have seen. So may an earlier restore of the same backup. The only thing that orders all of them is
+the wall clock, so numbers continue from it, at rates that no running cluster reaches. See
+docs/decisions/0047-a-restore-holds-work.md.
 """
 
 import dataclasses
@@ -10,33 +11,52 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from master.registry.backups import HELD_BY_RESTORE
 from master.registry.jobs.records import JobRecord
-from master.registry.records import TaskRecord
+from master.registry.records import BackupRecord, TaskRecord
 from master.registry.snapshot import RegistrySnapshot
 from trimast.model.task_lifecycle import TaskState
 
-EPOCHS_SKIPPED: Final = 1_000_000
-"""Agents refuse leaders of an epoch lower than the highest they have seen. At one failover a
-second, the lost cluster would have needed eleven days to get this far."""
-
-ATTEMPTS_SKIPPED: Final = 1_000
-"""The lost cluster may have made more attempts to run instances of jobs. New ones get higher
-numbers, so that storage can refuse the old ones."""
+EPOCH_MS: Final = 100
+"""One epoch for each such interval. Agents refuse leaders of a lower epoch than they have seen."""
+ATTEMPT_MS: Final = 1_000
+"""One attempt for each such interval, which is the shortest delay before a service restarts."""
 
 
-def begin_restored_cluster(kept: RegistrySnapshot) -> RegistrySnapshot:
-    """Return the snapshot advanced to an epoch that no agent has seen yet."""
+def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnapshot:
+    """Return the snapshot advanced to an epoch and to attempt numbers that nobody has seen."""
+    first_attempt = max(kept.restore.first_attempt + 1, now_ms // ATTEMPT_MS)
     return dataclasses.replace(
         kept,
-        epoch=kept.epoch + EPOCHS_SKIPPED,
+        epoch=max(kept.epoch + 1, now_ms // EPOCH_MS),
         leader_id=None,
         tasks=[_restore_task(task) for task in kept.tasks],
-        jobs=[(_with_new_attempts(job), instances) for job, instances in kept.jobs],
+        jobs=[(job.starting_at(first_attempt), instances) for job, instances in kept.jobs],
+        restore=replace(kept.restore, first_attempt=first_attempt),
     )
 
 
-def _with_new_attempts(job: JobRecord) -> JobRecord:
-    return replace(job, first_attempt=job.highest_attempt + ATTEMPTS_SKIPPED)
+def hold_work(kept: RegistrySnapshot, *, backup_at_ms: int, base_index: int) -> RegistrySnapshot:
+    """Return the snapshot of a backup with all of its work held.
+
+    Args:
+        base_index: The log index after which the restored cluster begins.
+    """
+    if kept.restore.is_held:  # The work in this backup is as old as that of the earlier restore.
+        backup_at_ms = kept.restore.backup_at_ms
+    return dataclasses.replace(
+        kept,
+        jobs=[(_hold(job), instances) for job, instances in kept.jobs],
+        restore=replace(
+            kept.restore, is_held=True, backup_at_ms=backup_at_ms, base_index=base_index
+        ),
+        backups=BackupRecord(kept.backups.recipient),
+    )
+
+
+def _hold(job: JobRecord) -> JobRecord:
+    is_active = job.ended_at_ms is None and not (job.held or job.cancelled)
+    return replace(job, held=HELD_BY_RESTORE) if is_active else job
 
 
 def _restore_task(task: TaskRecord) -> TaskRecord:

@@ -6,9 +6,11 @@ from master.registry.auth_state import AccessState
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.records import (
     AgentRecord,
+    BackupRecord,
     FrameworkRecord,
     MachineRecord,
     OperationRecord,
+    RestoreRecord,
     RoleRecord,
     TaskRecord,
 )
@@ -42,6 +44,8 @@ class RegistrySnapshot:
     roles: list[RoleRecord] = field(default_factory=list)
     usage: list[tuple[int, UsageKey, Resources]] = field(default_factory=list)
     machines: list[MachineRecord] = field(default_factory=list)
+    backups: BackupRecord = field(default_factory=BackupRecord)
+    restore: RestoreRecord = field(default_factory=RestoreRecord)
 
 
 def capture(state: RegistryState) -> RegistrySnapshot:
@@ -68,6 +72,8 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         list(state.roles.values()),
         [(day, use, used) for day, uses in state.usage.items() for use, used in uses.items()],
         list(state.machines.values()),
+        state.backups,
+        state.restore,
     )
 
 

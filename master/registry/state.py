@@ -22,11 +22,13 @@ from master.registry.records import (
     AgentExecutorKey,
     AgentRecord,
     AgentState,
+    BackupRecord,
     FrameworkRecord,
     MachineId,
     MachineRecord,
     OperationRecord,
     Participant,
+    RestoreRecord,
     RoleRecord,
     TaskRecord,
     visible_state,
@@ -71,6 +73,7 @@ class RegistryState:
         at_ms: The leader's wall clock for the current command.
         extra_bytes: The memory of large tasks and unacknowledged operations, by framework; see
             `retention.py`. Jobs are accounted for separately.
+        backups, restore: Replacing these cannot be rolled back, so a command does it last.
         next_of: Maps a job task to the task that is prefetched behind it.
         command_version: The highest version of any applied command. Every master must support it.
         rules_version: The version of the rules that commands follow; see `versions.py`.
@@ -98,6 +101,8 @@ class RegistryState:
     extra_bytes: Counter[FrameworkId] = field(default_factory=Counter)
     jobs: JobsState = field(default_factory=JobsState)
     access: AccessState = field(default_factory=AccessState)
+    backups: BackupRecord = field(default_factory=BackupRecord)
+    restore: RestoreRecord = field(default_factory=RestoreRecord)
     next_of: dict[TaskId, TaskId] = field(default_factory=dict)
     command_version: int = 1
     rules_version: int = 1

@@ -19,9 +19,11 @@ from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.reports import UpdateInstanceStatuses
 from master.registry.records import (
     AgentRecord,
+    BackupRecord,
     FrameworkRecord,
     MachineRecord,
     OperationRecord,
+    RestoreRecord,
     RoleRecord,
     TaskRecord,
 )
@@ -120,6 +122,8 @@ def _to_bytes(bits: int) -> bytes:
 
 _SECTION_TYPES: Final[dict[str, Any]] = {
     "header": list[_Header],
+    "backups": list[BackupRecord],
+    "restore": list[RestoreRecord],
     "agents": list[AgentRecord],
     "frameworks": list[FrameworkRecord],
     "tasks": list[TaskRecord],
@@ -176,6 +180,8 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
     )
     return {
         "header": [header],
+        "backups": [snapshot.backups],
+        "restore": [snapshot.restore],
         "agents": snapshot.agents,
         "frameworks": snapshot.frameworks,
         "tasks": _drain(snapshot.tasks),
@@ -255,6 +261,8 @@ class SnapshotDecoder:
                 state.rules_version = record.rules_version
                 access.version, access.authorities = record.access_version, record.authorities
                 access.revoked_masters = record.revoked_masters
+            case "backups" | "restore":
+                setattr(state, section, record)
             case "instances":
                 state.jobs.set_instance(*record)
             case "agents":

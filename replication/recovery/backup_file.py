@@ -93,10 +93,15 @@ def backup_parts(header: BackupHeader, chunks: Iterator[bytes]) -> Iterator[byte
 
 
 class BackupFile:
-    """A backup on this machine. Every method raises `BackupRefused` if it is damaged."""
+    """A backup on this machine. Every method raises `BackupRefused` if it is damaged.
 
-    def __init__(self, path: Path) -> None:
+    Args:
+        name: The name of the file in error messages, if it is a copy.
+    """
+
+    def __init__(self, path: Path, name: str = "") -> None:
         self._path = path
+        self._name = name or str(path)
         self._start = 0
 
     def check(self) -> BackupInfo:
@@ -108,7 +113,7 @@ class BackupFile:
                 pass
             digest, size_bytes = self._digest()
         except OSError as error:
-            raise BackupRefused(f"{self._path} cannot be read: {error.strerror}") from error
+            raise BackupRefused(f"{self._name} cannot be read: {error.strerror}") from error
         except SnapshotDamaged as error:
             raise self._damaged(str(error).partition(" is damaged: ")[2]) from error
         assert reader.info is not None
@@ -131,12 +136,12 @@ class BackupFile:
             prefix = file.read(_PREFIX.size)
             if prefix[:4] == _MAGIC_BEFORE_FORMAT_1:
                 raise BackupRefused(
-                    f"{self._path} was written by a development build from before format 1, and "
+                    f"{self._name} was written by a development build from before format 1, and "
                     "cannot be converted. Restore it with that build"
                 )
             if prefix[:4] != _MAGIC:
                 raise BackupRefused(
-                    f"{self._path} is not a backup: it does not start with a backup header"
+                    f"{self._name} is not a backup: it does not start with a backup header"
                 )
             if len(prefix) < _PREFIX.size:
                 raise self._damaged("it is truncated")
@@ -150,7 +155,7 @@ class BackupFile:
             raise self._damaged("its header has a wrong checksum")
         if file_format != _FORMAT:
             raise BackupRefused(
-                f"{self._path} has format {file_format}, not {_FORMAT}: a newer release wrote it"
+                f"{self._name} has format {file_format}, not {_FORMAT}: a newer release wrote it"
             )
         self._start = _PREFIX.size + length
         return self._header(body)
@@ -176,7 +181,7 @@ class BackupFile:
         return digest.hexdigest(), size_bytes
 
     def _damaged(self, reason: str) -> BackupRefused:
-        return BackupRefused(f"{self._path} is damaged: {reason}; no part of it may be used")
+        return BackupRefused(f"{self._name} is damaged: {reason}; no part of it may be used")
 
 
 def write_backup(

@@ -1,8 +1,8 @@
 """Writes the data directory of a restored cluster, whose log starts far beyond the lost one.
 
 Agents, frameworks and lost masters may know indexes, terms and configurations that the backup does
-not have. So the restored cluster starts at an index, a term and a configuration number that the
-lost cluster cannot have reached.
+not have. The same backup may also have been restored before. So the index, the term and the
+configuration number continue from the wall clock, at rates that no running cluster reaches.
 """
 
 from dataclasses import dataclass
@@ -19,25 +19,31 @@ from replication.storage.term_file import Ballot, TermFile
 from replication.storage.wal import Wal
 from replication.storage.wal_segments import SUFFIX, flush_now
 
-INDEXES_SKIPPED: Final = 1_000_000_000
-"""The gap in log indexes. At a maximum of about 300 entries per second, it lasts a month."""
-TERMS_SKIPPED: Final = 1_000_000
-"""The gap in terms. Continuous elections would need a week to fill it."""
-NUMBERS_SKIPPED: Final = 1_000
-"""The gap in configuration numbers. Each configuration is created by an operator."""
+INDEXES_PER_MS: Final = 10
+"""A cluster commits at most about 300 entries per second."""
+TERM_MS: Final = 100
+"""One term for each such interval. An election timeout is at least three times as long."""
+NUMBER_MS: Final = 1_000
+"""One configuration number for each such interval."""
 _SEGMENT_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The entry after which a restored cluster begins. A snapshot holds everything before it."""
+    """The entry after which a restored cluster begins, and the number of its configuration."""
 
     index: int
     term: int
+    number: int
 
 
-def base_beyond(index: int, term: int) -> Base:
-    return Base(index + INDEXES_SKIPPED, term + TERMS_SKIPPED)
+def base_beyond(index: int, term: int, number: int, now_ms: int) -> Base:
+    """Return a base beyond these numbers, and beyond all that any cluster has reached by now."""
+    return Base(
+        max(index + 1, now_ms * INDEXES_PER_MS),
+        max(term + 1, now_ms // TERM_MS),
+        max(number + 1, now_ms // NUMBER_MS),
+    )
 
 
 def make_directory(

@@ -170,11 +170,12 @@ def write_crowded(
 
 def restore_all(cluster: ClusterFile, backup: Path) -> None:
     peers = ",".join(f"{m.id}={m.raft}/{m.grpc}/{m.http}" for m in cluster.masters)
-    restoring = []
+    restoring, started_at = [], str(int(time.time()))
     for master in cluster.masters:
         shutil.rmtree(cluster.directory / master.id)
         command = [sys.executable, "-m", "trimast.cli", "restore", str(backup), "--peers", peers]
         command += ["--data-dir", str(cluster.directory / master.id), "--id", master.id]
+        command += ["--started-at", started_at]
         restoring.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
     assert [each.wait() for each in restoring] == [0] * len(restoring)
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from trimast.auth.authority import Authority, Seal, read_authority
 from trimast.auth.identity_directory import CERTIFICATE_FILE
 from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.recovery_key import KEY_PATTERN
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
 from trimast.cli.machines.token_input import STANDARD_INPUT
@@ -24,6 +25,7 @@ from trimast.local.processes import keepers_under, launchers_under, stop
 
 NETWORK = "127.77.0"
 TOKEN = re.compile(r"trimast1-\S+")
+RECOVERY_KEY = re.compile(KEY_PATTERN)
 WAIT_MAX_S = 60.0
 
 

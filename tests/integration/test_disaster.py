@@ -6,6 +6,7 @@ import json
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -36,10 +37,11 @@ def lose(cluster: ClusterFile, master_ids: Sequence[str], *, data: bool = True) 
 
 def restore(cluster: ClusterFile, backup: Path) -> None:
     peers = ",".join(f"{m.id}={m.raft}/{m.grpc}/{m.http}" for m in cluster.masters)
+    started_at = str(int(time.time()))
     for master in cluster.masters:
         data_dir = cluster.directory / master.id
         flags = ["--data-dir", str(data_dir), "--id", master.id, "--peers", peers]
-        trimast("restore", str(backup), *flags)
+        trimast("restore", str(backup), *flags, "--started-at", started_at)
 
 
 def recover(data_dir: Path, plan: Path) -> None:
@@ -72,7 +74,11 @@ def test_a_cluster_continues_from_a_backup(start_cluster: StartCluster, tmp_path
                     holder.again.clear()
                     await revive(cluster.directory)
                     await holder.again.wait()
+                    where = ("--dir", str(cluster.directory))
+                    await asyncio.to_thread(trimast, "run", *where, "--", "true")
+                    assert all(is_alive(m) for marks in late_processes.values() for m in marks)
                     # Tasks from after the backup are unknown to the masters, so agents end them.
+                    await asyncio.to_thread(trimast, "hold", "release", "--yes", *where)
                     await all_gone(late_processes)
                 await asyncio.to_thread(
                     trimast, "run", "--dir", str(cluster.directory), "--", "echo", "new"

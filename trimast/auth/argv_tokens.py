@@ -1,11 +1,11 @@
-"""Removes join tokens from the command line of this process: other users can read it with `ps`."""
+"""Removes tokens and recovery keys from this process's command line, which `ps` shows to all."""
 
 import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-_TOKEN: Final = re.compile(rb"trimast1-[a-z]-[a-z2-7]+")
+_TOKEN: Final = re.compile(rb"trimast1-[a-z]-[a-z2-7]+|AGE-SECRET-KEY-1[0-9A-Z]+")
 _ARG_START: Final = 48
 """The field of /proc/PID/stat with the address of the arguments: see proc_pid_stat(5)."""
 

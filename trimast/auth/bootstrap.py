@@ -36,6 +36,7 @@ from trimast.auth.identity_directory import (
     write_identity,
     write_private,
 )
+from trimast.auth.recovery_key import RecoveryKey, new_recovery_key
 from trimast.model.access import AuthorityRecord, IdentityRecord, InitialAccess, Level, TokenRecord
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
@@ -50,6 +51,7 @@ def bootstrap_identities(
     *,
     days: int | None = None,
     authority: Authority | None = None,
+    recipient: str = "",
 ) -> JoinToken:
     """Create a certificate authority and the first identities, and return a token for agents.
 
@@ -59,6 +61,7 @@ def bootstrap_identities(
         days: The lifetime of the user certificates and of the token. With None, users renew their
             certificates themselves, and the token is not valid.
         authority: The operator's own CA, or None to create one.
+        recipient: The public half of the recovery key, or "" to set it later.
 
     Raises:
         OSError
@@ -95,7 +98,12 @@ def bootstrap_identities(
     [admin] = (name for name, (_, level) in clients.items() if level is Level.ADMIN)
     viewers = tuple(name for name in clients if name != admin)
     access = InitialAccess(
-        AuthorityRecord(certificate, sealed_key), tuple(identities), admin, tokens, viewers
+        AuthorityRecord(certificate, sealed_key),
+        tuple(identities),
+        admin,
+        tokens,
+        viewers,
+        recipient,
     )
     for directory, _ in masters.values():
         write_private(directory / SEAL_FILE, seal.key)
@@ -123,11 +131,12 @@ def provision_cluster(
     masters: Mapping[str, Mapping[str, str]],
     days: int,
     authority: Authority | None = None,
-) -> None:
+) -> RecoveryKey:
     """Create an authority, and write the identities of a new cluster to `target`.
 
     `masters/` gets a file per master and `agents/` a join token for all agents. `admin/` and
-    `monitoring/` are the identity directories of an administrator and a viewer.
+    `monitoring/` are the identity directories of an administrator and a viewer. The recovery key is
+    returned, and not written.
 
     Args:
         masters: the "raft", "grpc" and "http" addresses of each master, by id.
@@ -143,12 +152,16 @@ def provision_cluster(
         "admin": (target / "admin", Level.ADMIN),
         "monitoring": (target / "monitoring", Level.VIEWER),
     }
+    key = new_recovery_key()
     with TemporaryDirectory() as temporary:
         identities = {name: (Path(temporary, name), where) for name, where in masters.items()}
-        token = bootstrap_identities(cluster, identities, clients, days=days, authority=authority)
+        token = bootstrap_identities(
+            cluster, identities, clients, days=days, authority=authority, recipient=key.recipient
+        )
         for name, (directory, _) in identities.items():
             write_private(target / "masters" / name, identity_to_json(directory))
     write_private(target / "agents" / "token", f"{token}\n".encode())
+    return key
 
 
 def identity_to_json(directory: Path) -> bytes:

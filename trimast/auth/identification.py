@@ -58,7 +58,10 @@ class Identifier:
                 " renews it"
             )
         if not self._known.knows(identity.kind, identity.name, parsed.key):
-            raise Unidentified(f"{identity.kind} {identity.name} was revoked: join or log in again")
+            raise Unidentified(
+                f"{identity.kind} {identity.name} was revoked, or is newer than the backup from "
+                "which the cluster was restored: join or log in again with a new token"
+            )
         return Principal(identity.kind, identity.name, self._grant_of(identity))
 
     def validate_connection(self, certificate: bytes, before: Principal) -> str | None:

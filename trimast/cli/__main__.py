@@ -74,10 +74,11 @@ INTERRUPTED = 130
             ),
             "backup": (
                 "cluster.backup:backup",
-                "Back up the registry to a file, or check a backup.",
+                "Back up the cluster, or check a backup.",
             ),
             "inspect": ("servers:inspect", "Show the contents of a data directory or a backup."),
-            "restore": ("servers:restore", "Create a master's data directory from a backup."),
+            "restore": ("servers:restore", "Restore a cluster that has no certificates."),
+            "hold": ("cluster.hold:hold", "List and release the work held after a restore."),
             "recover": ("servers:recover", "Recover from one master after losing quorum."),
         },
         ACCESS: {

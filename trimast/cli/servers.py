@@ -70,7 +70,7 @@ def inspect(arguments: tuple[str, ...]) -> None:
 @click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def restore(arguments: tuple[str, ...]) -> None:
-    """Create a master's data directory from a backup."""
+    """Restore a cluster that has no certificates."""
     exec_module("master.recovery", ("restore", *arguments))
 
 

@@ -195,7 +195,7 @@ class AuthorityRecord(Value):
     Attributes:
         certificate_pem: The certificate that all processes trust.
         sealed_key: Its encrypted private key. Only masters can decrypt it, with a file outside the
-            registry, so a stolen log, snapshot or backup does not reveal it.
+            registry, so a stolen log or snapshot does not reveal it.
         is_retired: Whether a rotation has made another authority sign in its place.
     """
 
@@ -253,6 +253,7 @@ class InitialAccess(Value):
 
     Attributes:
         admin, viewers: names of users among `identities`.
+        recovery_recipient: The public half of the recovery key, or "" to set it later.
     """
 
     authority: AuthorityRecord
@@ -260,3 +261,4 @@ class InitialAccess(Value):
     admin: str
     tokens: tuple[TokenRecord, ...] = ()
     viewers: tuple[str, ...] = ()
+    recovery_recipient: str = ""

@@ -16,6 +16,7 @@ from master.api.openapi.schemas import (
     string_array,
 )
 from master.views.job_rows import InstanceRow, JobDetails, JobRow
+from master.views.restore_hold import HoldRow
 
 ERROR: Final = response_object(error=string("The problem and its remedy."))
 JOB_ROW: Final = row(
@@ -157,7 +158,35 @@ CERTIFICATE: Final = response_object(
     },
 )
 
+BACKUPS: Final = response_object(
+    last_backup_at_ms=integer("Time of the last complete backup, or 0 if there was none.", 0),
+    made_by=string("The master that made the last backup."),
+    path=string("Its file on that master, or an empty string if a user fetched it."),
+    error=string("Why the last scheduled backup failed, or an empty string."),
+    interval_ms=integer("This master's interval between backups, or 0 if it schedules none.", 0),
+    recipient=string("The public half of the recovery key, or an empty string."),
+    is_held=boolean("Whether work is held after a restore."),
+)
+HOLD: Final = response_object(
+    is_held=boolean("Whether work is held after a restore."),
+    backup_at_ms=integer("Time of the backup that was restored, or 0.", 0),
+    rows={
+        "type": "array",
+        "items": row(
+            HoldRow,
+            {
+                "action": "kill, rerun, roll back, resume, replace or none.",
+                "kind": "task, job, service, cron job, cron run, framework, agent, user or master.",
+                "name": "Its name or id.",
+                "detail": "What the release does to it, in words.",
+            },
+        ),
+    },
+)
+
 SCHEMAS: Final[Mapping[str, Schema]] = {
+    "Backups": BACKUPS,
+    "Hold": HOLD,
     **JOB_SCHEMAS,
     "Error": ERROR,
     "JobRow": JOB_ROW,

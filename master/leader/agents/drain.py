@@ -64,6 +64,8 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
     for task in state.registry.tasks_of_agent(agent.agent_id):
         if task.state.is_terminal or task.kill is not None or limit == 0:
             continue
+        if state.registry.restore.protects(task):
+            continue
         if task.framework_id == JOBS:
             instance_id = task.instance_id
             name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt

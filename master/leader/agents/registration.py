@@ -9,6 +9,7 @@ from master.leader.events import CommandDecided
 from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
 from master.leader.frameworks.status_updates import announce_tasks
 from master.leader.presence import AgentLink, LinkStage
+from master.leader.restore_hold import must_postpone_loss
 from master.leader.state import LeaderState
 from master.registry.agents import AdmitAgent, TrustAgent
 from master.registry.auth import (
@@ -115,7 +116,8 @@ def on_agent_trusted(
 def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> list[LeaderEffect]:
     """Reconcile the agent's tasks with the registry.
 
-    Missing tasks are resent or reported as gone, and surplus tasks are killed.
+    Missing tasks are resent or reported as gone, and surplus tasks are killed. The hold after a
+    restore postpones both.
     """
     link = state.agents.links.get(event.link_id)
     if link is None or link.stage is not LinkStage.AWAITING_INVENTORY:
@@ -129,13 +131,18 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
             held.discard(expected)
         elif task.state is TaskState.STAGING:
             effects.append(run_task(state, link.link_id, task))
+        elif must_postpone_loss(state, task):
+            link.missing_tasks[task.key] = task.fence
         else:
             effects.append(report_task_gone(state, task, now_ms))
-    effects += [
-        SendOrder(link.link_id, KillTask(extra.framework_id, extra.task_id, grace_ms=None))
-        for extra in sorted(held)
-        if not _has_terminated(state, extra)
-    ]
+    for extra in sorted(held):
+        key = TaskKey(extra.framework_id, extra.task_id)
+        if _has_terminated(state, extra):
+            continue
+        if state.registry.restore.is_held:
+            link.unknown_tasks[key] = extra.fence
+        else:
+            effects.append(SendOrder(link.link_id, KillTask(*key, grace_ms=None)))
     return effects + _activate(state, link, now_ms)
 
 

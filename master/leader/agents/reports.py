@@ -8,6 +8,7 @@ from master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propo
 from master.leader.events import ReportAcknowledged
 from master.leader.frameworks.status_updates import deliver
 from master.leader.jobs.reports import on_instances_reported
+from master.leader.restore_hold import forget_finished
 from master.leader.state import LeaderState
 from master.registry.outcome import Applied, Outcome
 from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
@@ -30,6 +31,8 @@ def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> 
     if any(update.agent_id != link.agent_id for update in event.reports):
         reason = f"{link.agent_id} sent reports for another agent"
         return [CloseAgentLink(link.link_id, reason)]
+    if link.unknown_tasks:
+        forget_finished(link, event.reports)
     reports = [_with_drain_reason(state, update) for update in event.reports]
     job_reports = [update for update in reports if update.framework_id == JOBS]
     others = [update for update in reports if update.framework_id != JOBS]

@@ -23,6 +23,7 @@ from master.leader.frameworks.paced_responses import respond_in_batches
 from master.leader.frameworks.status_updates import master_update, state_known_to
 from master.leader.presence import FrameworkStream
 from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
+from master.leader.restore_hold import may_run_unknown
 from master.leader.state import LeaderState
 from master.registry.outcome import Outcome
 from master.registry.records import AgentState, OperationRecord, TaskRecord
@@ -90,6 +91,8 @@ def _explicit(
         return [_latest(state, stream, task, now_ms)]
     if key in state.launching or key in state.accepted:
         return []  # The launch is undecided, so send nothing. The framework will ask again.
+    if may_run_unknown(state, key, agent_id):
+        return []  # The framework would launch it a second time.
     task_state, message = _state_of_unknown(state, agent_id)
     update = master_update(
         state,

@@ -181,7 +181,7 @@ def _victims(
         if task.framework_id != JOBS or not task.holds_resources:
             continue
         other = state.registry.jobs.records.get(task.instance_id.job)
-        if other is None:
+        if other is None or state.registry.restore.protects(task):
             continue
         is_own = other.info.role == role
         if other.info.priority <= job.info.priority - PRIORITY_DISTANCE if is_own else owed:

@@ -183,7 +183,7 @@ def _overdue(
         instance_id = task.instance_id
         name, number = instance_id.job, instance_id.number
         patience_ms = state.registry.jobs.records[name].info.lost_after_ms
-        if patience_ms is None:
+        if patience_ms is None or state.registry.restore.protects(task):
             continue
         if lost_for_ms >= patience_ms:
             next_ms = now_ms  # Until this is decided.

@@ -78,6 +78,7 @@ class RunCronJob(JobCommand):
         if name not in state.jobs.records:
             info = replace(job.info, name=name, cron=None)
             run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
+            run = run.starting_at(state.restore.first_attempt)
             state.jobs.put(replace(run, is_run=True), commit.at_ms)
             runs.append(name)
         runs_kept = _prune_runs(state.jobs, runs)

@@ -224,6 +224,12 @@ class JobRecord(Value):
         """Whether there may be open instances beyond `count`, since it was lowered."""
         return self.next > self.info.count
 
+    def starting_at(self, attempt: int) -> "JobRecord":
+        """Return the job with no attempt number below this one left, also after a retry."""
+        if attempt <= self.highest_attempt:
+            return self
+        return replace(self, first_attempt=attempt, highest_attempt=attempt - 1)
+
     def without_result(self, number: int) -> "JobRecord":
         """Return the job with this instance marked as closed without a result."""
         return replace(self, again=self.again | 1 << number)

@@ -70,8 +70,9 @@ class SubmitJob(JobCommand):
                 met=tuple(met),
                 is_enrolled=commit.is_enrolled,
             )
+            job = job.starting_at(state.restore.first_attempt)
             if state.jobs.running_on(name):
-                highest = _highest_attempt(state, name)
+                highest = max(job.highest_attempt, _highest_attempt(state, name))
                 job = replace(job, highest_attempt=highest, first_attempt=highest + 1)
             if commit.budget is not None:
                 size, needed = size_of_info(self.info), {each.job for each in self.info.after}

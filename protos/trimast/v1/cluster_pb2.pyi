@@ -1094,6 +1094,7 @@ class BackupHead(_message.Message):
     AGENTS_FIELD_NUMBER: _builtins.int
     FRAMEWORKS_FIELD_NUMBER: _builtins.int
     TASKS_FIELD_NUMBER: _builtins.int
+    IS_ENCRYPTED_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     master_id: _builtins.str
     leading: _builtins.bool
@@ -1105,6 +1106,7 @@ class BackupHead(_message.Message):
     frameworks: _builtins.int
     tasks: _builtins.int
     """The number of active tasks."""
+    is_encrypted: _builtins.bool
     def __init__(
         self,
         *,
@@ -1117,10 +1119,11 @@ class BackupHead(_message.Message):
         agents: _builtins.int = ...,
         frameworks: _builtins.int = ...,
         tasks: _builtins.int = ...,
+        is_encrypted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "cluster_id", b"cluster_id", "epoch", b"epoch", "frameworks", b"frameworks", "index", b"index", "leading", b"leading", "master_id", b"master_id", "tasks", b"tasks", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "cluster_id", b"cluster_id", "epoch", b"epoch", "frameworks", b"frameworks", "index", b"index", "is_encrypted", b"is_encrypted", "leading", b"leading", "master_id", b"master_id", "tasks", b"tasks", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1132,17 +1135,21 @@ class BackupEnd(_message.Message):
 
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     SHA256_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
     size_bytes: _builtins.int
     sha256: _builtins.bytes
+    error: _builtins.str
+    """What the backup lacks although it can be restored, or empty if it lacks nothing."""
     def __init__(
         self,
         *,
         size_bytes: _builtins.int = ...,
         sha256: _builtins.bytes = ...,
+        error: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["sha256", b"sha256", "size_bytes", b"size_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "sha256", b"sha256", "size_bytes", b"size_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

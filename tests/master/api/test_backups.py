@@ -1,42 +1,55 @@
-"""Backups are consistent, limited in number, and time out for slow clients."""
+"""Backups are consistent, limited in number, time out for slow clients, and follow a schedule."""
 
 import asyncio
+import dataclasses
 import hashlib
 from pathlib import Path
 from typing import Any, cast
 
 import grpc
 import pytest
-from prometheus_client import CollectorRegistry
 
 from master.api import backups, listings
-from master.api.backups import BACKUPS_MAX, BackupSender, LogPosition
-from master.server.leader_check import LeaderCheck
+from master.api.backups import BACKUPS_MAX, BackupScheduler, BackupSender, BackupSource, LogPosition
+from master.config import MasterConfig
+from master.leader.events import CommandRequested
+from master.registry.backups import SetRecoveryKey
+from master.registry.command import Commit
+from master.registry.state import RegistryState
 from master.server.registry_log import RegistryLog
 from protos.trimast.v1 import cluster_pb2
-from replication.membership import Configuration
 from replication.recovery.backup_file import BackupFile
 from tests.master.led_cluster import AGENT, AGENT_INFO
 from tests.master.recovery.stored_cluster import THREE
 from tests.master.server.fake_context import Aborted, FakeContext
-from trimast.model.ids import AgentId, MasterId
+from trimast.auth.recovery_key import new_recovery_key
+from trimast.model.ids import AgentId
 
+NOW_MS = 1_800_000_000_000
+HOUR_MS = 3_600_000
 Context = FakeContext[cluster_pb2.BackupReply]
 
 
-class FakeDirectory:
-    own_id = MasterId("m1")
+class FakeLeadership:
+    """Applies the commands that are submitted to it at once."""
+
+    def __init__(self, registry: RegistryState) -> None:
+        self.leader: object | None = object()
+        self.at_ms = NOW_MS
+        self._registry = registry
+
+    def submit(self, event: CommandRequested) -> None:
+        event.command.apply(self._registry, Commit(1, self.at_ms, ""))
 
 
-def a_service(registry: RegistryLog, configuration: Configuration = THREE) -> BackupSender:
-    leader_check = LeaderCheck(cast(Any, None), cast(Any, FakeDirectory()), cast(Any, None))
-    return BackupSender(
-        "prod",
-        leader_check,
-        registry,
-        lambda: LogPosition(9, 2, configuration),
-        CollectorRegistry(),
-    )
+def a_source(registry: RegistryState, data_dir: Path = Path("/none")) -> BackupSource:
+    config = MasterConfig(data_dir=data_dir, cluster="prod", backups_kept=2, disk_reserve_bytes=0)
+    leadership = cast(Any, FakeLeadership(registry))
+    return BackupSource(config, registry, lambda: LogPosition(9, 2, THREE), None, leadership)
+
+
+def a_service(registry: RegistryLog) -> BackupSender:
+    return BackupSender(a_source(registry.state))
 
 
 def a_registry(agents: int) -> RegistryLog:
@@ -112,3 +125,68 @@ def test_slow_backup_clients_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
         await sent(service, Context())
 
     asyncio.run(story())
+
+
+def test_a_requested_backup_is_recorded_for_all_masters() -> None:
+    registry = a_registry(1)
+    asyncio.run(sent(a_service(registry), Context()))
+    assert (registry.state.backups.made_at_ms, registry.state.backups.made_by) == (NOW_MS, "m1")
+
+
+def tick(scheduler: BackupScheduler, source: BackupSource, after_ms: int) -> None:
+    cast(Any, source.leadership).at_ms = NOW_MS + after_ms
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(backups, "wall_ms", lambda: NOW_MS + after_ms)
+        asyncio.run(scheduler.back_up_if_due(NOW_MS + after_ms, after_ms))
+
+
+def test_leaders_share_one_schedule_and_keep_the_newest_backups(tmp_path: Path) -> None:
+    source = a_source(RegistryState())
+    (tmp_path / "prod-mine.backup").touch()
+    (tmp_path / "prod-20200101T000000Z.backup.partial").touch()
+    for minutes in range(0, 150, 30):
+        tick(BackupScheduler(source, tmp_path), source, minutes * 60_000)  # Each is a new leader.
+    assert sorted(path.name for path in tmp_path.iterdir()) == [
+        "prod-20270115T090000Z.backup",
+        "prod-20270115T100000Z.backup",
+        "prod-mine.backup",
+    ]
+    assert source.registry.backups.made_at_ms == NOW_MS + 2 * HOUR_MS
+
+
+def test_a_follower_takes_no_backup(tmp_path: Path) -> None:
+    source = a_source(RegistryState())
+    source.leadership.leader = None
+    tick(BackupScheduler(source, tmp_path), source, 0)
+    assert not any(tmp_path.iterdir())
+
+
+def test_a_new_key_makes_a_backup_due(tmp_path: Path) -> None:
+    source = a_source(RegistryState())
+    scheduler = BackupScheduler(source, tmp_path)
+    tick(scheduler, source, 0)
+    source.record(SetRecoveryKey(new_recovery_key().recipient))
+    tick(scheduler, source, 1_000)
+    assert Path(source.registry.backups.path).read_bytes().startswith(b"age-encryption.org/v1")
+
+
+def test_a_failed_backup_is_recorded_until_one_succeeds(tmp_path: Path) -> None:
+    source, directory = a_source(RegistryState()), tmp_path / "backups"
+    scheduler = BackupScheduler(source, directory)
+    directory.touch()
+    tick(scheduler, source, 0)
+    directory.unlink()
+    tick(scheduler, source, backups.RETRY_MS - 1)
+    assert "File exists" in source.registry.backups.error
+    assert not source.registry.backups.made_at_ms
+    tick(scheduler, source, backups.RETRY_MS)
+    assert not source.registry.backups.error
+
+
+def test_a_backup_leaves_the_reserve_of_the_log_alone(tmp_path: Path) -> None:
+    source = a_source(RegistryState())
+    config = dataclasses.replace(source.config, disk_reserve_bytes=1 << 60)
+    source = dataclasses.replace(source, config=config)
+    tick(BackupScheduler(source, tmp_path), source, 0)
+    assert "is almost full" in source.registry.backups.error
+    assert not any(tmp_path.iterdir())

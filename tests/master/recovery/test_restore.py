@@ -1,14 +1,18 @@
 """`trimast restore` makes matching data directories on separate hosts, and overwrites nothing."""
 
+import time
 from pathlib import Path
 
 import pytest
 
-from replication.recovery.restored_directory import INDEXES_SKIPPED, NUMBERS_SKIPPED, TERMS_SKIPPED
 from replication.storage.configuration_codec import load_configuration
 from replication.storage.files import OsDirectory
 from replication.storage.identity import read_identity
 from tests.master.recovery.stored_cluster import PEERS, contents, make_data_directory, run
+
+
+def started(ago_s: int = 0) -> tuple[str, int]:
+    return "--started-at", int(time.time()) - ago_s
 
 
 @pytest.fixture
@@ -21,16 +25,15 @@ def backup(tmp_path: Path) -> Path:
 
 
 def test_directories_made_on_separate_hosts_form_a_cluster(tmp_path: Path, backup: Path) -> None:
+    at = started()
     for name in ("m1", "m2", "m3"):
-        flags = ("--data-dir", tmp_path / name, "--id", name, "--peers", PEERS)
+        flags = ("--data-dir", tmp_path / name, "--id", name, "--peers", PEERS, *at)
         assert run("restore", backup, *flags).code == 0
     directories = {name: OsDirectory(tmp_path / name) for name in ("m1", "m2", "m3")}
     configurations = [load_configuration(each) for each in directories.values()]
     assert configurations[0] == configurations[1] == configurations[2]
     configuration = configurations[0]
-    assert configuration.number == 5 + NUMBERS_SKIPPED
-    assert configuration.base_index == 5 + INDEXES_SKIPPED
-    assert configuration.base_term == 1 + TERMS_SKIPPED
+    assert configuration.number == at[1]
     assert configuration.members["m2"].note == "h2:5052/h2:5050"
     for name, directory in directories.items():
         identity = read_identity(directory)
@@ -41,13 +44,14 @@ def test_directories_made_on_separate_hosts_form_a_cluster(tmp_path: Path, backu
 
 def test_a_restored_directory_is_sound_and_has_the_registry(tmp_path: Path, backup: Path) -> None:
     flags = ("--data-dir", tmp_path / "m1", "--id", "m1", "--peers", PEERS)
-    done = run("restore", backup, *flags, "--cluster", "rehearsal")
+    done = run("restore", backup, *flags, *started())
+    assert "kills the tasks that are newer than the backup" in done.out
     assert "1 agents (1 active), 1 frameworks (1 active), 1 tasks (1 staging)" in done.out
     fields = run("inspect", tmp_path / "m1", "--json").document
     assert fields["sound"]
     assert fields["is_member"]
-    assert fields["identity"]["cluster_id"] == "rehearsal"
-    assert fields["registry"]["epoch"] == 1_000_001
+    assert fields["identity"]["cluster_id"] == "prod"
+    assert fields["registry"]["epoch"] > 1_000_000
     assert fields["registry"]["tasks"] == {"starting": 1}
 
 
@@ -55,10 +59,10 @@ def test_another_restore_of_the_same_backup_makes_other_disk_ids(
     tmp_path: Path, backup: Path
 ) -> None:
     ids: set[str] = set()
-    for restore_id in ("", "second", "third"):
-        path = tmp_path / f"m1-{restore_id}"
+    for ago_s in (20, 10, 0):
+        path = tmp_path / f"m1-{ago_s}"
         flags = ("--data-dir", path, "--id", "m1", "--peers", PEERS)
-        assert run("restore", backup, *flags, "--restore-id", restore_id).code == 0
+        assert run("restore", backup, *flags, *started(ago_s)).code == 0
         ids.add(read_identity(OsDirectory(path)).disk_id)
     assert len(ids) == 3
 
@@ -91,7 +95,8 @@ def test_a_damaged_backup_is_not_restored(tmp_path: Path, backup: Path) -> None:
         (("--id", "m9", "--peers", PEERS), "m9 is missing"),
         (("--id", "m1", "--peers", "m1=h1:5053"), "should be id=raft/grpc/http"),
         (("--id", "m1", "--peers", "m1=a:1/a:2/a:x"), "should be host:port"),
-        (("--id", "m1", "--peers", PEERS, "--cluster", "a b"), "letters, digits"),
+        (("--id", "m1", "--peers", PEERS), "pass --started-at"),
+        (("--id", "m1", "--peers", PEERS, "--started-at", "1000"), "the same recent time"),
     ],
 )
 def test_wrong_options_are_reported(

@@ -12,6 +12,7 @@ from master.registry.agents import (
     RemoveAgent,
     TrustAgent,
 )
+from master.registry.backups import RecordBackup, RecordBackupFailure, ReleaseHold, SetRecoveryKey
 from master.registry.command import Command
 from master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
 from master.registry.failovers import BeginDrill, Reconnection, Reconnections, RecordFailover
@@ -193,4 +194,8 @@ EVERY_COMMAND: Final[list[Command]] = [
     RecordInternalError(b"digest", MasterId("m1")),
     *ACCESS_COMMANDS,
     RecordBrokenGpus(AGENT, (BrokenGpu("1", "why"),)),
+    SetRecoveryKey("age1recipient"),
+    RecordBackup(MasterId("m1"), "age1recipient", "/backups/prod.backup"),
+    RecordBackupFailure(MasterId("m1"), "the disk is full"),
+    ReleaseHold((JobName("train"),), is_last=True),
 ]

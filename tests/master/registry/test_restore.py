@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from master.leader.effects import LeaderEffect, SendOrder
 from master.registry.records import TaskRecord
-from master.registry.restore import EPOCHS_SKIPPED, begin_restored_cluster
+from master.registry.restore import begin_restored_cluster
 from master.registry.snapshot import RegistrySnapshot, capture
 from master.registry.state import RegistryState
 from tests.master.led_cluster import (
@@ -32,13 +32,14 @@ from trimast.model.agent_link import (
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.task_lifecycle import TaskState
 
+NOW_MS = 1_800_000_000_000
 SEEN_AFTER_THE_BACKUP = 500
 """Failovers of the lost cluster after the backup."""
 
 
 def restored(snapshot: RegistrySnapshot) -> LedCluster:
     """A leader of the restored cluster."""
-    begun = begin_restored_cluster(snapshot)
+    begun = begin_restored_cluster(snapshot, NOW_MS)
     state = RegistryState(begun.epoch, begun.leader_id)
     state.agents = {each.agent_id: each for each in begun.agents}
     state.frameworks = {each.framework_id: each for each in begun.frameworks}
@@ -68,7 +69,6 @@ def test_agents_with_newer_epochs_than_the_backup_can_connect() -> None:
     snapshot = a_backup()
     without = LedCluster(registry=RegistryState(epoch=snapshot.epoch))
     assert orders_in(come(without), AgentRejected)
-    assert EPOCHS_SKIPPED > SEEN_AFTER_THE_BACKUP
     cluster = restored(snapshot)
     assert come(cluster, HeldTask(FRAMEWORK, TASK, 4)) == [
         SendOrder(LINK, a_welcome(AGENT, send_inventory=False, ping_ms=2_000))
@@ -112,4 +112,4 @@ def test_ended_tasks_are_unchanged() -> None:
     ended = replace(
         a_backup(), tasks=[TaskRecord(FRAMEWORK, a_task(), 4, 7, TaskState.FINISHED, sequence=3)]
     )
-    assert begin_restored_cluster(ended).tasks == ended.tasks
+    assert begin_restored_cluster(ended, NOW_MS).tasks == ended.tasks

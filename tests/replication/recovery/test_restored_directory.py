@@ -9,9 +9,7 @@ from msgspec import structs
 
 from replication.recovery.inspection import inspect
 from replication.recovery.restored_directory import (
-    INDEXES_SKIPPED,
-    NUMBERS_SKIPPED,
-    TERMS_SKIPPED,
+    Base,
     base_beyond,
     make_directory,
     write_base_snapshot,
@@ -28,10 +26,9 @@ from tests.simulation.raft.commands import CapturedCommands
 from tests.simulation.raft.disk import PowerLoss, SimDisk
 
 COMMANDS = [b"1", b"2", b"3", b"4", b"5", b"6"]
-BASE = base_beyond(6, 2)
-NEXT = replace(
-    CONFIGURATION, number=4 + NUMBERS_SKIPPED, base_index=BASE.index, base_term=BASE.term
-)
+NOW_MS = 1_800_000_000_000
+BASE = base_beyond(6, 2, 4, NOW_MS)
+NEXT = replace(CONFIGURATION, number=BASE.number, base_index=BASE.index, base_term=BASE.term)
 
 
 def is_in_new_life(disk: SimDisk) -> bool:
@@ -48,9 +45,11 @@ def is_in_new_life(disk: SimDisk) -> bool:
 
 
 def test_a_restored_log_begins_beyond_any_lost_entry() -> None:
-    assert (BASE.index, BASE.term) == (6 + INDEXES_SKIPPED, 2 + TERMS_SKIPPED)
-    assert INDEXES_SKIPPED >= 30 * 24 * 3600 * 320
-    assert TERMS_SKIPPED >= 6 * 24 * 3600
+    assert base_beyond(6, 2, 4, now_ms=0) == Base(7, 3, 5)
+    a_minute_later = base_beyond(6, 2, 4, NOW_MS + 60_000)
+    assert a_minute_later.index > BASE.index + 60 * 320
+    assert a_minute_later.term > BASE.term + 60 * 4
+    assert a_minute_later.number > BASE.number + 10
 
 
 def test_a_master_can_start_from_a_restored_directory() -> None:

@@ -70,10 +70,11 @@ def provision(
     addresses = {name: addresses_at(host) for name, host in hosts.items()}
     authority = load_ca(cluster, ca_cert, ca_key)
     try:
-        provision_cluster(target, cluster, addresses, days, authority)
+        key = provision_cluster(target, cluster, addresses, days, authority)
     except OSError as error:
         raise Failed(f"{error.filename}: {error.strerror}") from error
     print(f"{target} has the identities of {', '.join(hosts)}, agents and two users")
+    print(f"\n{key.format_notice()}")
 
 
 @tls.command("rotate")

@@ -1,4 +1,4 @@
-"""`trimast backup`: writes the registry of a cluster, or of a data directory, to one file."""
+"""`trimast backup`: makes and checks backups, and replaces the recovery key."""
 
 import hashlib
 import os
@@ -14,9 +14,11 @@ import click
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, run_async
 from trimast.cli.leader import connect_to_leader
+from trimast.cli.leader_http import request_from_leader
 from trimast.cli.servers import exec_module
 from trimast.net.leader_finder import LeaderFinder
 
@@ -28,6 +30,7 @@ class BackupSummary:
     head: cluster_pb2.BackupHead
     size_bytes: int
     sha256: str
+    error: str
 
 
 @click.command()
@@ -49,7 +52,22 @@ class BackupSummary:
     "--check",
     "checked",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Verify this backup and show its contents.",
+    help="Test everything that a restore of this backup needs, and show its contents.",
+)
+@click.option(
+    "--key-file",
+    metavar="FILE",
+    help="File with the recovery key, for --check.  [default: standard input]",
+)
+@click.option(
+    "--identity",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="The master's identity directory, for --data-dir.  [default: `identity` beside it]",
+)
+@click.option(
+    "--new-key",
+    is_flag=True,
+    help="Print a new recovery key, and encrypt all later backups for it.",
 )
 def backup(
     master: str | None,
@@ -60,24 +78,42 @@ def backup(
     any_master: bool,
     data_dir: Path | None,
     checked: Path | None,
+    key_file: str | None,
+    identity: Path | None,
+    new_key: bool,
 ) -> None:
-    """Back up the registry to a file. `trimast restore` creates a new cluster from it.
+    """Back up the cluster to a file, from which `trimast init --restore` restores it.
 
-    The backup contains everything that the leader acknowledged before the command started.
+    The backup contains everything that the leader acknowledged before the command started. It is
+    encrypted if the cluster has a recovery key.
     """
+    if key_file is not None and checked is None:
+        raise click.UsageError("--key-file is only for --check: making a backup needs no key")
+    if identity is not None and data_dir is None:
+        raise click.UsageError("--identity is only for --data-dir")
+    if new_key:
+        if out or data_dir or checked:
+            raise click.UsageError("--new-key cannot be combined with --out, --check or --data-dir")
+        replace_recovery_key(resolve_masters(master, directory, timeout_s))
+        click.echo(
+            "\nEarlier backups need the earlier key. Make a new one: trimast backup --out FILE"
+        )
+        return
     if checked is not None:
         if out or data_dir:
             raise click.UsageError("--check cannot be combined with --out or --data-dir")
-        exec_module("master.recovery", ("inspect", "--backup", str(checked)))
+        key = ("--key-file", key_file or "-")
+        exec_module("master.recovery", ("inspect", "--backup", *key, "--", str(checked)))
     if out is None:
         raise click.UsageError(
             "--out is missing: name the output file, as in --out registry.backup"
         )
     if data_dir is not None:
         replacing = ("--force",) if force else ()
+        named = ("--identity", str(identity)) if identity else ()
         exec_module(
             "master.recovery",
-            ("backup", "--data-dir", str(data_dir), "--out", str(out), *replacing),
+            ("backup", "--data-dir", str(data_dir), "--out", str(out), *replacing, *named),
         )
     if out.exists() and not force:
         raise InvalidUsage(
@@ -90,9 +126,26 @@ def backup(
     click.echo(
         f"{out}: {head.cluster_id} after entry {head.index} ({current}), by {head.master_id}: "
         f"{head.agents} agents, {head.frameworks} frameworks, {head.tasks} tasks; "
-        f"{written.size_bytes} bytes, sha256 {written.sha256}",
+        f"{written.size_bytes} bytes, {'encrypted' if head.is_encrypted else 'not encrypted'}, "
+        f"sha256 {written.sha256}",
         err=True,
     )
+    if written.error:
+        raise Failed(f"{written.error}. Try again in a minute")
+
+
+def replace_recovery_key(masters: Masters) -> None:
+    """Create a recovery key, send its public half to the masters, and print the secret half."""
+    key = new_recovery_key()
+    path = f"/backups/key?recipient={key.recipient}"
+    try:
+        run_async(lambda: request_from_leader(masters, "PUT", path))
+    except LeaderMissing as error:
+        raise LeaderMissing(
+            f"{error.message}. Later backups may be encrypted for a key that nobody has, until "
+            "this succeeds: trimast backup --new-key"
+        ) from error
+    click.echo(key.format_notice())
 
 
 async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSummary:
@@ -164,7 +217,7 @@ async def _receive(
                     os.fsync(file.fileno())
                     assert head is not None
                     _clear_progress()
-                    return BackupSummary(head, size_bytes, digest.hexdigest())
+                    return BackupSummary(head, size_bytes, digest.hexdigest(), reply.end.error)
                 case _:
                     raise Failed(
                         "cannot read the response of the master, which is newer than this client"

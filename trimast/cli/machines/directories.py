@@ -88,6 +88,7 @@ class Machine:
                 "host": host_in(masters[name]["raft"]),
                 "peers": peers,
                 "ready_file": str(self.ready_file),
+                "backup_dir": str(self.directory / "backups"),
             }
         )
         link_master(cluster, name, self.identity)

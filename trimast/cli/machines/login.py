@@ -1,26 +1,45 @@
 """`trimast login`: gets a certificate with which this user can access a cluster."""
 
+from functools import partial
+
 import click
 
 from trimast.auth.authority import key_to_pem, new_key
-from trimast.auth.enrollment import CannotEnroll
+from trimast.auth.enrollment import CannotEnroll, EnrollmentRefused, load_or_create_key, renew
 from trimast.auth.enrollment import join as enroll
-from trimast.auth.identity_directory import write_identity
-from trimast.auth.known_clusters import clusters_directory
+from trimast.auth.identity_directory import read_authorities, write_identity
+from trimast.auth.known_clusters import clusters_directory, known_clusters
 from trimast.auth.own_identity import identity_in
 from trimast.cli.errors import Failed, InvalidUsage, run_async
-from trimast.cli.machines.token_input import read_token, token_argument
+from trimast.cli.machines.directories import HTTP_PORT
+from trimast.cli.machines.token_input import STANDARD_INPUT, read_token, token_argument
+from trimast.model.addresses import is_host, join_host_port, split_host_port
 from trimast.model.identity import IdentityKind
 
 
 @click.command()
 @token_argument
-def login(given: str) -> None:
+@click.option(
+    "--address",
+    metavar="HOST[:PORT]",
+    help="Keep your login, and look for its cluster at this master, as after a restore. "
+    "It needs no token.",
+)
+def login(given: str, address: str | None) -> None:
     """Get a certificate for a cluster, which your commands and frameworks then use.
 
     An administrator creates the token: trimast token user NAME --level developer. It is read from
     standard input or a file. On a terminal, you are prompted for it.
     """
+    if address is not None:
+        if given != STANDARD_INPUT:
+            raise InvalidUsage("pass either a token or --address")
+        try:
+            host, port = (address, HTTP_PORT) if is_host(address) else split_host_port(address)
+        except ValueError as error:
+            raise InvalidUsage(f"--address: {error}") from error
+        _follow_cluster(join_host_port(host, port))
+        return
     token = read_token(given)
     if token.kind is not IdentityKind.USER:
         raise InvalidUsage("this token is for a machine: use trimast join")
@@ -38,3 +57,32 @@ def login(given: str) -> None:
         masters=enrolled.masters,
     )
     click.echo(f"logged in to {identity.cluster} as {identity.name}")
+
+
+def _follow_cluster(address: str) -> None:
+    """Renew the login whose authority has signed the master's certificate, with its addresses."""
+    reason = "you have not logged in to any cluster"
+    for known in known_clusters():
+        if known.directory.parent != clusters_directory():
+            continue  # It is the identity of a master.
+        key, trusted = load_or_create_key(known.directory), read_authorities(known.directory)
+        try:
+            enrolled = run_async(partial(renew, key, trusted, [address]))
+        except EnrollmentRefused as error:
+            reason = str(error)
+            break
+        except CannotEnroll as error:
+            reason = str(error)
+            continue
+        write_identity(
+            known.directory,
+            authorities_pem=enrolled.authorities_pem,
+            certificate_pem=enrolled.certificate_pem,
+            masters=enrolled.masters,
+        )
+        click.echo(f"logged in to {known.name} as {identity_in(enrolled.certificate_pem).name}")
+        return
+    raise Failed(
+        f"cannot log in: {reason}. Check the address, or ask an administrator for a token: "
+        "trimast token user NAME"
+    )

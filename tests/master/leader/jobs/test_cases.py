@@ -318,7 +318,7 @@ def test_16_a_job_continues_after_a_restore_from_an_old_backup() -> None:
     cluster = JobCluster()
     agent = cluster.connect("a1")
     cluster.submit(count=4)
-    backup = begin_restored_cluster(capture(cluster.registry))
+    backup = begin_restored_cluster(capture(cluster.registry), now_ms=1_000_000)
     cluster.end("job.0.0", "job.1.0")
     assert cluster.all_running == ["job.2.0", "job.3.0"]
 

@@ -1,0 +1,122 @@
+"""The contents of a backup, and their order in its file.
+
+The chunks in the file (`replication/recovery/backup_file.py`) are those of the registry's snapshot,
+followed by attachments: the key that unseals the certificate authority, and the files of jobs. If
+the cluster has a recovery key, the whole file is encrypted.
+"""
+
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from msgspec import msgpack
+
+from master.api.content_store import content_of
+from master.registry.jobs.records import JobRecord
+from master.registry.snapshot import RegistrySnapshot
+from master.server.registry_codec import snapshot_chunks
+from replication.recovery.backup_file import BackupHeader, BackupRefused, backup_parts
+from trimast.model.ids import JobName
+from trimast.model.value import Value
+
+CONTENT_DIRECTORY: Final = "content"
+"""The directory in a master's data directory that has the files of jobs."""
+_PIECE_BYTES: Final = 1024 * 1024
+_NAMED_MAX: Final = 20
+
+
+class SealKey(Value, tag=True):
+    key: bytes
+
+
+class FilePiece(Value, tag=True):
+    """A piece of the file with this digest. The pieces of one file are consecutive."""
+
+    sha256: str
+    data: bytes
+
+
+decode_attachment: Final = msgpack.Decoder(SealKey | FilePiece).decode
+
+
+class ArchiveWriter:
+    """Produces the bytes of one backup.
+
+    Args:
+        seal_key: The key that unseals the authority, or None if this master has none.
+
+    Attributes:
+        recipient: The key for which the backup is encrypted, or "".
+        incomplete_jobs: The jobs whose files this master lacks, known once all parts are read.
+
+    Raises:
+        BackupRefused: A backup of this cluster could not be restored.
+    """
+
+    def __init__(
+        self,
+        header: BackupHeader,
+        snapshot: RegistrySnapshot,
+        seal_key: bytes | None,
+        data_dir: Path,
+    ) -> None:
+        self._header = header
+        self._snapshot = snapshot
+        self._seal_key = seal_key if snapshot.access.has_authority else None
+        self._content = data_dir / CONTENT_DIRECTORY
+        self.recipient: Final = snapshot.backups.recipient
+        self.incomplete_jobs: list[JobName] = []
+        if snapshot.access.has_authority and not self.recipient:
+            raise BackupRefused(
+                "the cluster has no recovery key to encrypt backups for; create one: "
+                "trimast backup --new-key"
+            )
+        if snapshot.access.has_authority and seal_key is None:
+            raise BackupRefused(
+                "the backup needs registry.key from the identity directory of a master"
+            )
+
+    def parts(self) -> Iterator[bytes]:
+        """Return the bytes of the file. Read them in a thread, since that blocks."""
+        parts = backup_parts(self._header, self._chunks())
+        if not self.recipient:
+            return parts
+        from master.recovery.encryption import encrypt_parts  # Most local clusters never need it.
+
+        return encrypt_parts(parts, self.recipient)
+
+    def _chunks(self) -> Iterator[bytes]:
+        needed = files_needed_by(job for job, _ in self._snapshot.jobs)
+        yield from snapshot_chunks(self._snapshot)
+        if self._seal_key is not None:
+            yield msgpack.encode(SealKey(self._seal_key))
+        lacking: set[JobName] = set()
+        for sha256, jobs in needed.items():
+            try:
+                file = (self._content / sha256).open("rb")
+            except FileNotFoundError:
+                lacking.update(jobs)
+                continue
+            with file:
+                yield msgpack.encode(FilePiece(sha256, file.read(_PIECE_BYTES)))  # It may be empty.
+                while data := file.read(_PIECE_BYTES):
+                    yield msgpack.encode(FilePiece(sha256, data))
+        self.incomplete_jobs = sorted(lacking)
+
+
+def files_needed_by(jobs: Iterable[JobRecord]) -> dict[str, list[JobName]]:
+    """Return the unfinished jobs that need each file, by the file's SHA-256."""
+    needed: dict[str, list[JobName]] = {}
+    for job in jobs:
+        for sha256 in content_of(job) if job.ended_at_ms is None else ():
+            needed.setdefault(sha256, []).append(job.info.name)
+    return needed
+
+
+def format_incomplete(jobs: list[JobName]) -> str:
+    """Return the sentence that names the jobs whose files a backup lacks."""
+    more = f" and {len(jobs) - _NAMED_MAX} more" if len(jobs) > _NAMED_MAX else ""
+    return (
+        "the backup lacks the files of these jobs, which would have to be submitted again after a "
+        f"restore: {', '.join(jobs[:_NAMED_MAX])}{more}"
+    )

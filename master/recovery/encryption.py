@@ -1,0 +1,130 @@
+"""Encrypts and decrypts backups in the format of age (https://age-encryption.org/v1)."""
+
+import io
+import os
+import re
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import click
+import pyrage
+
+from replication.recovery.backup_file import BackupRefused
+from trimast.auth.recovery_key import KEY_PATTERN
+
+STANDARD_INPUT: Final = "-"
+_MAGIC: Final = b"age-encryption.org/"
+_PART_BYTES: Final = 1024 * 1024
+
+key_option = click.option(
+    "--key-file",
+    default=STANDARD_INPUT,
+    metavar="FILE",
+    help="File with the recovery key of an encrypted backup.  [default: standard input]",
+)
+
+
+def encrypt_parts(parts: Iterator[bytes], recipient: str) -> Iterator[bytes]:
+    """Yield the encrypted bytes. This blocks, and raises what `parts` raises.
+
+    The library writes to a pipe, never to the backup's file: it ignores an error of its last write,
+    which would leave a truncated backup on a full disk.
+    """
+    recipients = [pyrage.x25519.Recipient.from_str(recipient)]
+    source = _PartReader(parts)
+    read_end, write_end = os.pipe()
+
+    def encrypt() -> None:
+        with open(write_end, "wb") as pipe:
+            pyrage.encrypt_io(source, pipe, recipients)
+
+    # If the consumer stops early, the pipe is closed first, which stops the thread.
+    with ThreadPoolExecutor(1) as executor, open(read_end, "rb") as pipe:
+        encryption = executor.submit(encrypt)
+        while part := pipe.read(_PART_BYTES):
+            yield part
+        if source.error is not None:
+            raise source.error
+        encryption.result()
+
+
+class _PartReader:
+    """A readable file over an iterator.
+
+    Attributes:
+        error: The exception of the iterator, which the library replaces with one of its own.
+    """
+
+    def __init__(self, parts: Iterator[bytes]) -> None:
+        self._parts = filter(None, parts)
+        self._part = io.BytesIO()
+        self.error: Exception | None = None
+
+    def read(self, size: int) -> bytes:
+        if data := self._part.read(size):
+            return data
+        try:
+            self._part = io.BytesIO(next(self._parts, b""))
+        except Exception as error:
+            self.error = error
+            raise
+        return self._part.read(size)
+
+
+def is_encrypted(path: Path) -> bool:
+    """Return whether the file starts like one of age. Raises OSError."""
+    with path.open("rb") as file:
+        return file.read(len(_MAGIC)) == _MAGIC
+
+
+def decrypt(path: Path, key_file: str, plaintext: BinaryIO) -> None:
+    """Decrypt a backup. The checksums of the backup itself show whether the result is complete.
+
+    Raises:
+        BackupRefused: The key is missing or wrong, or the file is damaged.
+    """
+    identities = _read_keys(path, key_file)
+    try:
+        with path.open("rb") as file:
+            pyrage.decrypt_io(file, plaintext, identities)
+        plaintext.flush()
+    except (pyrage.DecryptError, OSError) as error:
+        if "no matching keys" in str(error).lower():
+            raise BackupRefused(
+                f"this recovery key does not decrypt {path}: the backup belongs to another "
+                "cluster, or was made with an earlier or later key of this cluster"
+            ) from error
+        raise BackupRefused(
+            f"{path} is damaged: it is truncated or has been modified ({error}); use another backup"
+        ) from error
+
+
+def _read_keys(backup: Path, key_file: str) -> list[object]:
+    """Return all recovery keys in a file or on standard input, or prompt for one."""
+    if re.search(KEY_PATTERN, key_file):
+        raise BackupRefused(
+            "--key-file takes a file, not the key, because other users can read command lines; "
+            "pipe the key in instead: echo KEY | trimast …"
+        )
+    try:
+        if key_file != STANDARD_INPUT:
+            text = Path(key_file).read_text(encoding="utf-8")
+        elif sys.stdin.isatty():
+            text = click.prompt("Recovery key", hide_input=True, err=True)
+        else:
+            text = sys.stdin.read()
+    except (OSError, ValueError) as error:
+        raise BackupRefused(f"cannot read the recovery key from {key_file}: {error}") from error
+    keys = re.findall(KEY_PATTERN, text)
+    if not keys:
+        raise BackupRefused(
+            f"{backup} is encrypted, and needs the recovery key that `trimast init` printed "
+            "(AGE-SECRET-KEY-1…): pass it on standard input, or with --key-file FILE"
+        )
+    try:
+        return [pyrage.x25519.Identity.from_str(key) for key in keys]
+    except pyrage.IdentityError as error:
+        raise BackupRefused("the recovery key is incomplete or mistyped; copy it again") from error

@@ -1,0 +1,361 @@
+"""Makes the files of a master from a backup.
+
+`trimast init --restore` restores a cluster with certificates, and `trimast restore` one without.
+"""
+
+import dataclasses
+import hashlib
+import json
+import os
+import shutil
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from itertools import count, groupby
+from operator import attrgetter
+from pathlib import Path
+from typing import Final
+
+import click
+from msgspec.structs import replace
+
+from master.recovery.archive import CONTENT_DIRECTORY, format_incomplete
+from master.recovery.backup import VerifiedBackup, open_backup
+from master.recovery.data_directories import Failed, InvalidUsage, count_records
+from master.recovery.description import format_time
+from master.recovery.encryption import key_option
+from master.registry.auth import KEYS_MAX
+from master.registry.auth_state import AccessState
+from master.registry.restore import begin_restored_cluster, hold_work
+from master.registry.snapshot import capture
+from master.registry.summary import format_counts
+from master.server.peers import MasterAddress, peers_from_text
+from master.server.registry_log import CapturedRegistry
+from replication.config import ID_PATTERN, PeerAddress
+from replication.membership import Configuration, Member
+from replication.recovery.restored_directory import base_beyond, make_directory
+from replication.storage.configuration_codec import MEMBERS_MAX, encode
+from replication.storage.data_directory import IGNORED_FILES, locked
+from replication.storage.files import OsDirectory
+from replication.storage.identity import DataDirectoryRefused
+from replication.storage.identity import Identity as DiskIdentity
+from trimast.auth.authority import (
+    DAYS,
+    KEY_BYTES,
+    Issued,
+    Seal,
+    authority_to_json,
+    key_to_pem,
+    new_key,
+)
+from trimast.auth.certificates import key_digest
+from trimast.auth.identity_directory import (
+    AUTHORITY_FILE,
+    CA_FILE,
+    SEAL_FILE,
+    write_identity,
+    write_private,
+)
+from trimast.auth.known_clusters import clusters_directory
+from trimast.model.access import Grant, IdentityRecord, Level
+from trimast.model.addresses import split_host_port
+from trimast.model.identity import Identity, IdentityKind
+from trimast.model.ids import MasterId
+from trimast.process.clock import wall_ms
+
+_ID_DIGITS: Final = 32
+_CLOCK_SKEW_MS: Final = 60_000
+"""How far this machine's clock may be behind that of the master that made the backup."""
+_STARTED_WITHIN_S: Final = 3_600
+
+_file_argument = click.argument("file", type=click.Path(path_type=Path))
+_data_dir_option = click.option(
+    "--data-dir",
+    required=True,
+    type=click.Path(path_type=Path),
+    help="The data directory of this master; must be empty or not exist.",
+)
+_id_option = click.option(
+    "--id", "own_id", required=True, metavar="ID", help="The id of this master."
+)
+_peers_option = click.option(
+    "--peers",
+    required=True,
+    metavar="ID=RAFT/GRPC/HTTP,...",
+    help="All masters of the restored cluster, this one included, as for `trimast master`.",
+)
+
+
+@click.command("restore")
+@_file_argument
+@_data_dir_option
+@_id_option
+@_peers_option
+@click.option(
+    "--started-at",
+    "started_at_s",
+    type=int,
+    metavar="SECONDS",
+    help="Unix time at which this restore began. It must be equal for all masters.",
+)
+@key_option
+def restore_command(
+    file: Path, data_dir: Path, own_id: str, peers: str, started_at_s: int | None, key_file: str
+) -> None:
+    """Make a master's data directory from the backup of a cluster without certificates.
+
+    Run the same command on the host of every master, each with its own --id, then start them. The
+    masters of the lost cluster must never run again. A cluster with certificates is restored by
+    `trimast init --restore`.
+    """
+    masters, now_s = _parse_masters(peers, own_id), wall_ms() // 1000
+    _check_empty(data_dir)
+    with open_backup(file, key_file) as backup:
+        if backup.authorities:
+            raise InvalidUsage(
+                f"{file} is the backup of a cluster with certificates; restore it with: "
+                f"trimast init --restore {file}"
+            )
+        if started_at_s is None and len(masters) == 1:
+            started_at_s = now_s
+        if started_at_s is None or abs(started_at_s - now_s) > _STARTED_WITHIN_S:
+            raise InvalidUsage(
+                "all masters must continue from the same recent time: pass "
+                f"--started-at {now_s} for each of them"
+            )
+        _check_clock(backup, started_at_s * 1000)
+        configuration = _write_data(backup, data_dir, own_id, masters, started_at_s * 1000)
+    _warn_if_incomplete(backup)
+    click.echo(
+        f"{data_dir}: {own_id} of cluster {backup.info.header.cluster_id} "
+        f"({', '.join(configuration.members)}), fingerprint "
+        f"{hashlib.sha256(encode(configuration)).hexdigest()[:12]}\n  {_describe(backup)}\n"
+        "The fingerprint must be the same on every master. Start the masters when all directories "
+        "are made.\nWork is held until you release it, which kills the tasks that are newer than "
+        "the backup: see trimast hold list"
+    )
+
+
+@click.command("first-master", hidden=True)
+@_file_argument
+@_data_dir_option
+@_id_option
+@_peers_option
+@click.option("--identity", required=True, type=click.Path(path_type=Path))
+@click.option("--user", required=True)
+@click.option("--cluster")
+@key_option
+def first_master_command(
+    file: Path,
+    data_dir: Path,
+    own_id: str,
+    peers: str,
+    identity: Path,
+    user: str,
+    cluster: str | None,
+    key_file: str,
+) -> None:
+    """Write a master's data and identity, and an administrator's login, for `init --restore`."""
+    masters, now_ms = _parse_masters(peers, own_id), wall_ms()
+    _check_empty(data_dir)
+    with open_backup(file, key_file) as backup:
+        name, access = backup.info.header.cluster_id, backup.state.access
+        login = clusters_directory() / name
+        _check_cluster(file, backup, cluster, login)
+        _check_clock(backup, now_ms)
+        # The lost disks have the old seal, so it must not open the authorities of the future.
+        seal = Seal(os.urandom(KEY_BYTES))
+        access.authorities = tuple(
+            replace(record, sealed_key=seal.close(authority.key_pem))
+            for record, authority in zip(access.authorities, backup.authorities, strict=True)
+        )
+        revoke_lost_masters(access)
+        own, user = masters[MasterId(own_id)], choose_administrator(access, user)
+        access.grants.setdefault(user, Grant(Level.ADMIN))
+        where = {own_id: dataclasses.asdict(own)}
+        addresses = "/".join(where[own_id].values())
+        issued = {
+            identity: _enroll(backup, IdentityKind.MASTER, own_id, addresses),
+            login: _enroll(backup, IdentityKind.USER, user),
+        }
+        access.version += 1
+        _write_data(backup, data_dir, own_id, masters, now_ms)
+    try:
+        identity.mkdir(mode=0o700, parents=True, exist_ok=True)
+        signing = access.authorities[0]
+        write_private(identity / SEAL_FILE, seal.key)
+        stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
+        write_private(identity / AUTHORITY_FILE, stored)
+        for directory, each in issued.items():
+            write_identity(
+                directory,
+                authorities_pem=access.authorities_pem,
+                certificate_pem=each.certificate_pem,
+                key_pem=each.key_pem,
+                masters=where,
+            )
+    except OSError as error:
+        raise Failed(f"{error.filename}: {error.strerror}") from error
+    _warn_if_incomplete(backup)
+    click.echo(json.dumps({"cluster": name, "user": user, "description": _describe(backup)}))
+
+
+def revoke_lost_masters(access: AccessState) -> None:
+    """Revoke all masters, and the tokens for masters and users, which may have been used since.
+
+    Tokens for agents stay, because provisioned agents join with one whenever they are replaced.
+    """
+    for key in [key for key in access.identities if key[0] is IdentityKind.MASTER]:
+        access.remove_identity(key)
+    tokens = access.tokens.items()
+    access.tokens = {digest: each for digest, each in tokens if each.kind is IdentityKind.AGENT}
+
+
+def choose_administrator(access: AccessState, wanted: str) -> str:
+    """Return `wanted`, or a similar name if that would promote or readmit another user."""
+
+    def is_usable(name: str) -> bool:
+        grant = access.grants.get(name)
+        if grant is not None:
+            return grant.level is Level.ADMIN
+        is_known = (IdentityKind.USER, name) in access.identities
+        return not is_known and name not in access.revoked_users
+
+    names = (wanted if number == 1 else f"{wanted}-{number}" for number in count(1))
+    return next(filter(is_usable, names))
+
+
+def _enroll(backup: VerifiedBackup, kind: IdentityKind, name: str, addresses: str = "") -> Issued:
+    """Add a new key for this name to the registry of the backup, and certify it."""
+    access, key, keys = backup.state.access, new_key(), tuple[bytes, ...]()
+    if (known := access.identities.get((kind, name))) is not None:
+        access.remove_identity((kind, name))
+        keys = known.keys[1 - KEYS_MAX :]
+    keys = (*keys, key_digest(key.public_key()))
+    access.put_identity(IdentityRecord(kind, name, keys, addresses, enrolled_at_ms=wall_ms()))
+    identity = Identity(backup.info.header.cluster_id, kind, name)
+    now = datetime.now(UTC)
+    certificate = backup.authorities[0].certify(
+        identity, key.public_key(), now=now, days=DAYS[kind]
+    )
+    return Issued(certificate, key_to_pem(key))
+
+
+def _check_cluster(file: Path, backup: VerifiedBackup, expected: str | None, login: Path) -> None:
+    name = backup.info.header.cluster_id
+    if expected not in {None, name}:
+        raise Failed(f"{file} is a backup of the cluster {name}, not of {expected}")
+    if not backup.authorities:
+        raise InvalidUsage(
+            f"{file} is the backup of a cluster without certificates; restore it with: "
+            f"trimast restore {file}"
+        )
+    try:
+        trusted = (login / CA_FILE).read_bytes()
+    except OSError:
+        return
+    if not any(each.certificate_pem in trusted for each in backup.authorities):
+        raise Failed(
+            f"you are logged in to a cluster named {name} that has another certificate authority: "
+            f"{file} belongs to another cluster, or is older than a rotation of the authority. To "
+            f"restore it anyway, move {login} away"
+        )
+
+
+def _check_clock(backup: VerifiedBackup, now_ms: int) -> None:
+    made_at_ms = backup.info.header.made_at_ms
+    if now_ms < made_at_ms - _CLOCK_SKEW_MS:
+        raise Failed(
+            f"the backup was made at {format_time(made_at_ms)}, but it is {format_time(now_ms)} "
+            "here. Fencing numbers continue from the time: set the clock, then try again"
+        )
+
+
+def _write_data(
+    backup: VerifiedBackup,
+    data_dir: Path,
+    own_id: str,
+    masters: Mapping[MasterId, MasterAddress],
+    now_ms: int,
+) -> Configuration:
+    """Fill an empty data directory. All masters derive the same one from the same arguments."""
+    header = backup.info.header
+    base = base_beyond(header.index, header.term, header.configuration.number, now_ms)
+    members = {
+        str(name): Member(
+            hashlib.sha256(f"{backup.info.sha256} {now_ms} {name}".encode()).hexdigest()[
+                :_ID_DIGITS
+            ],
+            PeerAddress(*split_host_port(address.raft)),
+            address.note,
+        )
+        for name, address in sorted(masters.items())
+    }
+    configuration = Configuration(base.number, members, {}, base.index, base.term)
+    snapshot = hold_work(
+        begin_restored_cluster(capture(backup.state), now_ms),
+        backup_at_ms=header.made_at_ms,
+        base_index=base.index,
+    )
+    identity = DiskIdentity(header.cluster_id, own_id, members[own_id].disk_id, 0)
+    try:
+        data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with locked(data_dir):
+            _check_empty(data_dir)
+            try:
+                directory = OsDirectory(data_dir)
+                make_directory(directory, identity, configuration, CapturedRegistry(snapshot))
+                _write_files(backup, data_dir / CONTENT_DIRECTORY)
+            except BaseException:
+                shutil.rmtree(data_dir, ignore_errors=True)  # It was empty.
+                raise
+    except DataDirectoryRefused as error:
+        raise InvalidUsage(f"{data_dir}: {error}") from error
+    except OSError as error:
+        raise Failed(f"{error.filename or data_dir}: {error.strerror}") from error
+    return configuration
+
+
+def _write_files(backup: VerifiedBackup, directory: Path) -> None:
+    directory.mkdir(mode=0o700)
+    for sha256, pieces in groupby(backup.read_files(), attrgetter("sha256")):
+        write_private(directory / sha256, b"".join(piece.data for piece in pieces))
+    OsDirectory(directory.parent).sync()
+
+
+def _describe(backup: VerifiedBackup) -> str:
+    counts = format_counts(count_records(backup.state).as_fields())
+    return f"backup of {format_time(backup.info.header.made_at_ms)}: {counts}"
+
+
+def _warn_if_incomplete(backup: VerifiedBackup) -> None:
+    if backup.incomplete_jobs:
+        click.echo(f"warning: {format_incomplete(backup.incomplete_jobs)}", err=True)
+
+
+def _parse_masters(peers: str, own_id: str) -> dict[MasterId, MasterAddress]:
+    try:
+        masters = peers_from_text(filter(None, (peer.strip() for peer in peers.split(","))))
+    except ValueError as error:
+        raise InvalidUsage(f"--peers: {error}") from error
+    if own_id not in masters:
+        raise InvalidUsage(f"--peers must name all masters, but {own_id} is missing")
+    bad = [name for name in masters if not ID_PATTERN.fullmatch(name)]
+    if bad:
+        raise InvalidUsage(f"--peers: {bad[0]!r} may contain only letters, digits and ._-")
+    if len(masters) > MEMBERS_MAX:
+        raise InvalidUsage(f"--peers names {len(masters)} masters; {MEMBERS_MAX} at most")
+    return masters
+
+
+def _check_empty(data_dir: Path) -> None:
+    try:
+        names = [name for name in os.listdir(data_dir) if name not in IGNORED_FILES]
+    except FileNotFoundError:
+        return
+    except OSError as error:
+        raise Failed(f"{data_dir} cannot be read: {error.strerror}") from error
+    if names:
+        raise InvalidUsage(
+            f"{data_dir} is not empty ({sorted(names)[0]!r} is in it); name an empty directory, or "
+            "move the files away"
+        )

@@ -1,0 +1,111 @@
+"""Lists what the release of the hold after a restore would start, roll back or kill."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+
+from master.leader.jobs.explanations import pluralize
+from master.leader.state import LeaderState
+from master.registry.backups import HELD_BY_RESTORE
+from master.registry.jobs.records import JobRecord
+from trimast.model.ids import TaskKey
+from trimast.model.jobs.info import JOBS
+
+
+class HoldAction(StrEnum):
+    """The effect of the release on one job, task, framework or agent."""
+
+    KILL = "kill"
+    RERUN = "rerun"
+    ROLL_BACK = "roll back"
+    RESUME = "resume"
+    REPLACE = "replace"
+    NONE = "none"
+
+
+@dataclass(frozen=True, slots=True)
+class HoldRow:
+    action: str
+    kind: str
+    name: str
+    detail: str
+
+
+def hold_rows(state: LeaderState) -> Iterator[HoldRow]:
+    """Yield the consequences of a release. The state may change between two rows."""
+    registry = state.registry
+    newer: Counter[str] = Counter()
+    missing: Counter[str] = Counter()
+    for link in list(state.agents.links.values()):
+        for key in list(link.unknown_tasks):
+            newer[_job_of(key)] += 1
+            owner = "job " + _job_of(key) if _job_of(key) else f"framework {key.framework_id}"
+            detail = f"of {owner}, runs on {link.agent_id}, and was started after the backup"
+            yield HoldRow(HoldAction.KILL, "task", key.task_id, detail)
+        for key in list(link.missing_tasks):
+            missing[_job_of(key)] += 1
+            if key.framework_id != JOBS:
+                detail = (
+                    f"has terminated since the backup; framework {key.framework_id} is told that "
+                    "it is gone, and may launch it again"
+                )
+                yield HoldRow(HoldAction.RERUN, "task", key.task_id, detail)
+    for name in list(registry.jobs.records):
+        job = registry.jobs.records.get(name)
+        is_open = job is not None and job.ended_at_ms is None and not job.cancelled
+        if job is not None and is_open and job.held == HELD_BY_RESTORE:
+            yield _job_row(state, job, newer[name], missing[name])
+    for framework_id in list(state.frameworks.removed_at_ms):
+        if tasks := registry.number_holding_of(framework_id):
+            detail = (
+                f"is not connected; after its failover timeout, it is removed with its "
+                f"{pluralize(tasks, 'task')}"
+            )
+            yield HoldRow(HoldAction.KILL, "framework", framework_id, detail)
+    yield from _agent_rows(state)
+
+
+def _agent_rows(state: LeaderState) -> Iterator[HoldRow]:
+    for agent in list(state.registry.agents.values()):
+        tasks = state.registry.number_holding_on(agent.agent_id)
+        if state.agents.active_link(agent.agent_id) is None:
+            detail = (
+                f"at {agent.info.hostname} has not returned, so its newer tasks are not listed; "
+                f"it had {pluralize(tasks, 'task')}, which may run again elsewhere"
+            )
+            yield HoldRow(HoldAction.REPLACE, "agent", agent.agent_id, detail)
+        elif agent.drain is not None and tasks:
+            detail = f"was draining; the drain of its {pluralize(tasks, 'task')} continues"
+            yield HoldRow(HoldAction.KILL, "agent", agent.agent_id, detail)
+
+
+def _job_of(key: TaskKey) -> str:
+    """Return the name of the task's job, or "" for the task of a framework."""
+    return key.task_id.rsplit(".", 2)[0] if key.framework_id == JOBS else ""
+
+
+def _job_row(state: LeaderState, job: JobRecord, newer: int, missing: int) -> HoldRow:
+    """Describe a held job.
+
+    Args:
+        newer: The number of its running tasks that the backup does not know.
+        missing: The number of its tasks that have terminated, but still count as running.
+    """
+    name, info = job.info.name, job.info
+    if info.cron is not None:
+        detail = f"continues at its next time ({info.cron.schedule}); missed runs are skipped"
+        return HoldRow(HoldAction.RESUME, "cron job", name, detail)
+    kind = "service" if info.is_service else "cron run" if job.is_run else "job"
+    starts = job.unstarted + len(state.registry.jobs.waiting.get(name, ()))
+    if missing:
+        starts = info.count  # A gang restarts completely.
+    instances = f"{starts} of {pluralize(info.count, 'instance')}"
+    if info.is_service and (starts or newer or job.is_updating):
+        detail = f"returns to version {job.version}, which the backup has; {instances} will start"
+        return HoldRow(HoldAction.ROLL_BACK, kind, name, detail)
+    if starts:
+        detail = f"{instances} will start, and may have run since the backup"
+        return HoldRow(HoldAction.RERUN, kind, name, detail)
+    detail = "its instances keep running, unless their agents do not return"
+    return HoldRow(HoldAction.RESUME, kind, name, detail)

@@ -1,0 +1,180 @@
+"""After a restore, nothing is repeated or killed until the hold is released."""
+
+from master.leader import events as ev
+from master.leader.effects import SendUpdate
+from master.registry.backups import ReleaseHold
+from master.registry.jobs.records import JobState
+from master.registry.jobs.submission import JobAction
+from master.registry.records import TaskRecord
+from master.registry.restore import begin_restored_cluster, hold_work
+from master.registry.snapshot import capture
+from master.registry.state import RegistryState
+from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
+from master.views.job_rows import explanation
+from master.views.restore_hold import hold_rows
+from tests.master.job_cluster import JobCluster, an_agent
+from tests.master.led_cluster import (
+    AGENT,
+    FRAMEWORK,
+    LINK,
+    STREAM,
+    TASK,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+    a_task,
+    orders_in,
+)
+from trimast.model.agent import HeldTask
+from trimast.model.agent_link import Inventory, KillTask
+from trimast.model.ids import JobName, TaskId, TaskKey
+from trimast.model.task_lifecycle import TaskState
+
+BASE_INDEX = 1_000_000
+
+
+def back_up(cluster: LedCluster, restored_at_s: int = 5_000) -> RegistryState:
+    """Return the registry that a restore of a backup of this moment would have."""
+    snapshot = begin_restored_cluster(capture(cluster.registry), restored_at_s * 1000)
+    decoder = SnapshotDecoder()
+    for chunk in snapshot_chunks(hold_work(snapshot, backup_at_ms=1, base_index=BASE_INDEX)):
+        decoder.take(chunk)
+    return decoder.state
+
+
+def restore(backup: RegistryState, lost: JobCluster) -> JobCluster:
+    return JobCluster(registry=backup, index=BASE_INDEX, running=lost.running)
+
+
+def release(cluster: LedCluster) -> list[object]:
+    command = ReleaseHold(tuple(cluster.registry.jobs.records), is_last=True)
+    return [*cluster.feed(ev.CommandRequested(9, command)), *cluster.wait(2_000)]
+
+
+def listed(cluster: LedCluster) -> list[tuple[str, str]]:
+    return [(row.action, row.name) for row in hold_rows(cluster.leader.state)]
+
+
+def test_newer_work_is_listed_and_untouched_through_a_failover_until_the_release() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    lost.submit(count=3, max_parallel=1)
+    backup = back_up(lost)
+    lost.end("job.0.0")
+    cluster = restore(backup, lost)
+    for _ in range(2):
+        cluster.connect("a1")
+        cluster.wait(5_000)
+        assert listed(cluster) == [("kill", "job.1.0"), ("rerun", "job")]
+        assert (cluster.killed, cluster.started) == (set(), [])
+        cluster.elect("m2")
+    cluster.connect("a1")
+    assert "trimast hold list" in explanation(cluster.leader.state, cluster.job())[1]
+    release(cluster)
+    assert cluster.killed == {"job.1.0"}
+    assert [run.task.task_id for run in cluster.started] == ["job.0.5000"]
+
+
+def test_a_job_that_is_cancelled_during_the_hold_does_not_run_again() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    name = lost.submit()
+    backup = back_up(lost)
+    lost.end("job.0.0")
+    cluster = restore(backup, lost)
+    cluster.connect("a1")
+    cluster.order(name, JobAction.CANCEL)
+    assert listed(cluster) == []
+    release(cluster)
+    assert (cluster.state(), cluster.started) == (JobState.CANCELLED, [])
+
+
+def test_new_jobs_run_with_attempts_that_no_earlier_restore_has_used() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    backups = [back_up(lost, 5_000), back_up(lost, 5_060)]
+    lost.submit()
+    epochs = []
+    for backup in backups:
+        cluster = restore(backup, lost)
+        cluster.connect("a1", an_agent(cpus=8))
+        cluster.submit()
+        epochs.append(cluster.registry.epoch)
+    assert lost.all_running == ["job.0.0", "job.0.5000", "job.0.5060"]
+    assert epochs[1] > epochs[0] + 60
+
+
+def test_a_retry_after_a_restore_repeats_no_attempt() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    name = lost.submit(retries=0)
+    lost.end("job.0.0", state=TaskState.FAILED)
+    cluster = restore(back_up(lost), lost)
+    cluster.connect("a1")
+    cluster.order(name, JobAction.RETRY)
+    assert cluster.all_running == ["job.0.5000"]
+
+
+def test_the_tasks_of_an_agent_that_returns_late_are_not_replaced() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    lost.submit(service=True)
+    cluster = restore(back_up(lost), lost)
+    cluster.connect("a2")
+    cluster.wait(200_000)
+    assert listed(cluster) == [("resume", "job"), ("replace", "a1")]
+    cluster.connect("a1")
+    release(cluster)
+    assert (cluster.killed, cluster.started) == (set(), [])
+
+
+def test_a_gang_is_not_stopped_for_an_instance_that_has_finished_since() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    lost.submit(count=2, gang=True)
+    backup = back_up(lost)
+    lost.end("job.0.0")
+    cluster = restore(backup, lost)
+    cluster.connect("a1")
+    assert (listed(cluster), cluster.killed) == ([("rerun", "job")], set())
+    release(cluster)
+    assert cluster.killed == {"job.1.0"}
+
+
+def test_an_unknown_task_that_finishes_leaves_the_list() -> None:
+    lost = JobCluster()
+    lost.connect("a1")
+    backup = back_up(lost)
+    lost.submit()
+    cluster = restore(backup, lost)
+    cluster.connect("a1")
+    cluster.end("job.0.0")
+    assert listed(cluster) == []
+
+
+def test_a_cron_job_waits_and_a_job_that_its_owner_held_stays_held() -> None:
+    lost = JobCluster()
+    lost.submit(name="nightly", cron="* * * * *")
+    lost.order(lost.submit(), JobAction.HOLD)
+    cluster = restore(back_up(lost), lost)
+    cluster.wait(130_000)
+    assert listed(cluster) == [("resume", "nightly")]
+    release(cluster)
+    assert list(cluster.registry.jobs.records) == [JobName("nightly"), JobName("job")]
+    assert (cluster.job("nightly").held, cluster.job().held) == ("", "by an operator")
+
+
+def test_a_framework_learns_of_no_loss_and_keeps_its_tasks_until_the_release() -> None:
+    lost = a_cluster_with_agent_and_framework()
+    lost.registry.add_task(TaskRecord(FRAMEWORK, a_task(), 4, 7, TaskState.RUNNING, sequence=1))
+    cluster = LedCluster(registry=back_up(lost), index=BASE_INDEX)
+    cluster.wait(200_000)
+    assert FRAMEWORK in cluster.registry.frameworks
+    newer = (HeldTask(FRAMEWORK, TaskId("newer"), 90),)
+    cluster.agent_connects(AGENT, holding=newer)
+    assert not orders_in(cluster.feed(Inventory(LINK, newer)), KillTask)
+    cluster.framework_subscribes(FRAMEWORK)
+    asked = ev.ReconciliationRequested(STREAM, ((TaskId("newer"), AGENT),))
+    assert not any(isinstance(each, SendUpdate) for each in cluster.feed(asked))
+    assert listed(cluster) == [("kill", "newer"), ("rerun", TASK)]
+    release(cluster)
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state.is_terminal

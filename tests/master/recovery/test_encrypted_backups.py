@@ -1,0 +1,180 @@
+"""The backup of a cluster with certificates has all that a restore needs, and only for its key."""
+
+import hashlib
+import json
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from master.recovery.archive import ArchiveWriter
+from master.recovery.data_directories import inspect_directory, registry_after
+from master.recovery.encryption import encrypt_parts
+from master.registry.records import BackupRecord
+from master.registry.snapshot import capture
+from master.registry.state import RegistryState
+from replication.recovery.backup_file import BackupHeader, BackupRefused
+from tests.master.job_cluster import JobCluster
+from tests.master.recovery.stored_cluster import THREE, Ended, run
+from trimast.auth.authority import Authority, Seal, sealed_authority
+from trimast.auth.certificates import key_digest
+from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.recovery_key import new_recovery_key
+from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
+from trimast.model.command import STORED_FILE_URI, Uri
+from trimast.model.identity import IdentityKind
+
+KEY = new_recovery_key()
+SEAL = Seal(bytes(32))
+CONTENT = os.urandom(1_500_000)
+SHA256 = hashlib.sha256(CONTENT).hexdigest()
+
+
+def a_registry() -> RegistryState:
+    cluster = JobCluster()
+    cluster.submit(env={"PASSWORD": "swordfish"})
+    state, job = cluster.registry, cluster.job()
+    uri = Uri(f"{STORED_FILE_URI}#sha256={SHA256}")
+    template = replace(job.info.template, command=replace(job.info.template.command, uris=(uri,)))
+    state.jobs.put(replace(job, info=replace(job.info, template=template)), 1)
+    authority = Authority.create("prod", now=datetime.now(UTC), days=100)
+    state.access.authorities = (AuthorityRecord(*sealed_authority(authority, SEAL)),)
+    state.access.put_identity(IdentityRecord(IdentityKind.MASTER, "m1", (b"lost",)))
+    state.access.put_token(TokenRecord(b"digest", IdentityKind.MASTER, "", 1, 1 << 60), 0)
+    state.access.grants["viewer"] = Grant(Level.VIEWER)
+    state.access.revoked_users["mallory"] = 1
+    state.backups = BackupRecord(KEY.recipient)
+    return state
+
+
+@dataclass
+class Site:
+    """A lost master and a new machine, below one directory."""
+
+    root: Path
+
+    def back_up(self, seal_key: bytes = SEAL.key, made_at_ms: int = 1_000) -> Path:
+        header = BackupHeader("prod", THREE, 9, 2, made_at_ms, "m1", {})
+        writer = ArchiveWriter(header, capture(a_registry()), seal_key, self.root / "lost")
+        (self.root / "backup").write_bytes(b"".join(writer.parts()))
+        return self.root / "backup"
+
+    def restore(self, *options: str, key: str = KEY.secret, user: str = "root") -> Ended:
+        new = self.root / "new"
+        where = ("--data-dir", new / "data", "--identity", new / "identity")
+        who = ("--id", "m1", "--peers", "m1=new:1/new:2/new:3", "--user", user)
+        return run("first-master", self.root / "backup", *where, *who, *options, stdin=key)
+
+    def restored(self) -> RegistryState:
+        findings = inspect_directory(self.root / "new/data").findings
+        return registry_after(findings, findings.configuration.base_index)
+
+    def assert_refused(self, done: Ended, reason: str) -> None:
+        assert done.code
+        assert reason in done.err
+        assert not (self.root / "new").exists()
+
+
+@pytest.fixture
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    monkeypatch.setenv("TRIMAST_CLUSTERS", str(tmp_path / "new/logins"))
+    (tmp_path / "lost/content").mkdir(parents=True)
+    (tmp_path / "lost/content" / SHA256).write_bytes(CONTENT)
+    return Site(tmp_path)
+
+
+def test_a_restore_has_the_authority_and_the_files_but_not_the_lost_masters(site: Site) -> None:
+    backup = site.back_up()
+    assert b"swordfish" not in backup.read_bytes()
+    assert "intact" in run("inspect", backup, stdin=f"# a comment\n{KEY.secret}\n").out
+    assert site.restore().code == 0
+    state, new = site.restored(), site.root / "new"
+    for directory in (new / "identity", new / "logins/prod"):
+        own = OwnIdentity(directory)
+        assert state.access.knows(own.identity.kind, own.identity.name, key_digest(own.public_key))
+    assert state.access.grant_of("root") == Grant(Level.ADMIN)
+    assert (state.access.revoked_masters, state.access.tokens) == ((b"lost",), {})
+    seal = Seal.in_directory(new / "identity")
+    assert seal.key != SEAL.key
+    assert seal.open(state.access.authorities[0].sealed_key)
+    assert (new / "data/content" / SHA256).read_bytes() == CONTENT
+    assert state.restore.is_held
+    assert state.backups == BackupRecord(KEY.recipient)
+
+
+@pytest.mark.parametrize("user", ["mallory", "viewer"])
+def test_a_restore_neither_readmits_nor_promotes_a_user(site: Site, user: str) -> None:
+    site.back_up()
+    assert json.loads(site.restore(user=user).out)["user"] == f"{user}-2"
+
+
+def test_a_wrong_key_or_cluster_changes_nothing(site: Site) -> None:
+    backup = site.back_up()
+    site.assert_refused(site.restore(key=new_recovery_key().secret), "does not decrypt")
+    site.assert_refused(site.restore(key=KEY.secret[:-1]), "incomplete or mistyped")
+    site.assert_refused(site.restore(key=""), "needs the recovery key")
+    site.assert_refused(site.restore("--key-file", KEY.secret), "takes a file, not the key")
+    site.assert_refused(site.restore("--cluster", "test"), "of the cluster prod, not of test")
+    plain = ("--data-dir", site.root / "new", "--id", "m1", "--peers", "m1=a:1/a:2/a:3")
+    site.assert_refused(run("restore", backup, *plain, stdin=KEY.secret), "init --restore")
+
+
+def test_the_login_of_another_cluster_with_the_same_name_is_kept(site: Site) -> None:
+    site.back_up()
+    (site.root / "new/logins/prod").mkdir(parents=True)
+    (site.root / "new/logins/prod/ca.pem").write_text("another authority")
+    assert "belongs to another cluster" in site.restore().err
+    assert not (site.root / "new/data").exists()
+
+
+def test_a_truncated_backup_changes_nothing(site: Site) -> None:
+    backup = site.back_up()
+    data = backup.read_bytes()
+    for size in (0, 10, 100, 70_000, len(data) - 1):
+        backup.write_bytes(data[:size])
+        site.assert_refused(site.restore(), "is damaged" if size > 10 else "is not a backup")
+
+
+def test_a_clock_that_is_behind_the_backup_is_refused(site: Site) -> None:
+    site.back_up(made_at_ms=1 << 45)
+    site.assert_refused(site.restore(), "set the clock")
+
+
+def test_a_backup_whose_authority_cannot_be_unsealed_is_not_intact(site: Site) -> None:
+    checked = run("inspect", site.back_up(seal_key=b"x" * 32), stdin=KEY.secret)
+    site.assert_refused(checked, "lacks the key of the cluster's certificate authority")
+
+
+@pytest.mark.parametrize("content", [None, b"corrupt"])
+def test_jobs_without_their_files_are_named(site: Site, content: bytes | None) -> None:
+    file = site.root / "lost/content" / SHA256
+    file.unlink()
+    if content is not None:
+        file.write_bytes(content)
+    checked = run("inspect", site.back_up(), stdin=KEY.secret)
+    assert (checked.code, "intact" in checked.out) == (1, False)
+    restored = site.restore()
+    assert restored.code == 0
+    assert all("after a restore: job" in each.err for each in (checked, restored))
+
+
+def test_the_authority_is_never_written_unencrypted(tmp_path: Path) -> None:
+    state = a_registry()
+    state.backups = BackupRecord()
+    header = BackupHeader("prod", THREE, 9, 2, 0, "m1", {})
+    with pytest.raises(BackupRefused, match="trimast backup --new-key"):
+        ArchiveWriter(header, capture(state), SEAL.key, tmp_path)
+
+
+def test_encryption_passes_errors_on_and_can_be_abandoned() -> None:
+    def parts() -> Iterator[bytes]:
+        yield bytes(3_000_000)
+        raise OSError("unreadable")
+
+    with pytest.raises(OSError, match="unreadable"):
+        list(encrypt_parts(parts(), KEY.recipient))
+    assert next(encrypt_parts(parts(), KEY.recipient))

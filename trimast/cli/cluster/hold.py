@@ -1,0 +1,72 @@
+"""`trimast hold`: lists and releases the work that is held after a restore."""
+
+import json
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import click
+
+from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.errors import InvalidUsage, run_async
+from trimast.cli.leader_http import request_from_leader
+from trimast.cli.output import format_duration, print_rows
+
+_NOTHING_HELD = "nothing is held after a restore"
+
+
+@click.group()
+def hold() -> None:
+    """List and release the work that is held after a restore.
+
+    Until the release, the masters neither repeat nor kill work of the lost cluster. New jobs run.
+    """
+
+
+@hold.command("list")
+@masters_options
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+def list_held(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+    """List what the release would run again, roll back or kill."""
+    masters = resolve_masters(master, directory, timeout_s)
+    held = run_async(lambda: request_from_leader(masters, "GET", "/hold"))
+    if as_json:
+        click.echo(json.dumps(held, indent=2))
+    elif not held["is_held"]:
+        click.echo(_NOTHING_HELD)
+    else:
+        _print_hold(held)
+        click.echo(
+            "\nTo keep a job from running again: trimast job cancel NAME\n"
+            "To do all of the above: trimast hold release"
+        )
+
+
+@hold.command()
+@masters_options
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+def release(master: str | None, directory: Path | None, timeout_s: float, yes: bool) -> None:
+    """Release the held jobs, and kill the tasks that the backup does not know."""
+    masters = resolve_masters(master, directory, timeout_s)
+    held = run_async(lambda: request_from_leader(masters, "GET", "/hold"))
+    if not held["is_held"]:
+        click.echo(_NOTHING_HELD)
+        return
+    _print_hold(held)
+    if not yes and not sys.stdin.isatty():
+        raise InvalidUsage("nothing was released: confirm this list with --yes")
+    if not yes:
+        click.confirm("Release the hold?", abort=True, err=True)
+    run_async(lambda: request_from_leader(masters, "DELETE", "/hold"))
+    click.echo("released the hold")
+
+
+def _print_hold(held: dict[str, Any]) -> None:
+    age = format_duration(round(time.time() * 1000) - held["backup_at_ms"])
+    click.echo(
+        f"The cluster was restored from a backup that is {age} old. Jobs that were submitted or "
+        "changed\nsince must be submitted again. The release has these effects:\n"
+    )
+    columns = ("action", "kind", "name", "detail")
+    print_rows(held["rows"], columns, as_json=False, empty_message="none")

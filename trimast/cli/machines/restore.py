@@ -1,0 +1,112 @@
+"""`trimast init --restore`: makes this machine the first master of a cluster that was lost."""
+
+import json
+import os
+import subprocess
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from trimast.cli.auth.requests import new_token
+from trimast.cli.connection import Masters
+from trimast.cli.machines.directories import Machine
+from trimast.cli.machines.token_input import STANDARD_INPUT, format_token_command
+from trimast.model.identity import IdentityKind
+from trimast.process.modules import child_environment, module_command
+
+CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+
+AGENTS_MAX = 10_000
+
+
+def restore_options(command: CommandT) -> CommandT:
+    """Add `--restore` and `--key-file` to a command."""
+    backup = click.option(
+        "--restore",
+        "backup",
+        type=click.Path(path_type=Path, dir_okay=False),
+        help="Restore a cluster whose masters are all lost from this backup.",
+    )
+    key = click.option(
+        "--key-file",
+        metavar="FILE",
+        help="File with the recovery key, for --restore.  [default: standard input]",
+    )
+    return backup(key(command))
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredCluster:
+    """The result of a restore.
+
+    Attributes:
+        user: The administrator as whom this Unix user is logged in.
+        description: The time and the contents of the backup.
+    """
+
+    cluster: str
+    user: str
+    description: str
+
+
+def restore_master(
+    backup: Path,
+    key_file: str | None,
+    here: Machine,
+    master_id: str,
+    addresses: Mapping[str, str],
+    *,
+    user: str,
+    cluster: str | None,
+) -> RestoredCluster:
+    """Write the data and the identity of the master, and log this user in.
+
+    If the backup cannot be restored, nothing is written and the command exits.
+
+    Args:
+        user: The preferred name of the administrator.
+        cluster: The cluster that the backup must belong to, or None for any.
+    """
+    options = {
+        "data-dir": here.data,
+        "identity": here.identity,
+        "id": master_id,
+        "peers": f"{master_id}={addresses['raft']}/{addresses['grpc']}/{addresses['http']}",
+        "user": user,
+        "cluster": cluster,
+        "key-file": key_file or STANDARD_INPUT,
+    }
+    arguments = [f"--{name}={value}" for name, value in options.items() if value is not None]
+    done = subprocess.run(
+        [*module_command("master.recovery"), "first-master", *arguments, "--", str(backup)],
+        env=child_environment(os.environ),
+        stdout=subprocess.PIPE,
+        check=False,
+    )
+    if done.returncode:
+        raise click.exceptions.Exit(max(1, done.returncode))  # It has printed the reason.
+    return RestoredCluster(**json.loads(done.stdout))
+
+
+async def print_next_steps(masters: Masters, restored: RestoredCluster) -> None:
+    """Print the commands with which masters, agents and users return."""
+    for_masters = await new_token(masters, IdentityKind.MASTER, uses=4)
+    for_agents = await new_token(masters, IdentityKind.AGENT, uses=AGENTS_MAX)
+    print(f"""Restored the cluster {restored.cluster} from the {restored.description}.
+You are logged in as its administrator {restored.user}. The recovery key stays the same.
+
+On two more machines, so that the cluster survives the loss of a master:
+    {format_token_command(for_masters, "join")}
+On each agent that does not return by itself (its tasks keep running):
+    {format_token_command(for_agents, "join")}
+For each user who knows only the addresses of the lost masters:
+    trimast login --address {for_agents.addresses[0]}
+These tokens expire in 24 hours. Users who are newer than the backup need `trimast token user`.
+
+New jobs run at once. The work of the lost cluster is held: nothing is run again or killed until
+you release it. When the agents have returned:
+    trimast hold list
+    trimast hold release""")
