@@ -43,7 +43,7 @@ from agent.server.routes import add_routes
 from agent.server.startup import RealStamps, ReconfigurationRefused, restore
 from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
-from trimast.model.addresses import is_wildcard, join_host_port
+from trimast.model.addresses import join_host_port, local_host
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
 from trimast.net.http_server import HttpServer, new_application
@@ -206,7 +206,7 @@ class RunningAgent:
             prober=self._prober,
             volumes=self._volumes,
             access=self._access,
-            on_admitted=self._write_ready_file,
+            on_admitted=lambda distrusted: self._write_ready_file(distrusted, is_registered=True),
             on_end=self.end,
         )
         self._runner = CoreRunner[ev.AgentEvent, AgentEffect](
@@ -268,7 +268,9 @@ class RunningAgent:
         await self._containerizer.open()
         self._state.info = replace(self._state.info, http_port=self._http.port)
         held = list(sandboxes_in_use(self._state))
-        self._state.endpoint = _endpoint(self._for_executors)
+        self._state.endpoint = join_host_port(
+            local_host(self._for_executors.host), self._for_executors.port
+        )
         self._state.address = machine.address(self._config.http_host, self._config.hostname)
         for effect in self._first_effects:
             self._performer.perform(effect)
@@ -300,7 +302,7 @@ class RunningAgent:
             log.warning("tasks_not_isolated", reason=self._containerizer.no_isolation_reason)
         if self._config.recover == CLEANUP:
             self.submit(ev.StopRequested(end_tasks=True))
-        self._write_ready_file()
+        self._write_ready_file(is_registered=False)
         self._systemd.ready()
 
     def submit(self, event: ev.AgentEvent) -> None:
@@ -366,12 +368,18 @@ class RunningAgent:
         self._metrics.fsync.observe(took_s)
         self.submit(ev.RecordsWritten(batch_id))
 
-    def _write_ready_file(self) -> None:
+    def _write_ready_file(self, distrusted: str = "", *, is_registered: bool) -> None:
         path = self._config.ready_file
         if path is None:
             return
         try:
-            write_ready_file(path, id=self._state.agent_id, http=self.http_address)
+            write_ready_file(
+                path,
+                id=self._state.agent_id,
+                http=self.http_address,
+                registered=is_registered,
+                distrusted=distrusted,
+            )
         except OSError as error:
             log.error("ready_file_not_written", path=str(path), error=str(error))
 
@@ -395,9 +403,3 @@ def _stop_on_signals(agent: RunningAgent) -> None:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1):
         loop.add_signal_handler(number, on_signal, number)
-
-
-def _endpoint(server: HttpServer) -> str:
-    """Return the address at which processes on this machine reach the server."""
-    host = "127.0.0.1" if is_wildcard(server.host) else server.host
-    return join_host_port(host, server.port)

@@ -12,7 +12,11 @@ import click
 from master.assembly import run_master
 from master.auth.basic_auth import CredentialsRefused
 from master.config import MasterConfig
-from master.server.replication_settings import replication_config
+from master.server.replication_settings import (
+    check_members_known,
+    follow_address,
+    replication_config,
+)
 from replication.state_machine import SnapshotUnreadable
 from replication.storage.checked_file import CheckedFileDamaged
 from replication.storage.configuration_codec import ConfigurationUnreadable
@@ -43,11 +47,13 @@ _CORRUPTION_ERRORS = (
 
 
 def start(config: MasterConfig) -> None:
+    set_up_logs(config.log_level, config.log_json)
     try:
+        config = follow_address(config)
+        check_members_known(config)
         replication_config(config)
     except ValueError as error:
         raise click.UsageError(str(error)) from error
-    set_up_logs(config.log_level, config.log_json)
     try:
         asyncio.run(run_master(config))
     except (

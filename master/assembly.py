@@ -303,7 +303,7 @@ async def run_master(config: MasterConfig) -> None:
             await zookeeper.start(config.host, config.zookeeper_port)
         grpc_address = join_host_port(config.host, grpc_port)
         if not config.peers:
-            directory.set_own_addresses(grpc=grpc_address, http=http.address)
+            directory.set_own_ports(grpc=grpc_port, http=http.port)
         log.info("master_started", id=own_id, grpc=grpc_address, http=http.address)
         if config.ready_file is not None:
             write_ready_file(config.ready_file, id=own_id, http=http.address, grpc=grpc_address)

@@ -5,7 +5,13 @@ from pathlib import Path
 
 from master.leader.jobs.queue import QueuePolicy
 from master.leader.settings import LeaderSettings
-from trimast.model.addresses import check_origins, is_loopback, parse_ip_and_port
+from trimast.model.addresses import (
+    check_origins,
+    is_host,
+    is_loopback,
+    is_wildcard,
+    parse_ip_and_port,
+)
 from trimast.model.listen_policy import check_may_listen
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -22,6 +28,15 @@ class MasterConfig:
     """Name of the cluster. A data directory that belongs to another cluster is refused."""
     host: str = "127.0.0.1"
     """Address to listen on. Any address but loopback requires an identity."""
+    advertise: str = ""
+    """Name or IP address at which other machines reach this master, if that is not `host`.
+
+    A master with an identity announces it at each start, and the cluster follows a change.
+    """
+    follow_address: bool = False
+    """If this machine no longer has the address `host`, use its address on the route to the other
+    masters instead.
+    """
     open: bool = False
     """Serve clients without a certificate on addresses other than loopback.
 
@@ -79,7 +94,8 @@ class MasterConfig:
     """All masters of a new cluster, including this one, as id=raft/grpc/http with host:port
     each: m1=10.0.0.1:5053/10.0.0.1:5052/10.0.0.1:5050,m2=... The cluster starts when all of them
     are running. A master that joins later lists itself and the existing masters. From then on,
-    the log keeps the list. Without peers, this is a single master.
+    the log keeps the list. Without peers, the masters are those in the identity directory, or this
+    is a single master.
     """
     election_timeout_min_ms: int = 450
     """How long followers wait for a heartbeat before they start an election. At least 300."""
@@ -181,6 +197,11 @@ class MasterConfig:
     def __post_init__(self) -> None:
         """Raise a ValueError that names an invalid setting and its valid values."""
         check_may_listen("host", self.host, is_open=self.open or self.identity is not None)
+        if self.advertise and (not is_host(self.advertise) or is_wildcard(self.advertise)):
+            raise ValueError(
+                "advertise must be a host name or an IP address that other machines can reach, "
+                f"without a port, not {self.advertise!r}"
+            )
         for name in ("http_port", "grpc_port", "raft_port", "zookeeper_port", "dns_port"):
             if not 0 <= (getattr(self, name) or 0) < 65_536:
                 raise ValueError(f"{name} must be between 0 and 65535, not {getattr(self, name)}")

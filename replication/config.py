@@ -76,6 +76,13 @@ class ReplicationConfig:
     advertised: PeerAddress | None = None
     """The address at which peers reach this replica. None means the listening address."""
 
+    announces: bool = False
+    """Whether this replica tells its peers `advertised` and its own note.
+
+    The leader then writes both to the configuration if they have changed. This requires `tls`,
+    since the certificate proves who has moved.
+    """
+
     tls: TlsFiles | None = None
     """Certificates for mutual TLS. None means plaintext, which is allowed only on loopback."""
 
@@ -196,6 +203,7 @@ class ReplicationConfig:
         for replica_id in (self.replica_id, *self.peers):
             _check(ID_PATTERN.fullmatch(replica_id) is not None, "replica_id", replica_id)
         _check(self.replica_id not in self.peers, "peers", "a replica is not its own peer")
+        _check(not self.announces or self.tls is not None, "announces", "it requires tls")
         _check(len(self.peers) <= 8, "peers", len(self.peers))
         _check(0 <= self.listen_port <= 65_535, "listen_port", self.listen_port)
         for address in self.peers.values():

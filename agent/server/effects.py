@@ -64,7 +64,7 @@ class EffectPerformer:
         prober: Prober,
         volumes: Volumes,
         access: AgentAccess,
-        on_admitted: Callable[[], None],
+        on_admitted: Callable[[str], None],
         on_end: Callable[[int], None],
     ) -> None:
         self._state = state
@@ -169,7 +169,7 @@ class EffectPerformer:
                 if effect.distrusted:
                     remedy = f"an operator can allow it: trimast agent trust {effect.agent_id}"
                     log.warning("claims_not_trusted", claims=effect.distrusted, remedy=remedy)
-                self._on_admitted()
+                self._on_admitted(effect.distrusted)
             case fx.ExitAgent():
                 log.info("agent_exiting", reason=effect.reason, exit_code=effect.exit_code)
                 self._on_end(effect.exit_code)

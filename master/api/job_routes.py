@@ -1,5 +1,6 @@
 """The HTTP API for jobs and role settings. Followers redirect to the leader."""
 
+import json
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import asdict
@@ -21,6 +22,7 @@ from master.server.leader_check import LeaderCheck
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import LeadershipLost
 from master.views.job_rows import explanation, has_ended, job_details, job_rows, warnings_about
+from trimast.auth.identity_directory import MASTERS_HEADER
 from trimast.mesos.calls import read_body
 from trimast.model.framework import ROLE_SETTINGS
 from trimast.model.refusal import RefusalReason
@@ -46,6 +48,10 @@ class JobRoutes:
         app.router.add_put("/roles/{name:.+}", self._wrap(self._set_role))
         app.router.add_delete("/roles/{name:.+}", self._wrap(self._reset_role))
 
+    def _describe_masters(self) -> str:
+        masters = self._leader_check.directory.masters
+        return json.dumps({name: {"grpc": m.grpc, "http": m.http} for name, m in masters.items()})
+
     def _wrap(self, handler: _Handler) -> Callable[[web.Request], Awaitable[web.Response]]:
         async def handle(request: web.Request) -> web.Response:
             await self._wait(request)
@@ -55,7 +61,8 @@ class JobRoutes:
             if request.method == "GET" and not await self._leader_check.is_confirmed():
                 return redirect_to_leader(self._leader_check, request)
             try:
-                return web.json_response(await handler(request, leader))
+                result = await handler(request, leader)
+                return web.json_response(result, headers={MASTERS_HEADER: self._describe_masters()})
             except JobRefused as refused:
                 return json_error(http_status_of(refused.reason), str(refused))
             except LeadershipLost as lost:

@@ -5,10 +5,12 @@ Unauthenticated clients can reach them, so the leader verifies the proof before 
 anything.
 """
 
+import asyncio
 import json
 import math
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import nullcontext
 from typing import Any, Final
 
 import structlog
@@ -24,6 +26,7 @@ from master.server.grpc_status import http_status_of
 from master.server.leader_check import LeaderCheck
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import LeadershipLost, OperatorRequests
+from master.server.peers import peers_from_text
 from trimast.auth.access_log import FailedAttempts
 from trimast.auth.authority import NoAuthority, authority_to_json
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
@@ -73,6 +76,7 @@ class JoinRoutes:
         now_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self._now_ms = now_ms
+        self._enrolling = asyncio.Lock()
         self._failed = FailedAttempts(now_s)
         self._leader_check = leader_check
         self._operator_requests = operator_requests
@@ -147,27 +151,33 @@ class JoinRoutes:
             )
         if len(addresses) > ADDRESSES_CHARS_MAX:
             raise _Refusal(400, f"addresses are longer than {ADDRESSES_CHARS_MAX} characters")
+        known = self._access().names_of_keys.get(key)
+        if known is not None and known[0] is not kind:
+            raise _Refusal(403, f"this key belongs to {known[0]} {known[1]}")
+        if kind is IdentityKind.MASTER:
+            _check_addresses(addresses)
         identity = IdentityRecord(kind, name, (key,), addresses)
-        _check(EnrollIdentity(digest, identity).validate(self._access(), self._now_ms()))
-        if token is None or key in self._access().names_of_keys:
+        refusal = EnrollIdentity(digest, identity).validate(self._access(), self._now_ms())
+        _check(refusal)
+        if refusal is not None:
             return self._access().names_of_keys[key]  # A retry after a lost response.
-        enroll = EnrollIdentity(
-            digest, replace(identity, name=name or self._new_name(leader, kind))
-        )
         # Do not attribute this to the requested name, which may belong to someone else.
-        by = token.name or f"a token for {kind}s"
-        response = await self._operator_requests.execute(
-            leader, lambda number: CommandRequested(number, enroll, by=by)
-        )
+        by = (token and token.name) or f"a token for {kind}s"
+        # Masters that join at the same time must not be given the same id.
+        async with self._enrolling if kind is IdentityKind.MASTER else nullcontext():
+            name = known[1] if known else name or self._new_name(leader, kind)
+            enroll = EnrollIdentity(digest, replace(identity, name=name))
+            response = await self._operator_requests.execute(
+                leader, lambda number: CommandRequested(number, enroll, by=by)
+            )
         _check(response.outcome)
-        log.info("identity_enrolled", kind=kind, name=enroll.identity.name)
+        log.info("identity_enrolled", kind=kind, name=name)
         return self._access().names_of_keys[key]
 
     def _new_name(self, leader: ActiveLeader, kind: IdentityKind) -> str:
         if kind is IdentityKind.AGENT:
             return leader.state.new_agent_id()
-        taken = {name for known, name in self._access().identities if known is kind}
-        return next(name for n in range(1, len(taken) + 2) if (name := f"m{n}") not in taken)
+        return self._access().new_master_id()
 
     async def _renew(self, _leader: ActiveLeader, payload: Mapping[str, Any]) -> IdentityKey:
         known = self._access().names_of_keys.get(payload["key"])
@@ -209,6 +219,13 @@ def _check(outcome: Outcome | None) -> None:
     if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.NOTHING_TO_DO:
         status = http_status_of(outcome.reason)
         raise _Refusal(403 if status == 400 else status, outcome.detail)
+
+
+def _check_addresses(addresses: str) -> None:
+    try:
+        peers_from_text([f"new={addresses}"])
+    except ValueError as error:
+        raise _Refusal(400, f"invalid addresses: {error}") from None
 
 
 def _too_many_attempts(wait_s: float) -> web.Response:

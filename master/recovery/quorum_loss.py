@@ -132,8 +132,9 @@ def apply_command(data_dir: Path, plan_file: Path, yes: bool) -> None:
         ) from error
     click.echo(
         f"{target.replica_id} is the only member of configuration {target.configuration.number}. "
-        "Start it, and check with: trimast masters. Then add others, each with an empty data "
-        "directory. Never start the lost masters with their old data"
+        "Start it, and check with: trimast masters. The certificates of all other masters are "
+        "revoked. Add new masters with `trimast join`, or without certificates with `trimast "
+        "master add` and empty data directories. Never start the lost masters with their old data"
     )
 
 
@@ -355,6 +356,7 @@ def _apply_plan(found: InspectedDirectory, fields: dict[str, Any], target: _Targ
         state = registry_after(found.findings, fields["chosen"]["last_index"])
     except READ_ERRORS as error:
         raise Failed(f"{found.path}: the registry in it cannot be read: {error}") from error
+    state.access.revoke_other_masters(target.replica_id)
     _copy_small_files(found.path, target.configuration.number)
     snapshot = begin_restored_cluster(capture(state), fields["made_at_ms"])
     write_base_snapshot(OsDirectory(found.path), target.configuration, CapturedRegistry(snapshot))

@@ -138,8 +138,8 @@ def restore_command(
 @click.command("first-master", hidden=True)
 @_file_argument
 @_data_dir_option
-@_id_option
-@_peers_option
+@click.option("--id", "chosen_id")
+@click.option("--addresses", required=True)
 @click.option("--identity", required=True, type=click.Path(path_type=Path))
 @click.option("--user", required=True)
 @click.option("--cluster")
@@ -147,15 +147,15 @@ def restore_command(
 def first_master_command(
     file: Path,
     data_dir: Path,
-    own_id: str,
-    peers: str,
+    chosen_id: str | None,
+    addresses: str,
     identity: Path,
     user: str,
     cluster: str | None,
     key_file: str,
 ) -> None:
     """Write a master's data and identity, and an administrator's login, for `init --restore`."""
-    masters, now_ms = _parse_masters(peers, own_id), wall_ms()
+    now_ms = wall_ms()
     _check_empty(data_dir)
     with open_backup(file, key_file) as backup:
         name, access = backup.info.header.cluster_id, backup.state.access
@@ -169,10 +169,13 @@ def first_master_command(
             for record, authority in zip(access.authorities, backup.authorities, strict=True)
         )
         revoke_lost_masters(access)
+        own_id = chosen_id or access.new_master_id()
+        if own_id in access.retired_masters:
+            raise InvalidUsage(f"{own_id} is the id of a lost master; choose another id")
+        masters = _parse_masters(f"{own_id}={addresses}", own_id)
         own, user = masters[MasterId(own_id)], choose_administrator(access, user)
         access.grants.setdefault(user, Grant(Level.ADMIN))
         where = {own_id: dataclasses.asdict(own)}
-        addresses = "/".join(where[own_id].values())
         issued = {
             identity: _enroll(backup, IdentityKind.MASTER, own_id, addresses),
             login: _enroll(backup, IdentityKind.USER, user),
@@ -196,7 +199,8 @@ def first_master_command(
     except OSError as error:
         raise Failed(f"{error.filename}: {error.strerror}") from error
     _warn_if_incomplete(backup)
-    click.echo(json.dumps({"cluster": name, "user": user, "description": _describe(backup)}))
+    result = {"cluster": name, "master_id": own_id, "user": user}
+    click.echo(json.dumps(result | {"description": _describe(backup)}))
 
 
 def revoke_lost_masters(access: AccessState) -> None:
@@ -204,8 +208,7 @@ def revoke_lost_masters(access: AccessState) -> None:
 
     Tokens for agents stay, because provisioned agents join with one whenever they are replaced.
     """
-    for key in [key for key in access.identities if key[0] is IdentityKind.MASTER]:
-        access.remove_identity(key)
+    access.revoke_other_masters(None)
     tokens = access.tokens.items()
     access.tokens = {digest: each for digest, each in tokens if each.kind is IdentityKind.AGENT}
 

@@ -103,6 +103,8 @@ class DeleteToken(AccessCommand):
 class EnrollIdentity(AccessCommand):
     """Adds an identity, or another key for a user, in exchange for a token.
 
+    A master that joins again with its key needs no token, and only changes its addresses.
+
     Attributes:
         token: The digest of the token.
     """
@@ -115,12 +117,23 @@ class EnrollIdentity(AccessCommand):
         refusal = self.validate(access, at_ms)
         if refusal is not None:
             return refusal
+        if moved := self._find_moved_master(access):
+            access.put_identity(replace(moved, addresses=self.identity.addresses))
+            return APPLIED
         wanted, token = self.identity, access.tokens[self.token]
         known = access.identities.get((wanted.kind, wanted.name))
         keys = wanted.keys if known is None else (*known.keys, *wanted.keys)
         access.put_identity(replace(wanted, keys=keys, enrolled_at_ms=at_ms, trusted=token.trusted))
         access.tokens[self.token] = replace(token, uses=token.uses - 1)
         return APPLIED
+
+    def _find_moved_master(self, access: AccessState) -> IdentityRecord | None:
+        """Return the master with this key, if it joins again from other addresses."""
+        name = access.names_of_keys.get(self.identity.keys[0])
+        if name is None or name[0] is not IdentityKind.MASTER:
+            return None
+        known = access.identities[name]
+        return known if self.identity.addresses not in {"", known.addresses} else None
 
     def validate(self, access: AccessState, at_ms: int) -> Refused | None:
         """Return the refusal that the command would get at this time, or None.
@@ -129,12 +142,12 @@ class EnrollIdentity(AccessCommand):
         """
         wanted = self.identity
         [key] = wanted.keys
+        if self._find_moved_master(access):
+            return None
         if key in access.names_of_keys:
             return nothing("this key has an identity already")
         if key in access.revoked_masters:
-            return invalid(
-                "this machine was revoked: delete its directory `identity`, then join again"
-            )
+            return invalid("the key of this machine was revoked: join with a new one")
         token = access.tokens.get(self.token)
         if token is None:
             return invalid("the token is unknown to this cluster, or it expired long ago")
@@ -148,7 +161,12 @@ class EnrollIdentity(AccessCommand):
             return invalid(f"the token is for {token.name}, not for {wanted.name}")
         known = access.identities.get((wanted.kind, wanted.name))
         if known is not None and wanted.kind is not IdentityKind.USER:
-            return invalid(f"another machine is {wanted.kind} {wanted.name}; revoke it first")
+            remedy = "choose another id"
+            if wanted.kind is IdentityKind.AGENT:
+                remedy += ", or revoke that agent first"
+            return invalid(f"another machine is {wanted.kind} {wanted.name}; {remedy}")
+        if wanted.kind is IdentityKind.MASTER and wanted.name in access.retired_masters:
+            return invalid(f"{wanted.name} is the id of a retired master; choose another id")
         if known is not None and len(known.keys) >= KEYS_MAX:
             return invalid(f"{wanted.name} has {KEYS_MAX} machines already: revoke it, then log in")
         return None

@@ -1,6 +1,8 @@
 """The part of the registry that says who may use the cluster."""
 
+import re
 from dataclasses import dataclass, field
+from itertools import count
 from typing import Final
 
 from msgspec.structs import replace
@@ -39,6 +41,7 @@ class AccessState:
         version: The number of changes so far.
         revoked_masters: Keys that are excluded from Raft, newest last. Unknown keys are allowed,
             because a master that was down for long does not know who has joined since.
+        retired_masters: The ids of revoked masters, newest last. They are not given out again.
         revoked_users: The time of each revocation, by the leader's clock. These names still own
             their jobs, frameworks and output, so nobody else may get them.
     """
@@ -51,6 +54,7 @@ class AccessState:
     version: int = 0
     revoked_masters: tuple[bytes, ...] = ()
     revoked_users: dict[str, int] = field(default_factory=dict)
+    retired_masters: tuple[str, ...] = ()
     _rules: AccessRules = NO_RULES
 
     @property
@@ -117,6 +121,22 @@ class AccessState:
             del self.names_of_keys[key]
         if name[0] is IdentityKind.MASTER:
             self.revoked_masters = (*self.revoked_masters, *keys)[-REVOKED_MAX:]
+            self.retired_masters = (*self.retired_masters, name[1])[-REVOKED_MAX:]
+
+    def revoke_other_masters(self, survivor: str | None) -> None:
+        """Revoke all masters except the one that continues the cluster alone, if any."""
+        for kind, name in list(self.identities):
+            if kind is IdentityKind.MASTER and name != survivor:
+                self.remove_identity((kind, name))
+                self.version += 1
+
+    def new_master_id(self) -> str:
+        """Return an id like m4, above those of all present and former masters."""
+        present = (name for kind, name in self.identities if kind is IdentityKind.MASTER)
+        taken = {*present, *self.retired_masters}
+        numbers = (int(name[1:]) for name in taken if re.fullmatch(r"m[0-9]{1,9}", name))
+        candidates = (f"m{number}" for number in count(max(numbers, default=0) + 1))
+        return next(name for name in candidates if name not in taken)
 
     def tokens_of(self, user: str) -> list[bytes]:
         """Return the digests of the tokens with which this user can log in."""
@@ -144,4 +164,5 @@ class AccessState:
             self.version,
             self.revoked_masters,
             dict(self.revoked_users),
+            self.retired_masters,
         )

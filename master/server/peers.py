@@ -78,9 +78,12 @@ class PeerDirectory:
             for address in (master.raft, master.grpc, master.http)
         }
 
-    def set_own_addresses(self, *, grpc: str, http: str) -> None:
-        """Set this master's addresses to the ports that the operating system assigned."""
-        self._named[self.own_id] = replace(self.own, grpc=grpc, http=http)
+    def set_own_ports(self, *, grpc: int, http: int) -> None:
+        """Set this master's ports to those that the operating system assigned."""
+        host = host_in(self.own.grpc)
+        self._named[self.own_id] = replace(
+            self.own, grpc=join_host_port(host, grpc), http=join_host_port(host, http)
+        )
 
     def address_of(self, name: str, member: Member) -> MasterAddress:
         grpc, slash, http = member.note.partition("/")

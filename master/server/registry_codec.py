@@ -98,6 +98,7 @@ class _Header(Value):
     access_version: int
     authorities: tuple[AuthorityRecord, ...]
     revoked_masters: tuple[bytes, ...]
+    retired_masters: tuple[str, ...]
 
 
 class _StoredJob(Value):
@@ -177,6 +178,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         access.version,
         access.authorities,
         access.revoked_masters,
+        access.retired_masters,
     )
     return {
         "header": [header],
@@ -261,6 +263,7 @@ class SnapshotDecoder:
                 state.rules_version = record.rules_version
                 access.version, access.authorities = record.access_version, record.authorities
                 access.revoked_masters = record.revoked_masters
+                access.retired_masters = record.retired_masters
             case "backups" | "restore":
                 setattr(state, section, record)
             case "instances":

@@ -1,20 +1,33 @@
 """Derives the settings of the replicated log, and stores the last known members for recovery."""
 
 import asyncio
-import json
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, astuple, replace
 from pathlib import Path
 from typing import Final
+
+import structlog
 
 from master.config import MasterConfig
 from master.registry.versions import COMMAND_VERSION
 from master.server.peers import MasterAddress, PeerDirectory, peers_from_text
 from replication.config import PeerAddress, ReplicationConfig, TlsFiles
-from trimast.auth.identity_directory import CA_FILE, CERTIFICATE_FILE, KEY_FILE, write_private
-from trimast.model.addresses import join_host_port, split_host_port
+from trimast.auth.identity_directory import (
+    CA_FILE,
+    CERTIFICATE_FILE,
+    FOUNDING_FILE,
+    KEY_FILE,
+    MASTERS_FILE,
+    SEAL_FILE,
+    masters_in,
+    write_masters,
+)
+from trimast.model.addresses import host_in, is_wildcard, join_host_port, split_host_port
 from trimast.model.ids import MasterId
 from trimast.model.version import VERSION
+from trimast.net.listener import find_address_towards, is_foreign_address
+
+log = structlog.get_logger()
 
 COMMANDS_PER_ITERATION_MAX: Final = 100
 """A leader needs about 0.1 ms to apply a command and notify clients.
@@ -24,16 +37,49 @@ second by a third.
 """
 
 
+def follow_address(config: MasterConfig) -> MasterConfig:
+    """Return the settings with the new address of a machine that has moved."""
+    if not config.follow_address or not is_foreign_address(config.host):
+        return config
+    others = [
+        host_in(each.raft) for name, each in named_masters(config).items() if name != config.id
+    ]
+    host = find_address_towards([*others, config.host])
+    if host is None:
+        return config  # The network may not be up yet. The start fails, and is repeated.
+    log.warning("address_changed", old=config.host, new=host)
+    return replace(config, host=host)
+
+
 def named_masters(config: MasterConfig) -> dict[MasterId, MasterAddress]:
-    if config.peers:
-        last = {} if config.identity is None else read_last_members(config.identity)
-        return {**last, **peers_from_text(config.peers)}
-    own = MasterAddress(
-        raft=join_host_port(config.host, config.raft_port),
-        grpc=join_host_port(config.host, config.grpc_port),
-        http=join_host_port(config.host, config.http_port),
-    )
-    return {MasterId(config.id): own}
+    """Return this master's own addresses, and those of the others until the log has a list.
+
+    Raises:
+        ValueError: A setting is invalid.
+    """
+    own_id, peers = MasterId(config.id), peers_from_text(config.peers)
+    last = {}
+    # The founding file has the identities of all provisioned masters, but `peers` may name fewer.
+    if config.identity is not None and not (peers and (config.identity / FOUNDING_FILE).exists()):
+        last = read_last_members(config.identity)
+    host = config.advertise or config.host
+    if is_wildcard(host) and own_id in last:
+        host = host_in(last[own_id].raft)
+    ports = (config.raft_port, config.grpc_port, config.http_port)
+    own = MasterAddress(*(join_host_port(host, port) for port in ports))
+    return {**last, **peers, own_id: own if config.advertise else peers.get(own_id, own)}
+
+
+def check_members_known(config: MasterConfig) -> None:
+    """Raise ValueError if a master that has lost its data would start a second cluster."""
+    identity = config.identity
+    if identity is None or config.peers or not (identity / SEAL_FILE).exists():
+        return
+    if not read_last_members(identity) and not any(config.data_dir.glob("*")):
+        raise ValueError(
+            f"{config.data_dir} is empty, and {identity / MASTERS_FILE} does not name the other "
+            "masters: run `trimast join` again"
+        )
 
 
 def replication_config(config: MasterConfig) -> ReplicationConfig:
@@ -43,6 +89,7 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         ValueError: A setting is invalid. The message names the setting and its valid format.
     """
     masters = named_masters(config)
+    own = masters[MasterId(config.id)]
     return ReplicationConfig(
         cluster_id=config.cluster,
         replica_id=config.id,
@@ -55,7 +102,8 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
             if master_id != config.id
         },
         notes={master_id: address.note for master_id, address in masters.items()},
-        advertised=_advertised(masters[MasterId(config.id)]),
+        advertised=_advertised(own),
+        announces=config.identity is not None and all(map(_is_reachable, astuple(own))),
         tls=_tls_files(config.identity),
         insecure=config.raft_insecure,
         allow_users=config.allow_users,
@@ -77,6 +125,10 @@ def _advertised(own: MasterAddress) -> PeerAddress | None:
     return PeerAddress(*split_host_port(own.raft))
 
 
+def _is_reachable(address: str) -> bool:
+    return not address.endswith(":0") and not is_wildcard(host_in(address))
+
+
 def _tls_files(directory: Path | None) -> TlsFiles | None:
     if directory is None:
         return None
@@ -85,16 +137,15 @@ def _tls_files(directory: Path | None) -> TlsFiles | None:
 
 # Stores the cluster's members next to the certificate, for recovery after a disk loss.
 #
-# The settings that `trimast init` writes name only the first master. If that master's data
-# directory were wiped, it would start a new cluster instead of fetching the data from the other
-# masters.
+# The settings that `trimast init` and `trimast join` write name no peers. Without this file, a
+# master whose data directory was wiped would start a new cluster instead of fetching the data from
+# the other masters. Commands on this machine read the file too.
 
-MEMBERS_FILE: Final = "members.json"
 _CHECK_EVERY_S: Final = 1.0
 
 
 async def persist_members(identity_dir: Path, directory: PeerDirectory) -> None:
-    """Keep the members file up to date. Run until cancelled.
+    """Keep the addresses in the identity directory up to date. Run until cancelled.
 
     Args:
         identity_dir: The directory that holds the certificate.
@@ -103,9 +154,8 @@ async def persist_members(identity_dir: Path, directory: PeerDirectory) -> None:
     while True:
         now = dict(directory.masters)
         if now != written:
-            text = json.dumps({name: asdict(address) for name, address in now.items()}, indent=2)
             with suppress(OSError):  # The directory may be read-only, as in a container, or full.
-                write_private(identity_dir / MEMBERS_FILE, text.encode())
+                write_masters(identity_dir, {name: asdict(each) for name, each in now.items()})
                 written = now
         await asyncio.sleep(_CHECK_EVERY_S)
 
@@ -113,7 +163,7 @@ async def persist_members(identity_dir: Path, directory: PeerDirectory) -> None:
 def read_last_members(identity_dir: Path) -> dict[MasterId, MasterAddress]:
     """Return the stored members, or {} if they are unknown."""
     try:
-        found = json.loads((identity_dir / MEMBERS_FILE).read_bytes())
+        found = masters_in(identity_dir)
         return {MasterId(name): MasterAddress(**address) for name, address in found.items()}
-    except (OSError, ValueError, TypeError, AttributeError):
+    except TypeError:
         return {}

@@ -225,14 +225,37 @@ class MembershipChanger:
         log.info("membership_change_started", members=sorted(targets), added=sorted(added))
 
     def _readmit(self) -> None:
-        """Seal a configuration that names a member's new disk, once that disk has caught up."""
+        """Seal a configuration with a member's new address or disk, once it has caught up."""
         if self.now_s() < self._readmit_not_before_s:
             return
         members = self.membership.configuration.members
-        if not any(self._has_caught_up_again(name) for name in members):
+        moved = self._moved_members()
+        if not moved and not any(self._has_caught_up_again(name) for name in members):
             return
         self._readmit_not_before_s = self.now_s() + _READMIT_PAUSE_S
-        self._begin(frozenset(members), {}, _log_outcome)
+        for name, new in moved.items():
+            log.info("member_moved", member=name, address=join_host_port(*new.address))
+        self._begin(frozenset(members), moved, _log_outcome)
+
+    def _moved_members(self) -> dict[str, NewMember]:
+        """Return the up-to-date members that announce something else than the configuration has."""
+        config, current = self.config, self.membership.configuration
+        if not config.announces:
+            return {}
+        announced = {
+            name: NewMember(info.address, info.note)
+            for name, info in self.peer_infos.items()
+            if info.address is not None and info.configuration == current.number
+        }
+        if config.advertised is not None:
+            note = config.notes.get(config.replica_id, "")
+            announced[config.replica_id] = NewMember(config.advertised, note)
+        return {
+            name: announced[name]
+            for name, member in current.members.items()
+            if announced.get(name) not in {None, NewMember(member.address, member.note)}
+            and (name == config.replica_id or self._is_ready(name))
+        }
 
     def _has_caught_up_again(self, name: str) -> bool:
         lacks = self.lag_of(name) if self.replicator.is_learner(name) else None

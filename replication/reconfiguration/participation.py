@@ -86,13 +86,15 @@ class Participation:
     @property
     def info(self) -> ReplicaInfo:
         """The description of this replica that is sent to a peer when a session opens."""
-        wal = self._parts.wal
+        wal, config = self._parts.wal, self._parts.config
         return replace(
             self._membership.info,
             term=wal.term,
             voted_for=wal.getVotedForNodeId() or "",
             last_index=wal.durable_index,
-            command_version=self._parts.config.command_version,
+            command_version=config.command_version,
+            address=config.advertised if config.announces else None,
+            note=config.notes.get(config.replica_id, "") if config.announces else "",
         )
 
     def record_message(self, peer: str, envelope: Envelope) -> None:

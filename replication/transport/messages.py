@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from replication.config import PeerAddress
 from replication.membership import Configuration
 from replication.storage.snapshot_file import SnapshotInfo
 
@@ -18,6 +19,7 @@ class ReplicaInfo:
         term, voted_for: Its term, and its vote in that term or "".
         last_index: The index of the last entry on its disk.
         command_version: See `ReplicationConfig`.
+        address, note: What it announces, or None and ""; see `ReplicationConfig.announces`.
     """
 
     configuration: int
@@ -28,6 +30,8 @@ class ReplicaInfo:
     voted_for: str = ""
     last_index: int = 0
     command_version: int = 0
+    address: PeerAddress | None = None
+    note: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,13 +1,14 @@
 """The Raft link: dials and accepts connections, and keeps one session with each peer.
 
-Of two replicas, the one with the lower id dials.
+Of two replicas, the one with the lower id dials. While it does not, the other one announces its
+address, since it may have moved.
 """
 
 import asyncio
 import itertools
 import socket
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from random import Random
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -165,6 +166,10 @@ class Network:
         if problem is not None:
             refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=problem)
             self._refuse(session, refusal, TlsFailure.WRONG_IDENTITY)
+        elif self._is_announcing(session):
+            frame = pb.RaftFrame(announcement=info_to_proto(self._link_listener.info))
+            session.send(frame.SerializeToString())
+            session.close()
         elif session.dialed is not None:
             self._sessions_dialed += 1
             info = self._link_listener.info
@@ -206,6 +211,8 @@ class Network:
         if handle is not None:
             handle.cancel()
         peer = session.peer
+        if self._is_announcing(session):
+            return
         if peer is None and session.dialed is not None and session.closed_by_peer:
             what = "before the TLS handshake" if self._tls is not None else "before the handshake"
             self._reject(session, "cut_short", f"closed by the other side {what}")
@@ -221,6 +228,9 @@ class Network:
         match frame.WhichOneof("content"):
             case "hello" if session.dialed is None:
                 self._handle_hello(session, frame.hello)
+            case "announcement" if session.dialed is None and session.peer_identity is not None:
+                self._learn_address(session.peer_identity.name, info_from_proto(frame.announcement))
+                session.close()
             case "welcome" if session.dialed is not None:
                 if frame.welcome.replica_id != session.dialed:
                     raise MalformedFrame(f"{frame.welcome.replica_id!r} is not {session.dialed!r}")
@@ -245,18 +255,37 @@ class Network:
             refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=detail)
             self._refuse(session, refusal, TlsFailure.WRONG_IDENTITY)
             return
+        info = info_from_proto(hello.info)
+        if certified is not None:
+            self._learn_address(certified.name, info)
         refused = self._validate_hello(hello)
         if refused is not None:
             is_ours = refused.cause in _MEMBER_REFUSALS
             self._refuse(session, refused, "not_a_member" if is_ours else "peer_refused")
             return
-        info = info_from_proto(hello.info)
         self._newest_hello[hello.replica_id] = (hello.incarnation, hello.session)
         welcome = pb.RaftWelcome(
             replica_id=self._config.replica_id, info=info_to_proto(self._link_listener.info)
         )
         session.send(pb.RaftFrame(welcome=welcome).SerializeToString())
         self._opened(session, hello.replica_id, info)
+
+    def _is_announcing(self, session: Session) -> bool:
+        return session.dialed is not None and session.dialed < self._config.replica_id
+
+    def _learn_address(self, peer: str, info: ReplicaInfo) -> None:
+        """Contact a peer with a valid certificate at the address that it has announced."""
+        if info.address is None or peer == self._config.replica_id:
+            return
+        # A replica that is new, or was down for long, may know none of the current members.
+        if (
+            peer not in self._contacts
+            and info.configuration > self._link_listener.info.configuration
+        ):
+            self._contacts[peer] = info.address
+        if peer in self._contacts and peer not in self._open and not self._is_closed:
+            self._dialer.redirect(peer, info.address)
+            self._dialer.update(self._contacts)
 
     def _reject_other_user(self, session: Session) -> bool:
         """Close a loopback session whose peer is a disallowed local user; return True if so."""
@@ -378,8 +407,12 @@ class Network:
     def forget_session(self, session: Session) -> None:
         self._sessions.discard(session)
 
+    def is_connected(self, peer: str) -> bool:
+        return peer in self._open
+
 
 _CONNECT_TIMEOUT_S: Final = 1.0
+_ANNOUNCE_EVERY_S: Final = 0.5
 
 
 class SessionFactory(Protocol):
@@ -388,6 +421,8 @@ class SessionFactory(Protocol):
     def forget_session(self, session: Session) -> None:
         """Discard a session that never connected."""
 
+    def is_connected(self, peer: str) -> bool: ...
+
 
 class Dialer:
     def __init__(self, config: ReplicationConfig, sessions: SessionFactory, random: Random) -> None:
@@ -395,14 +430,26 @@ class Dialer:
         self._sessions = sessions
         self._random = random
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._announced: dict[str, PeerAddress] = {}
 
     def update(self, contacts: Mapping[str, PeerAddress]) -> None:
         """Start dialing the peers that are new in `contacts`."""
         loop = asyncio.get_running_loop()
         for peer, address in sorted(contacts.items()):
-            if self._config.replica_id < peer and peer not in self._tasks:
+            if peer in self._tasks:
+                continue
+            if self._config.replica_id < peer:
                 dial_loop = self._dial_forever(peer, address)
                 self._tasks[peer] = loop.create_task(dial_loop, name=f"dial {peer}")
+            elif self._config.announces:
+                announce_loop = self._announce_forever(peer, address)
+                self._tasks[peer] = loop.create_task(announce_loop, name=f"announce to {peer}")
+
+    def redirect(self, peer: str, address: PeerAddress) -> None:
+        """Try this address of a peer first, from the next `update` on."""
+        if self._announced.get(peer) != address:
+            self._announced[peer] = address
+            self.drop(peer)
 
     def drop(self, peer: str) -> None:
         """Stop dialing a peer that was removed or has a new address."""
@@ -421,14 +468,26 @@ class Dialer:
         delay_min_s = self._config.reconnect_delay_min_ms / 1000
         delay_max_s = self._config.reconnect_delay_max_ms / 1000
         delay_s = delay_min_s
-        # A configuration has stale addresses if members moved while there was no leader. So the
-        # address in the settings is tried too, and the handshake identifies the replica.
-        named = self._config.peers.get(peer, address)
-        for where in itertools.cycle(dict.fromkeys((address, named))):
+        for where in self._cycle_addresses(peer, address):
             if await self._dial(peer, where):
                 delay_s = delay_min_s
             await asyncio.sleep(delay_s * (0.5 + self._random.random()))
             delay_s = min(2 * delay_s, delay_max_s)
+
+    async def _announce_forever(self, peer: str, address: PeerAddress) -> None:
+        for where in self._cycle_addresses(peer, address):
+            await asyncio.sleep(_ANNOUNCE_EVERY_S)
+            if not self._sessions.is_connected(peer):
+                await self._dial(peer, where)
+
+    def _cycle_addresses(self, peer: str, address: PeerAddress) -> Iterator[PeerAddress]:
+        """Yield the addresses that a peer may have, endlessly. The handshake identifies it.
+
+        A configuration has stale addresses if members moved while there was no leader. So the
+        announced address and the one in the settings are tried too.
+        """
+        announced, named = self._announced.get(peer, address), self._config.peers.get(peer, address)
+        return itertools.cycle(dict.fromkeys((announced, address, named)))
 
     async def _dial(self, peer: str, address: PeerAddress) -> bool:
         """Connect, wait until the session closes, and return whether its handshake succeeded."""

@@ -6,10 +6,11 @@ from google.protobuf.message import DecodeError
 
 from protos.trimast.v1 import raft_link_pb2 as pb
 from replication import pinned
-from replication.config import STATE_FORMAT_CHARS_MAX
+from replication.config import STATE_FORMAT_CHARS_MAX, PeerAddress
 from replication.storage import configuration_codec
 from replication.storage.snapshot_file import SnapshotInfo
 from replication.transport import messages as msg
+from trimast.model.addresses import join_host_port, split_host_port
 
 FRAME_BYTES_MAX: Final = 4 * 1024 * 1024
 NUMBER_MAX: Final = 2**62
@@ -79,6 +80,8 @@ def info_to_proto(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
         voted_for=info.voted_for,
         last_index=info.last_index,
         command_version=info.command_version,
+        address="" if info.address is None else join_host_port(*info.address),
+        note=info.note,
     )
 
 
@@ -92,7 +95,16 @@ def info_from_proto(wire: pb.RaftReplicaInfo) -> msg.ReplicaInfo:
         wire.voted_for,
         _check_number(wire.last_index, 0),
         wire.command_version,
+        _parse_address(wire.address) if wire.address else None,
+        wire.note,
     )
+
+
+def _parse_address(text: str) -> PeerAddress:
+    try:
+        return PeerAddress(*split_host_port(text))
+    except ValueError as error:
+        raise MalformedFrame(str(error)) from error
 
 
 def open_envelope(wire: pb.RaftEnvelope) -> msg.Envelope:

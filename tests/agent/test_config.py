@@ -14,8 +14,8 @@ CONFIG = AgentConfig(masters=("127.0.0.1:5052",), work_dir=Path("w"))
     [
         ({"masters": ()}, "masters must contain at least one"),
         ({"masters": ("localhost",)}, "masters: 'localhost' should be host:port"),
-        ({"masters": ("h:0",)}, "masters must be host:port"),
-        ({"masters": ("h:70000",)}, "masters must be host:port"),
+        ({"masters": ("h:0",)}, "masters: .* should be host:port"),
+        ({"masters": ("h:70000",)}, "masters: .* should be host:port"),
         ({"http_port": -1}, "http_port must be between 0 and 65535"),
         (
             {"jsonp_origins": ("m1:5050",)},

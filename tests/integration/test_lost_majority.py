@@ -1,6 +1,5 @@
 """A cluster of `trimast init` comes back after two of its three masters have lost their disks."""
 
-import re
 import shutil
 from pathlib import Path
 
@@ -21,14 +20,11 @@ def test_two_new_masters_join_the_survivor(tmp_path: Path) -> None:
         survivor, *lost, _ = cluster.machines
         for machine in (survivor, *lost):
             cluster.kill(machine)
-        for machine in lost:
-            shutil.rmtree(machine)
+        shutil.rmtree(lost[0])  # The other machine keeps its data and its revoked certificate.
         here = directories.machine(survivor, "master")
         plan = tmp_path / "recovery.plan"
         cluster.run("recover", "plan", str(here.data), "--out", str(plan))
         cluster.run("recover", "apply", "--data-dir", str(here.data), "--plan", str(plan), "--yes")
-        alone = re.sub(r"peers = .*", f'peers = ["{peer_of(here)}"]', here.settings.read_text())
-        here.settings.write_text(alone)
         start(here)
         told = ""
         for machine in lost:
@@ -38,9 +34,3 @@ def test_two_new_masters_join_the_survivor(tmp_path: Path) -> None:
         assert cluster.run("run", "--", "echo", "again") == "again\n"
     finally:
         cluster.close()
-
-
-def peer_of(here: directories.Machine) -> str:
-    found = re.search(r'"(m1=[^"]+)"', here.settings.read_text())
-    assert found is not None
-    return found[1]

@@ -27,13 +27,17 @@ def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
     masters = ",".join(f"{name}={host}" for name, host in HOSTS.items())
     target = tmp_path / "identities"
     cluster.run("tls", "provision", "--dir", str(target), "--cluster", "prod", "--masters", masters)
-    addresses = {name: directories.addresses_at(host) for name, host in HOSTS.items()}
+    peers = [f"{n}={'/'.join(directories.addresses_at(h).values())}" for n, h in HOSTS.items()]
     try:
         for name in HOSTS:
             cluster.machines.append(tmp_path / name)
             master = directories.machine(tmp_path / name, "master")
             master.directory.mkdir(parents=True)
-            master.write_master_settings("prod", name, addresses)
+            host = HOSTS[name]
+            master.write_settings({"id": name, "cluster": "prod", "host": host, "peers": peers})
+            files = {"data_dir": master.data, "identity": master.identity}
+            master.write_settings({key: str(path) for key, path in files.items()})
+            master.write_settings({"ready_file": str(master.ready_file)})
             with master.settings.open("a") as settings:
                 settings.write(f"join = {json.dumps(str(target / 'masters' / name))}\n")
             start(master)
@@ -81,7 +85,7 @@ def certificate_expiry(cluster: JoinedCluster, host: str) -> float:
         cluster.directory / "identities/monitoring"
     ).client_context()
     context.check_hostname = False
-    url = f"https://{host}:{directories.HTTP_PORT}/metrics"
+    url = f"https://{host}:{directories.MASTER_PORTS['http']}/metrics"
     with urllib.request.urlopen(url, timeout=5, context=context) as response:
         families = text_string_to_metric_families(response.read().decode())
     [sample] = (s for family in families for s in family.samples if s.name == CERTIFICATE_EXPIRY)

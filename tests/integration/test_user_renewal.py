@@ -40,3 +40,14 @@ def test_a_job_command_renews_an_expired_certificate(cluster: JoinedCluster) -> 
     assert renewed != expired
     cluster.run("jobs", user="ann")
     assert certificate.read_bytes() == renewed
+
+
+def test_the_list_of_masters_renews_a_certificate_or_says_why_not(cluster: JoinedCluster) -> None:
+    login = cluster.directory / "users" / "ann" / "prod"
+    cluster.let_expire(login)
+    assert "leading" in cluster.run("masters", user="ann")
+    cluster.let_expire(login)
+    cluster.run("revoke", "user", "ann")
+    error = cluster.run("masters", user="ann", code=3)
+    assert "user ann has expired" in error
+    assert "log in again" in error

@@ -1,8 +1,10 @@
 """Requests certificates from the masters: with a token to join, or with a known key to renew."""
 
+import asyncio
 import json
 import ssl
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -21,7 +23,10 @@ from trimast.model.identity import MASTER_HOST
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
 
 TIMEOUT_S: Final = 10.0
-_NO_LEADER: Final = 503
+RETRY_S: Final = 0.25
+ELECTION_RETRIES: Final = 12
+_X509_DATE_ERRORS: Final = frozenset({9, 10})
+"""OpenSSL's codes for a certificate that is not valid yet, or has expired."""
 
 
 class CannotEnroll(Exception):
@@ -30,6 +35,21 @@ class CannotEnroll(Exception):
 
 class EnrollmentRefused(CannotEnroll):
     """The leader rejected the request, so it is not sent to other masters."""
+
+
+class KeyRefused(EnrollmentRefused):
+    """The leader does not accept the key or the token, so a repetition does not help."""
+
+
+class UnknownAuthority(CannotEnroll):
+    """The masters that respond have certificates of an authority that is not trusted here."""
+
+
+class _NoLeader(CannotEnroll):
+    """A master responds, but knows no leader."""
+
+
+_ERRORS: Final[Mapping[int, type[CannotEnroll]]] = {403: KeyRefused, 503: _NoLeader}
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,23 +94,40 @@ async def join(
     Raises:
         CannotEnroll
     """
-    failures: dict[str, str] = {}
-    for address in token.addresses:
-        try:
-            authority = await _fetch_authority(address, token)
-            body = {
-                "secret": token.secret.hex(),
-                "kind": token.kind,
-                "name": name,
-                "addresses": addresses,
-                "request": request_for(key),
-            }
-            return await _request_certificate(address, JOIN_PATH, body, context_trusting(authority))
-        except EnrollmentRefused:
-            raise
-        except (CannotEnroll, aiohttp.ClientError, OSError, TimeoutError) as error:
-            failures[address] = str(error) or type(error).__name__
-    raise _failed(failures)
+    body = {
+        "secret": token.secret.hex(),
+        "kind": token.kind,
+        "name": name,
+        "addresses": addresses,
+        "request": request_for(key),
+    }
+    return await _request_with_token(token, JOIN_PATH, body)
+
+
+async def is_key_known(token: JoinToken, key: ec.EllipticCurvePrivateKey) -> bool:
+    """Return whether the token's cluster knows this key. The token is not used up.
+
+    Raises:
+        CannotEnroll
+    """
+    try:
+        await _request_with_token(token, RENEW_PATH, {"request": request_for(key)})
+    except KeyRefused:
+        return False
+    return True
+
+
+async def _request_with_token(token: JoinToken, path: str, body: Mapping[str, Any]) -> Enrolled:
+    """Send a request to the token's cluster, and repeat it for as long as an election takes."""
+
+    async def connect(address: str) -> ssl.SSLContext:
+        return context_trusting(await _fetch_authority(address, token))
+
+    for _ in range(ELECTION_RETRIES):
+        with suppress(_NoLeader):
+            return await _request_from_any(token.addresses, connect, path, body)
+        await asyncio.sleep(RETRY_S)
+    return await _request_from_any(token.addresses, connect, path, body)
 
 
 async def renew(
@@ -104,17 +141,43 @@ async def renew(
     Raises:
         CannotEnroll
     """
-    failures: dict[str, str] = {}
     context = context_trusting(authorities_pem)
-    for address in addresses:
-        try:
-            return await _request_certificate(
-                address, RENEW_PATH, {"request": request_for(key)}, context
-            )
-        except EnrollmentRefused:
-            raise
-        except (CannotEnroll, aiohttp.ClientError, OSError, TimeoutError) as error:
-            failures[address] = str(error) or type(error).__name__
+
+    async def connect(address: str) -> ssl.SSLContext:
+        await _get_authorities(address, context)
+        return context
+
+    return await _request_from_any(addresses, connect, RENEW_PATH, {"request": request_for(key)})
+
+
+async def _request_from_any(
+    addresses: Iterable[str],
+    connect: Callable[[str], Awaitable[ssl.SSLContext]],
+    path: str,
+    body: Mapping[str, Any],
+) -> Enrolled:
+    """Try the masters in the order in which they respond, so that a frozen one costs no time."""
+    pending = {asyncio.ensure_future(connect(address)): address for address in addresses}
+    failures: dict[str, Exception] = {}
+    grace_s = None
+    try:
+        while pending:
+            done, _ = await asyncio.wait(pending, timeout=grace_s, return_when="FIRST_COMPLETED")
+            if not done:
+                break
+            task = done.pop()
+            address = pending.pop(task)
+            try:
+                return await _request_certificate(address, path, body, task.result())
+            except EnrollmentRefused:
+                raise
+            except (CannotEnroll, aiohttp.ClientError, OSError, TimeoutError) as error:
+                failures[address] = error
+                grace_s = RETRY_S if isinstance(error, _NoLeader) else grace_s
+    finally:
+        for task in pending:
+            task.cancel()
+        await asyncio.gather(*pending, return_exceptions=True)
     raise _failed(failures)
 
 
@@ -124,16 +187,30 @@ def request_for(key: ec.EllipticCurvePrivateKey) -> str:
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
 
 
+def is_named_by(token: JoinToken, authorities_pem: bytes) -> bool:
+    """Return whether the token's authority is one of these."""
+    try:
+        found = x509.load_pem_x509_certificates(authorities_pem)
+    except ValueError:
+        return False
+    return any(key_digest(each.public_key())[:DIGEST_BYTES] == token.authority for each in found)
+
+
+async def _get_authorities(address: str, context: ssl.SSLContext) -> bytes:
+    url = f"https://{address}{AUTHORITY_PATH}"
+    async with (
+        aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as session,
+        session.get(url, ssl=context, server_hostname=MASTER_HOST) as response,
+    ):
+        return await response.read()
+
+
 async def _fetch_authority(address: str, token: JoinToken) -> bytes:
     """Fetch the CA certificate and verify it against the token, before the secret is sent."""
     unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     unverified.check_hostname = False
     unverified.verify_mode = ssl.CERT_NONE
-    async with (
-        aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as session,
-        session.get(f"https://{address}{AUTHORITY_PATH}", ssl=unverified) as response,
-    ):
-        text = await response.read()
+    text = await _get_authorities(address, unverified)
     try:
         found = x509.load_pem_x509_certificates(text)
     except ValueError:
@@ -149,11 +226,14 @@ async def _request_certificate(
 ) -> Enrolled:
     status, text, leader = await _post(address, path, body, context)
     if status == 307:
-        status, text, _ = await _post(leader, path, body, context)
+        try:
+            status, text, _ = await _post(leader, path, body, context)
+        except aiohttp.ClientConnectionError as error:
+            raise _NoLeader(f"the leader at {leader} cannot be reached: {error}") from None
     try:
         document = json.loads(text)
         if status != 200:
-            kind = CannotEnroll if status == _NO_LEADER else EnrollmentRefused
+            kind = _ERRORS.get(status, EnrollmentRefused)
             raise kind(str(document.get("error", text[:200])))
         return Enrolled(
             document["authorities"].encode("ascii"),
@@ -184,8 +264,20 @@ async def _post(
         return response.status, await response.text(errors="replace"), leader
 
 
-def _failed(failures: Mapping[str, str]) -> CannotEnroll:
-    reasons = set(failures.values())
-    if len(reasons) == 1:
-        return CannotEnroll(f"{', '.join(failures)}: {reasons.pop()}")
-    return CannotEnroll("; ".join(f"{address}: {reason}" for address, reason in failures.items()))
+def _failed(failures: Mapping[str, Exception]) -> CannotEnroll:
+    kind = CannotEnroll
+    if any(isinstance(error, _NoLeader) for error in failures.values()):
+        kind = _NoLeader
+    elif any(map(_is_untrusted, failures.values())):
+        kind = UnknownAuthority
+    texts = {address: str(error) or type(error).__name__ for address, error in failures.items()}
+    if len(reasons := set(texts.values())) == 1:
+        return kind(f"{', '.join(texts)}: {reasons.pop()}")
+    return kind("; ".join(f"{address}: {reason}" for address, reason in sorted(texts.items())))
+
+
+def _is_untrusted(error: Exception) -> bool:
+    """Return whether a server's certificate was refused for another reason than its dates."""
+    if not isinstance(error, aiohttp.ClientConnectorCertificateError):
+        return False
+    return getattr(error.certificate_error, "verify_code", 0) not in _X509_DATE_ERRORS

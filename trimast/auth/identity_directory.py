@@ -10,6 +10,8 @@ from typing import Final
 FRESH_S: Final = 86_400.0
 AUTHORITIES_HEADER: Final = "trimast-authorities"
 """The response header with the SHA-256 of the authorities that a master trusts, in hexadecimal."""
+MASTERS_HEADER: Final = "trimast-masters"
+"""The response header with the `Addresses` of all masters, as JSON."""
 
 Addresses = Mapping[str, Mapping[str, str]]
 """The "grpc" and "http" host:port addresses of each master, by id."""
@@ -31,10 +33,28 @@ def write_identity(
     if key_pem is not None:
         write_private(directory / KEY_FILE, key_pem)
     if masters is not None:
-        write_private(directory / MASTERS_FILE, json.dumps(masters, indent=2).encode())
+        write_masters(directory, masters)
     write_private(directory / CA_FILE, authorities_pem)
     # Last, so that certificate and key match for a reader in between.
     write_private(directory / CERTIFICATE_FILE, certificate_pem)
+
+
+def write_masters(directory: Path, masters: Addresses) -> None:
+    """Store the addresses of the masters, and remember those that they replace. Raises OSError."""
+    now = {address for master in masters.values() for address in master.values()}
+    before = [each.get("grpc", "") for each in masters_in(directory).values()]
+    if gone := [address for address in before if address not in now]:
+        former = list(dict.fromkeys([*gone, *former_masters_in(directory)]))[:FORMER_MASTERS_MAX]
+        write_private(directory / FORMER_MASTERS_FILE, "\n".join(former).encode())
+    write_private(directory / MASTERS_FILE, json.dumps(masters, indent=2).encode())
+
+
+def former_masters_in(directory: Path) -> list[str]:
+    """Return the gRPC addresses that masters of this cluster once had, newest first."""
+    try:
+        return (directory / FORMER_MASTERS_FILE).read_text(encoding="utf-8").split()
+    except (OSError, ValueError):
+        return []
 
 
 def write_private(path: Path, content: bytes) -> None:
@@ -105,14 +125,18 @@ def masters_in(directory: Path) -> dict[str, dict[str, str]]:
         masters: dict[str, dict[str, str]] = json.loads((directory / MASTERS_FILE).read_bytes())
     except (OSError, ValueError):
         return {}
-    return masters
+    is_valid = isinstance(masters, dict) and all(isinstance(m, dict) for m in masters.values())
+    return masters if is_valid else {}
 
 
 CA_FILE: Final = "ca.pem"
 CERTIFICATE_FILE: Final = "cert.pem"
 KEY_FILE: Final = "key.pem"
 MASTERS_FILE: Final = "masters.json"
-"""Addresses of the masters, by id."""
+"""Addresses of the masters, by id: a copy of the configuration of the log."""
+FORMER_MASTERS_FILE: Final = "former-masters"
+"""Addresses that masters no longer have. Frameworks and scripts may still name the cluster so."""
+FORMER_MASTERS_MAX: Final = 64
 SEAL_FILE: Final = "registry.key"
 """Decrypts the key of the authority, which is in the registry. Only masters have it."""
 FOUNDING_FILE: Final = "founding"

@@ -1,27 +1,28 @@
 """The clusters for which this user has a certificate: from a login, or as a master's owner."""
 
-import json
 import os
-from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from trimast.auth.identity_directory import (
     CERTIFICATE_FILE,
     KEY_FILE,
     MASTERS_FILE,
+    SEAL_FILE,
+    Addresses,
     TlsFilesRefused,
+    former_masters_in,
     masters_in,
     read_authorities,
     trusts_any_of,
-    write_private,
+    write_masters,
 )
+from trimast.model.addresses import host_in, join_host_port, local_host
 
 if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
-    from protos.trimast.v1 import cluster_pb2
     from trimast.auth.own_identity import OwnIdentity
 
 VARIABLE: Final = "TRIMAST_CLUSTERS"
@@ -45,10 +46,13 @@ class KnownCluster:
 
     Attributes:
         directory: The identity directory: a login, or that of a master on this machine.
+        local_grpc: The address on which a master of this machine listens, or "". Behind NAT, its
+            own machine may not reach it at the advertised address.
     """
 
     name: str
     directory: Path
+    local_grpc: str = ""
 
 
 def default_machine_directory() -> Path:
@@ -70,8 +74,11 @@ def known_clusters() -> list[KnownCluster]:
     known = [KnownCluster(each.name, each) for _, each in found if _LINK_MARK not in each.name]
     linked = [each.resolve().parent for _, each in found if _LINK_MARK in each.name]
     for master in filter(None, map(master_in, [*linked, default_machine_directory() / "master"])):
-        if not any(_is_same_cluster(master, other) for other in known):
+        same = next((i for i, other in enumerate(known) if _is_same_cluster(master, other)), None)
+        if same is None:
             known.append(master)
+        elif master.local_grpc:
+            known[same] = replace(known[same], local_grpc=master.local_grpc)
     return known
 
 
@@ -80,15 +87,24 @@ def master_in(directory: Path) -> KnownCluster | None:
     identity = directory / "identity"
     if not all(os.access(identity / name, os.R_OK) for name in (CERTIFICATE_FILE, KEY_FILE)):
         return None
-    import tomllib  # Only commands on a master need it.
-
     try:
-        settings = tomllib.loads((directory / "settings.toml").read_text(encoding="utf-8"))
-        return KnownCluster(
-            settings.get("master", {}).get("cluster") or settings["cluster"], identity
-        )
+        settings = read_settings(directory / "settings.toml", "master")
+        local_grpc = ""
+        if settings.get("advertise"):
+            local_grpc = join_host_port(
+                local_host(settings["host"]), settings.get("grpc_port", 5052)
+            )
+        return KnownCluster(settings["cluster"], identity, local_grpc)
     except (OSError, ValueError, KeyError):
         return None
+
+
+def read_settings(path: Path, kind: str) -> dict[str, Any]:
+    """Return the settings of a "master" or an "agent" in a file. Raises OSError, ValueError."""
+    import tomllib  # Only commands on a master or an agent need it.
+
+    document = tomllib.loads(path.read_text(encoding="utf-8"))
+    return {**document, **document.get(kind, {})}
 
 
 def link_master(cluster: str, master_id: str, identity: Path) -> None:
@@ -99,6 +115,21 @@ def link_master(cluster: str, master_id: str, identity: Path) -> None:
     link.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     link.unlink(missing_ok=True)
     link.symlink_to(identity)
+
+
+def set_login_aside(cluster: str) -> Path | None:
+    """Free the name of a login for another cluster, and return where the login is now, if any.
+
+    Raises:
+        OSError
+    """
+    from tempfile import mkdtemp  # Short commands do not need it.
+
+    login, replaced = clusters_directory() / cluster, clusters_directory() / ".replaced"
+    if not (login / CERTIFICATE_FILE).exists():
+        return None
+    replaced.mkdir(mode=0o700, exist_ok=True)
+    return login.rename(mkdtemp(prefix=f"{cluster}-", dir=replaced))
 
 
 def _is_same_cluster(one: KnownCluster, other: KnownCluster) -> bool:
@@ -120,11 +151,14 @@ def directory_for(address: str) -> Path | None:
     """Return the directory of the identity that `identity_for` uses."""
     if named := os.environ.get(IDENTITY_VARIABLE):  # In the container of a master or an agent.
         return Path(named)
-    for known in known_clusters():
+    clusters = known_clusters()
+    for known in clusters:
         masters = masters_in(known.directory).values()
         if any(address in master.values() for master in masters):
             return known.directory
-    return None
+    if host_in(address) in {"127.0.0.1", "localhost"}:  # Local clusters reuse these addresses.
+        return None
+    return next((c.directory for c in clusters if address in former_masters_in(c.directory)), None)
 
 
 @lru_cache(maxsize=64)
@@ -138,13 +172,12 @@ def load_identity(directory: Path) -> "OwnIdentity | None":
         return None
 
 
-def save_masters(directory: Path, masters: "Iterable[cluster_pb2.MasterAddress]") -> None:
-    """Remember the addresses of all masters beside the certificate, for the next start."""
-    now = {each.id: {"grpc": each.grpc, "http": each.http} for each in masters if each.grpc}
+def save_masters(directory: Path, masters: Addresses) -> None:
+    """Remember the addresses that a leader has named beside the certificate, for the next start."""
     known = masters_in(directory)
     same = {name: {"grpc": a.get("grpc"), "http": a.get("http")} for name, a in known.items()}
     with suppress(OSError):  # The directory may be read-only, as in a container.
-        if now and now != same:
-            write_private(directory / MASTERS_FILE, json.dumps(now, indent=2).encode())
-        elif now:
+        if masters == same:
             os.utime(directory / MASTERS_FILE)  # See `are_fresh`.
+        elif masters and not (directory / SEAL_FILE).exists():  # A master keeps its own file.
+            write_masters(directory, masters)

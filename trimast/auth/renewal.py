@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from trimast.auth.enrollment import CannotEnroll, renew
-from trimast.auth.identity_directory import KEY_FILE, masters_in, write_identity
+from trimast.auth.identity_directory import KEY_FILE, SEAL_FILE, masters_in, write_identity
 from trimast.auth.own_identity import OwnIdentity
 
 log = structlog.get_logger()
@@ -28,19 +28,24 @@ async def keep_renewed(own: OwnIdentity) -> None:
 
 async def renew_now(own: OwnIdentity) -> None:
     """Renew the certificate. Failures are only logged, since it may be valid for weeks."""
-    addresses = [master["http"] for master in masters_in(own.directory).values()]
     try:
-        new = await renew(_key_of(own), own.authorities_pem, addresses)
-        write_identity(
-            own.directory,
-            authorities_pem=new.authorities_pem,
-            certificate_pem=new.certificate_pem,
-            masters=new.masters,
-        )
+        await renew_certificate(own)
     except (CannotEnroll, OSError) as error:
         emit = log.warning if own.is_valid() else log.error
         emit("certificate_not_renewed", identity=str(own.identity), reason=str(error))
-        return
+
+
+async def renew_certificate(own: OwnIdentity) -> None:
+    """Renew the certificate, or raise CannotEnroll or OSError."""
+    addresses = [master["http"] for master in masters_in(own.directory).values()]
+    new = await renew(_key_of(own), own.authorities_pem, addresses)
+    write_identity(
+        own.directory,
+        authorities_pem=new.authorities_pem,
+        certificate_pem=new.certificate_pem,
+        # A master keeps its own addresses; see `save_masters`.
+        masters=None if (own.directory / SEAL_FILE).exists() else new.masters,
+    )
     own.refresh()
 
 

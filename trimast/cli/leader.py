@@ -106,6 +106,8 @@ def open_job_client(masters: Masters) -> JobClient:
 
 async def diagnose_no_leader(error: NoLeader, masters: Masters) -> Exception:
     """Return LeaderUnreachable if one of these masters follows a leader, otherwise `error`."""
+    if error.is_refusal:
+        return error
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
         hidden = await find_hidden_leader(finder)

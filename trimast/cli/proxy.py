@@ -13,7 +13,6 @@ import click
 from aiohttp import web
 
 from trimast.auth.http_guard import restrict_to_local_users
-from trimast.auth.identity_directory import masters_in
 from trimast.auth.local_users import LocalUsers
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.connection import Masters, masters_options, resolve_masters
@@ -22,7 +21,7 @@ from trimast.mesos.proxy.driver_api import DriverApi, serve_zookeeper
 from trimast.mesos.proxy.liveness import MasterUnresponsive, await_while_responsive
 from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
-from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port
+from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port, local_host
 from trimast.net.errors import CannotListen
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, json_error, new_application
@@ -120,8 +119,7 @@ async def _serve(
     try:
         for server in servers:
             await server.start()
-        seen_at = LOOPBACK if is_wildcard(host) else host
-        served = [join_host_port(seen_at, server.port) for server in servers]
+        served = [join_host_port(local_host(host), server.port) for server in servers]
         local_addresses |= zip(["", *known], served, strict=True)
         url = f"http://{served[0]}"
         click.echo(f"serving {', '.join(known)} at {url}; stop with Ctrl-C", err=True)
@@ -142,11 +140,7 @@ async def _serve(
 
 async def _addresses(masters: Masters) -> list[str]:
     """Return the HTTP addresses of the masters. Raises Failed if there are none."""
-    identity = masters.own_identity()
-    if identity is not None:
-        known = [master["http"] for master in masters_in(identity.directory).values()]
-    else:
-        known = [row["http"] for row in await master_rows(masters) if row["http"]]
+    known = [row["http"] for row in await master_rows(masters) if row["http"]]
     if not known:
         raise LeaderMissing(f"no master is reachable at {', '.join(masters.addresses)}")
     return known

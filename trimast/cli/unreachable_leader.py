@@ -1,15 +1,10 @@
 """Detects a leader that the other masters follow but that this machine cannot reach."""
 
-import asyncio
 from collections import defaultdict
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-import grpc.aio
-
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.leader_finder import LeaderFinder, NoLeader
 
 _QUERY_TIMEOUT_S: Final = 0.5
 
@@ -43,9 +38,10 @@ class HiddenLeader:
 
 async def find_hidden_leader(finder: LeaderFinder) -> HiddenLeader | None:
     """Return the unreachable leader that a reachable master follows, or None."""
-    replies = await _query_all(finder, finder.addresses)
-    named = {master.grpc for reply in replies.values() for master in reply.masters if master.grpc}
-    replies |= await _query_all(finder, named.difference(finder.addresses))
+    try:
+        replies = {a: reply for a, reply in (await finder.poll(_QUERY_TIMEOUT_S)).items() if reply}
+    except NoLeader:
+        return None
     answered = {reply.master_id for reply in replies.values()}
     followers: dict[tuple[int, str, str], dict[str, str]] = defaultdict(dict)
     for address, reply in replies.items():
@@ -57,20 +53,3 @@ async def find_hidden_leader(finder: LeaderFinder) -> HiddenLeader | None:
     leader = max(followers)  # A follower in an earlier term does not know the later leader yet.
     _, master_id, where = leader
     return HiddenLeader(master_id, where, followers[leader])
-
-
-async def _query_all(
-    finder: LeaderFinder, addresses: Iterable[str]
-) -> dict[str, cluster_pb2.GetLeaderReply]:
-    """Return the replies of the reachable masters, by address."""
-    asked = sorted(addresses)
-    replies = await asyncio.gather(*(_query(finder, address) for address in asked))
-    return {a: reply for a, reply in zip(asked, replies, strict=True) if reply is not None}
-
-
-async def _query(finder: LeaderFinder, address: str) -> cluster_pb2.GetLeaderReply | None:
-    stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
-    try:
-        return await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=_QUERY_TIMEOUT_S)
-    except grpc.aio.AioRpcError:
-        return None

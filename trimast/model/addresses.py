@@ -46,6 +46,11 @@ def join_host_port(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host and not host.startswith("[") else f"{host}:{port}"
 
 
+def local_host(bound: str) -> str:
+    """Return the host at which this machine reaches its own server that listens on `bound`."""
+    return "127.0.0.1" if is_wildcard(bound) else bound
+
+
 def split_host_port(address: str) -> tuple[str, int]:
     """Return the host, without brackets, and the port of `host:port`, or raise ValueError."""
     written, _, port = address.rpartition(":")

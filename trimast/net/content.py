@@ -13,8 +13,8 @@ from trimast.net.leader_finder import LeaderFinder
 PIECE_BYTES: Final = 1024 * 1024
 CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
 """The maximum size of one file."""
-OTHERS_S: Final = 1.0
-"""How long to wait for the other masters once a majority has a file."""
+OTHERS_S: Final = 0.2
+"""How long to wait for the other masters once a majority has a file. They fetch it later."""
 ROUNDS: Final = 20
 ROUND_S: Final = 0.5
 
@@ -41,7 +41,10 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
     """
     leader = await finder.find(timeout_s)
     known = await finder.stub(leader.grpc).GetLeader(cluster_pb2.GetLeaderRequest())
-    channels = [finder.channel(master.grpc) for master in known.masters]
+    channels = [
+        finder.channel(leader.grpc if master.id == leader.master_id else master.grpc)
+        for master in known.masters
+    ]
     waiting = {asyncio.create_task(_put(channel, data, timeout_s)) for channel in channels}
     stored: list[str] = []
     errors: list[str] = []

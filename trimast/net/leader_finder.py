@@ -3,6 +3,7 @@
 import asyncio
 import enum
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
 from random import Random
@@ -16,6 +17,7 @@ from trimast.auth.allowed_users import PortOwners
 from trimast.auth.identity_directory import masters_in
 from trimast.auth.known_clusters import identity_for, save_masters
 from trimast.model.backoff import retry_delay_ms
+from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
 from trimast.net.grpc_channel import open_channel
 from trimast.process.clock import monotonic_ms
@@ -34,6 +36,9 @@ STRAGGLERS_S: Final = 0.1
 A frozen master must not delay a round. The time grows with each round, so that a distant leader can
 respond.
 """
+POLL_STRAGGLERS_S: Final = 0.2
+"""The minimum time for which `poll` waits for missing responses after the latest one."""
+RENEW_EVERY_ROUNDS: Final = 5
 FIRST_WAIT_MS: Final = 50
 EAGER_WAIT_MS: Final = 100
 WAIT_MAX_MS: Final = 500
@@ -81,11 +86,17 @@ class NoLeader(Exception):
         is_refusal: The masters deny access to this user, so waiting does not help.
     """
 
-    def __init__(self, answers: Mapping[str, MasterResponse]) -> None:
+    def __init__(
+        self, answers: Mapping[str, MasterResponse], certificate: MasterResponse | None = None
+    ) -> None:
+        """Describe the responses or, if it is their cause, the error of this user's certificate."""
         details = "; ".join(f"{address} {response.text}" for address, response in answers.items())
         self.is_refusal = _are_refusals(answers)
         what = "no master serves this user" if self.is_refusal else "no master leads"
-        super().__init__(f"{what}: {details or 'no master has been asked'}")
+        text = f"{what}: {details or 'no master has been asked'}"
+        if certificate is not None and not _has(ResponseKind.SERVES, answers):
+            self.is_refusal, text = certificate.kind is ResponseKind.REFUSES, certificate.text
+        super().__init__(text)
         self.answers = {address: response.text for address, response in answers.items()}
 
 
@@ -119,7 +130,9 @@ class LeaderFinder:
             raise ValueError("specify at least one master, such as 127.0.0.1:5052")
         self._random = random
         self.identity = identity or next(filter(None, map(identity_for, named)), None)
-        self._known = named
+        self._named = named
+        self._known = list(named)
+        self._certificate_error: MasterResponse | None = None
         if self.identity is not None:
             # The given masters may have been replaced in the meantime.
             kept = (master["grpc"] for master in masters_in(self.identity.directory).values())
@@ -140,7 +153,8 @@ class LeaderFinder:
     def no_leader(self) -> NoLeader:
         """Return a `NoLeader` error with each master's last response, in a stable order."""
         addresses = dict.fromkeys([*self._known, *self._responses])
-        return NoLeader({a: self._responses[a] for a in addresses if a in self._responses})
+        responses = {a: self._responses[a] for a in addresses if a in self._responses}
+        return NoLeader(responses, self._certificate_error)
 
     def channel(self, address: str) -> grpc.aio.Channel:
         """Return the shared channel to a master. Do not close it."""
@@ -150,7 +164,8 @@ class LeaderFinder:
 
     async def _sync_identity(self, own: "OwnIdentity", reply: cluster_pb2.GetLeaderReply) -> None:
         """Remember the masters, and trust the same authorities as they do."""
-        save_masters(own.directory, reply.masters)
+        masters = {each.id: {"grpc": each.grpc, "http": each.http} for each in reply.masters}
+        save_masters(own.directory, {name: each for name, each in masters.items() if each["grpc"]})
         if reply.authorities and reply.authorities != sha256(own.authorities_pem).digest():
             own.refresh()
             if reply.authorities != sha256(own.authorities_pem).digest():
@@ -164,9 +179,43 @@ class LeaderFinder:
         if own is None:
             return
         if not own.is_valid():
-            from trimast.auth.renewal import renew_now
+            await self._renew(own)
+        self._switch_channels(own)
 
-            await renew_now(own)
+    async def _renew(self, own: "OwnIdentity") -> None:
+        """Renew the certificate. A failure is remembered if it explains why no master responds."""
+        from trimast.auth.enrollment import CannotEnroll, KeyRefused, UnknownAuthority
+        from trimast.auth.renewal import renew_certificate
+
+        self._certificate_error = None
+        whose = f"the certificate of {own.identity.kind} {own.identity.name}"
+        state = "is refused" if own.is_valid() else "has expired"
+        remedy = "run `trimast join` with a new token"
+        if own.identity.kind is IdentityKind.USER:
+            remedy = "log in again with a new token: trimast login"
+        try:
+            await renew_certificate(own)
+        except (KeyRefused, UnknownAuthority) as error:
+            reason = (
+                error if isinstance(error, KeyRefused) else "the masters have another authority"
+            )
+            text = f"{whose} {state}, and cannot be renewed ({reason}); {remedy}"
+            self._certificate_error = MasterResponse(ResponseKind.REFUSES, text)
+        except (CannotEnroll, OSError) as error:
+            if not own.is_valid():
+                text = f"{whose} {state}, and could not be renewed: {error}"
+                self._certificate_error = MasterResponse(ResponseKind.FAILS, text)
+        else:
+            stored = (master["grpc"] for master in masters_in(own.directory).values())
+            self._known = list(dict.fromkeys([*self._known, *stored]))
+            self._switch_channels(own)
+
+    def _may_be_refused(self) -> bool:
+        """Return whether TLS may have refused the certificate, which looks like a closed port."""
+        kinds = {response.kind for response in self._responses.values()}
+        return ResponseKind.FAILS in kinds and ResponseKind.SERVES not in kinds
+
+    def _switch_channels(self, own: "OwnIdentity") -> None:
         if own.version != self._version:
             self._version = own.version
             self._replaced += self._channels.values()
@@ -190,26 +239,82 @@ class LeaderFinder:
             NoLeader: the timeout passed, or the masters do not serve this user. Contains the answer
                 of each master. Agents retry until the timeout in both cases.
         """
+        self._certificate_error = None
         await self._use_renewed_certificate()
         end_ms = None if timeout_s is None else monotonic_ms() + round(timeout_s * 1000)
         rounds = 0
-        while True:
-            left_s = None if end_ms is None else (end_ms - monotonic_ms()) / 1000
-            if left_s is not None and left_s <= 0 and rounds:
-                raise self.no_leader()
-            leader = await self._query_all(
-                self._addresses_to_query(rounds),
-                _at_most(QUERY_TIMEOUT_S, left_s),
-                epoch_min,
-                STRAGGLERS_S * (rounds + 1),
-            )
-            if leader is not None:
-                return leader
-            if rounds and not self.agent and _are_refusals(self._responses):
-                raise self.no_leader()
-            wait_s = self._wait_ms(rounds) / 1000
-            await asyncio.sleep(_at_most(wait_s, left_s))
-            rounds += 1
+        renewal: asyncio.Task[None] | None = None
+        try:
+            while True:
+                left_s = None if end_ms is None else (end_ms - monotonic_ms()) / 1000
+                if left_s is not None and left_s <= 0 and rounds:
+                    raise self.no_leader()
+                leader = await self._query_all(
+                    self._addresses_to_query(rounds),
+                    _at_most(QUERY_TIMEOUT_S, left_s),
+                    epoch_min,
+                    STRAGGLERS_S * (rounds + 1),
+                )
+                if leader is not None:
+                    return leader
+                if rounds and not self.agent and self.no_leader().is_refusal:
+                    raise self.no_leader()
+                own, is_idle = self.identity, renewal is None or renewal.done()
+                # Agents renew on their own schedule: a thousand must not do so at once.
+                is_due = not self.agent and rounds % RENEW_EVERY_ROUNDS == 0
+                if own is not None and is_due and is_idle and self._may_be_refused():
+                    renewal = asyncio.create_task(self._renew(own))
+                wait_s = self._wait_ms(rounds) / 1000
+                await asyncio.sleep(_at_most(wait_s, left_s))
+                rounds += 1
+        finally:
+            if renewal is not None:
+                renewal.cancel()
+
+    async def poll(self, timeout_s: float) -> dict[str, cluster_pb2.GetLeaderReply | None]:
+        """Return the reply of each known master and of those that they name, or None, by address.
+
+        A master that takes much longer than the others counts as unreachable.
+
+        Raises:
+            NoLeader: This user is refused, or the certificate has expired and cannot be renewed.
+        """
+        await self._use_renewed_certificate()
+        replies = await self._poll_once(timeout_s)
+        own = self.identity
+        if own is not None and self._certificate_error is None and self._may_be_refused():
+            version = own.version
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._renew(own), timeout_s)
+            if own.version != version:
+                replies = await self._poll_once(timeout_s)
+        if not any(replies.values()) and (self._certificate_error or self.no_leader().is_refusal):
+            raise self.no_leader()
+        leaders = [reply for reply in replies.values() if reply is not None and reply.leading]
+        if own is not None and leaders:
+            await self._sync_identity(own, max(leaders, key=lambda reply: reply.epoch))
+        return replies
+
+    async def _poll_once(self, timeout_s: float) -> dict[str, cluster_pb2.GetLeaderReply | None]:
+        began_ms = monotonic_ms()
+        asked = {a: asyncio.create_task(self._query(a, timeout_s)) for a in self._known}
+        waiting, grace_s = set(asked.values()), None
+        try:
+            while waiting:
+                done, waiting = await asyncio.wait(
+                    waiting, timeout=grace_s, return_when=asyncio.FIRST_COMPLETED
+                )
+                if not done:
+                    break
+                for reply in filter(None, (task.result() for task in done)):
+                    grace_s = max(POLL_STRAGGLERS_S, 2 * (monotonic_ms() - began_ms) / 1000)
+                    for address in self._learn(reply):
+                        asked[address] = asyncio.create_task(self._query(address, timeout_s))
+                        waiting.add(asked[address])
+        finally:
+            for task in waiting:
+                task.cancel()
+        return {a: None if task in waiting else task.result() for a, task in asked.items()}
 
     async def close(self) -> None:
         channels = [*self._channels.values(), *self._replaced]
@@ -267,6 +372,7 @@ class LeaderFinder:
                     if reply.leading and reply.epoch >= epoch_min:
                         leaders.append(_leader_of(asked, task, reply))
                         grace_s = SECOND_OPINION_S
+                        self._forget_former_masters(reply)
                     for address in (*self._learn(reply), reply.leader_grpc):
                         if address and address not in asked:
                             asked[address] = asyncio.create_task(self._query(address, timeout_s))
@@ -311,6 +417,13 @@ class LeaderFinder:
         """Return whether the leader that the masters name has been unreachable for a while."""
         since_ms = self._leader_unreachable_since_ms
         return since_ms is not None and monotonic_ms() - since_ms >= PARTITIONED_AFTER_MS
+
+    def _forget_former_masters(self, leader: cluster_pb2.GetLeaderReply) -> None:
+        """Make room for new masters, however often masters are replaced."""
+        serving = (a for a, last in self._responses.items() if last.kind is ResponseKind.SERVES)
+        current = {*self._named, *serving, *(master.grpc for master in leader.masters)}
+        self._known = [address for address in self._known if address in current]
+        self._responses = {a: last for a, last in self._responses.items() if a in current}
 
     def _learn(self, reply: cluster_pb2.GetLeaderReply) -> list[str]:
         """Add new addresses from `reply`, and return them."""

@@ -63,11 +63,13 @@ def _ping_period_s(environment: Mapping[str, str]) -> float:
     return int(period_us) / _US_IN_S / _PINGS_PER_PERIOD
 
 
-def write_ready_file(path: Path, **facts: str | None) -> None:
+def write_ready_file(path: Path, **facts: str | bool | None) -> None:
     """Write the file atomically. Raises OSError.
 
     Args:
-        facts: `id` (None if there is none yet), and the address `host:port` of each server.
+        facts: `id` (None if there is none yet), the address `host:port` of each server, and for an
+            agent whether a leader has `registered` it since its start, and which of its claims are
+            `distrusted`.
     """
     new = path.with_name(f".{path.name}.new")
     new.write_text(json.dumps(facts | {"pid": os.getpid()}) + "\n", encoding="ascii")

@@ -31,6 +31,7 @@ class RaftFrame(_message.Message):
     ENVELOPE_FIELD_NUMBER: _builtins.int
     NEWER_CONFIGURATION_FIELD_NUMBER: _builtins.int
     STALE_DISK_FIELD_NUMBER: _builtins.int
+    ANNOUNCEMENT_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___RaftHello: ...
     @_builtins.property
@@ -43,6 +44,12 @@ class RaftFrame(_message.Message):
     def newer_configuration(self) -> Global___RaftNewerConfiguration: ...
     @_builtins.property
     def stale_disk(self) -> Global___RaftStaleDisk: ...
+    @_builtins.property
+    def announcement(self) -> Global___RaftReplicaInfo:
+        """The only frame on a connection to a replica with a lower id. It tells that replica where to
+        connect to the sender, whom the certificate identifies.
+        """
+
     def __init__(
         self,
         *,
@@ -52,12 +59,13 @@ class RaftFrame(_message.Message):
         envelope: Global___RaftEnvelope | None = ...,
         newer_configuration: Global___RaftNewerConfiguration | None = ...,
         stale_disk: Global___RaftStaleDisk | None = ...,
+        announcement: Global___RaftReplicaInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["content", b"content", "envelope", b"envelope", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["announcement", b"announcement", "content", b"content", "envelope", b"envelope", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["content", b"content", "envelope", b"envelope", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["announcement", b"announcement", "content", b"content", "envelope", b"envelope", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["hello", "welcome", "refusal", "envelope", "newer_configuration", "stale_disk"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["hello", "welcome", "refusal", "envelope", "newer_configuration", "stale_disk", "announcement"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
@@ -77,6 +85,8 @@ class RaftReplicaInfo(_message.Message):
     VOTED_FOR_FIELD_NUMBER: _builtins.int
     LAST_INDEX_FIELD_NUMBER: _builtins.int
     COMMAND_VERSION_FIELD_NUMBER: _builtins.int
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    NOTE_FIELD_NUMBER: _builtins.int
     configuration: _builtins.int
     """The number of its newest configuration, or 0 for none."""
     disk_id: _builtins.str
@@ -91,6 +101,9 @@ class RaftReplicaInfo(_message.Message):
     last_index: _builtins.int
     command_version: _builtins.int
     """The newest version of the commands in the log that it can read."""
+    address: _builtins.str
+    """The address (host:port) and the note that the configuration should have for it, or empty."""
+    note: _builtins.str
     def __init__(
         self,
         *,
@@ -102,10 +115,12 @@ class RaftReplicaInfo(_message.Message):
         voted_for: _builtins.str = ...,
         last_index: _builtins.int = ...,
         command_version: _builtins.int = ...,
+        address: _builtins.str = ...,
+        note: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "last_index", b"last_index", "starts", b"starts", "term", b"term", "voted_for", b"voted_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "last_index", b"last_index", "note", b"note", "starts", b"starts", "term", b"term", "voted_for", b"voted_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

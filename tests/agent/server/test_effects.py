@@ -58,7 +58,7 @@ class Stage:
             prober=unused,
             volumes=unused,
             access=unused,
-            on_admitted=lambda: self.told.append("admitted"),
+            on_admitted=lambda _distrusted: self.told.append("admitted"),
             on_end=self.told.append,
         )
 

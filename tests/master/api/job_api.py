@@ -49,5 +49,7 @@ class JobEdge:
             leadership=SimpleNamespace(leader=self.leader),
             replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(leader_id="m2")),
             is_confirmed=is_confirmed,
-            directory=SimpleNamespace(own_id="m1", find=lambda _id: m2, master_at=HttpPeer),
+            directory=SimpleNamespace(
+                own_id="m1", masters={}, find=lambda _id: m2, master_at=HttpPeer
+            ),
         )

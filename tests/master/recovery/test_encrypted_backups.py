@@ -66,7 +66,7 @@ class Site:
     def restore(self, *options: str, key: str = KEY.secret, user: str = "root") -> Ended:
         new = self.root / "new"
         where = ("--data-dir", new / "data", "--identity", new / "identity")
-        who = ("--id", "m1", "--peers", "m1=new:1/new:2/new:3", "--user", user)
+        who = ("--addresses", "new:1/new:2/new:3", "--user", user)
         return run("first-master", self.root / "backup", *where, *who, *options, stdin=key)
 
     def restored(self) -> RegistryState:
@@ -91,7 +91,8 @@ def test_a_restore_has_the_authority_and_the_files_but_not_the_lost_masters(site
     backup = site.back_up()
     assert b"swordfish" not in backup.read_bytes()
     assert "intact" in run("inspect", backup, stdin=f"# a comment\n{KEY.secret}\n").out
-    assert site.restore().code == 0
+    site.assert_refused(site.restore("--id", "m1"), "m1 is the id of a lost master")
+    assert json.loads(site.restore().out)["master_id"] == "m2"
     state, new = site.restored(), site.root / "new"
     for directory in (new / "identity", new / "logins/prod"):
         own = OwnIdentity(directory)

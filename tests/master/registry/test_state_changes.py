@@ -109,7 +109,22 @@ def test_other_tokens_are_refused(enroll: EnrollIdentity, at_ms: int, reason: st
 def test_a_machine_cannot_take_the_name_of_another() -> None:
     state = founded(CreateToken(FOR_AGENTS), EnrollIdentity(FOR_AGENTS.digest, AGENT))
     taken = why_not(state, EnrollIdentity(FOR_AGENTS.digest, replace(AGENT, keys=(b"x",))))
-    assert taken == "another machine is agent S7; revoke it first"
+    assert taken == "another machine is agent S7; choose another id, or revoke that agent first"
+
+
+def test_the_id_of_a_retired_master_is_not_given_out_again() -> None:
+    token = replace(FOR_AGENTS, kind=IdentityKind.MASTER)
+    state = founded(CreateToken(token))
+    state.revoke_other_masters("survivor")
+    assert state.revoked_masters == M1.keys
+    assert state.new_master_id() == "m2"
+    again = EnrollIdentity(token.digest, replace(M1, keys=(b"new",)))
+    assert why_not(state, again) == "m1 is the id of a retired master; choose another id"
+
+
+def test_a_master_that_joins_again_changes_its_addresses_without_a_token() -> None:
+    state = founded(EnrollIdentity(b"no token", replace(M1, addresses="b:1/b:2/b:3")))
+    assert state.identities[IdentityKind.MASTER, "m1"].addresses == "b:1/b:2/b:3"
 
 
 def test_a_client_may_have_several_machines() -> None:

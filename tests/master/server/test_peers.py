@@ -53,7 +53,7 @@ def test_a_masters_own_address_comes_from_its_settings() -> None:
 
 def test_picked_ports_are_in_the_directory() -> None:
     known = Known()
-    known.directory.set_own_addresses(grpc="one:7", http="one:8")
+    known.directory.set_own_ports(grpc=7, http=8)
     assert known.directory.own == MasterAddress("one:5053", "one:7", "one:8")
 
 

@@ -1,12 +1,16 @@
 """The log gets the addresses of all other masters, and tells them its own."""
 
 import asyncio
+from dataclasses import asdict, replace
 from pathlib import Path
+
+import pytest
 
 from master.config import MasterConfig
 from master.server.peers import MasterAddress, PeerDirectory
 from master.server.replication_settings import (
-    MEMBERS_FILE,
+    check_members_known,
+    follow_address,
     persist_members,
     read_last_members,
     replication_config,
@@ -14,6 +18,7 @@ from master.server.replication_settings import (
 from replication.config import PeerAddress
 from replication.membership import Configuration, Member
 from tests.virtual_time_loop import run_in_virtual_time
+from trimast.auth.identity_directory import MASTERS_FILE, SEAL_FILE, write_masters
 from trimast.model.ids import MasterId
 
 PEERS = ("m1=127.0.0.1:11/127.0.0.1:12/127.0.0.1:13", "m2=127.0.0.1:21/127.0.0.1:22/127.0.0.1:23")
@@ -53,5 +58,34 @@ def test_members_are_remembered_as_they_change(tmp_path: Path) -> None:
 
 def test_a_damaged_file_counts_as_none(tmp_path: Path) -> None:
     for text in ("", "[]", '{"m1": 3}', '{"m1": {"old": 1}}'):
-        (tmp_path / MEMBERS_FILE).write_text(text)
+        (tmp_path / MASTERS_FILE).write_text(text)
         assert read_last_members(tmp_path) == {}
+
+
+def joined(directory: Path, host: str) -> MasterConfig:
+    first = MasterAddress("127.0.0.1:3", "127.0.0.1:2", "127.0.0.1:1")
+    write_masters(directory, {"m1": asdict(first), "m2": asdict(M1)})
+    return MasterConfig(data_dir=directory / "data", id="m2", identity=directory, host=host)
+
+
+def test_a_master_announces_the_address_in_its_settings(tmp_path: Path) -> None:
+    config = replication_config(replace(joined(tmp_path, "::"), advertise="fd00::2"))
+    assert (config.announces, config.listen_host) == (True, "::")
+    assert config.advertised == PeerAddress("fd00::2", 5053)
+    assert config.notes["m2"] == "[fd00::2]:5052/[fd00::2]:5050"
+    assert config.peers == {"m1": PeerAddress("127.0.0.1", 3)}
+
+
+def test_a_master_follows_its_machine_to_another_address(tmp_path: Path) -> None:
+    config = joined(tmp_path, "203.0.113.7")
+    assert follow_address(config) == config
+    assert follow_address(replace(config, follow_address=True)).host == "127.0.0.1"
+
+
+def test_a_master_without_data_and_members_starts_no_second_cluster(tmp_path: Path) -> None:
+    config = joined(tmp_path, "127.0.0.1")
+    (tmp_path / SEAL_FILE).touch()
+    check_members_known(config)
+    (tmp_path / MASTERS_FILE).unlink()
+    with pytest.raises(ValueError, match="run `trimast join` again"):
+        check_members_known(config)

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from http.client import HTTPException
 from pathlib import Path
+from random import Random
 from typing import Any, Final, Generic, TypeVar
 
 import click
@@ -21,7 +22,7 @@ from trimast.cli.leader import connect_to_leader, leader_channel
 from trimast.cli.output import json_option
 from trimast.cli.task.agent_http import open_from_agent
 from trimast.model.strings import printable
-from trimast.net.grpc_channel import open_channel
+from trimast.net.leader_finder import LeaderFinder
 
 
 @click.command()
@@ -91,7 +92,7 @@ async def _print_attempts(
     async def ask(stub: access_pb2_grpc.AccessStub) -> list[bytes]:
         return [line async for reply in stub.Audit(request) for line in reply.lines.splitlines()]
 
-    replies = await query_masters(await fetch_members(masters), ask)
+    replies = await query_masters(masters, await fetch_members(masters), ask)
     of_agents = await fetch_agent_access_logs(masters, request.by, request.last)
     # Each line begins with its time.
     found = sorted(
@@ -186,19 +187,25 @@ async def fetch_members(masters: Masters) -> dict[str, cluster_pb2.Member]:
 
 
 async def query_masters(
-    members: Mapping[str, cluster_pb2.Member], query: Query[ReplyT]
+    masters: Masters, members: Mapping[str, cluster_pb2.Member], query: Query[ReplyT]
 ) -> dict[str, ReplyT | None]:
     """Return the reply of each master, or None for a master that does not respond."""
-    replies = await asyncio.gather(*(_query_master(each.grpc, query) for each in members.values()))
+    finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
+    try:
+        # The query may take long, so it is sent only to masters that are not frozen.
+        polled = await finder.poll(masters.timeout_s or 1)
+        channels = {reply.master_id: finder.channel(a) for a, reply in polled.items() if reply}
+        replies = await asyncio.gather(*(_query_master(channels.get(m), query) for m in members))
+    finally:
+        await finder.close()
     return dict(zip(members, replies, strict=True))
 
 
-async def _query_master(address: str, query: Query[ReplyT]) -> ReplyT | None:
-    async with open_channel(address, None) as channel:
-        try:
-            return await query(access_pb2_grpc.AccessStub(channel))
-        except grpc.aio.AioRpcError:
-            return None
+async def _query_master(channel: grpc.aio.Channel | None, query: Query[ReplyT]) -> ReplyT | None:
+    try:
+        return None if channel is None else await query(access_pb2_grpc.AccessStub(channel))
+    except grpc.aio.AioRpcError:
+        return None
 
 
 TIMEOUT_S: Final = 30.0
@@ -225,7 +232,7 @@ async def check_audit(masters: Masters) -> Verdict:
     async def ask(first_index: int, last_index: int) -> Replies:
         request = access_pb2.CheckAuditRequest(first_index=first_index, last_index=last_index)
         return await query_masters(
-            members, lambda stub: stub.CheckAudit(request, timeout=TIMEOUT_S)
+            masters, members, lambda stub: stub.CheckAudit(request, timeout=TIMEOUT_S)
         )
 
     replies = await ask(0, 0)

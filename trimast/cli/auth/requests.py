@@ -3,6 +3,7 @@
 import secrets
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import grpc.aio
@@ -63,9 +64,9 @@ async def new_token(
     identity = identity_of(masters)
     token = JoinToken(
         kind,
-        _digest_of_authority(identity),
+        b"",
         secret or secrets.token_bytes(SECRET_BYTES),
-        tuple(each["http"] for each in masters_in(identity.directory).values()),
+        (),
     )
     record = pb.TokenRecord(
         digest=token.digest,
@@ -77,7 +78,9 @@ async def new_token(
         is_same_person=is_same_person,
     )
     await change_access(masters, pb.AccessCommand(create_token=record))
-    return token
+    # Only now, because the leader may have named other masters meanwhile.
+    addresses = tuple(each["http"] for each in masters_in(identity.directory).values())
+    return replace(token, authority=_digest_of_authority(identity), addresses=addresses)
 
 
 def identity_of(masters: Masters) -> OwnIdentity:

@@ -1,14 +1,12 @@
 """`trimast masters`: queries each master for its role, term and log position."""
 
-import asyncio
 from pathlib import Path
 from random import Random
 from typing import Final
 
 import click
-import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from protos.trimast.v1 import cluster_pb2
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import LeaderMissing, run_async
 from trimast.cli.output import Row, json_option, print_rows
@@ -46,33 +44,18 @@ async def master_rows(masters: Masters) -> list[Row]:
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     timeout_s = min(RESPONSE_TIMEOUT_S, masters.timeout_s) or RESPONSE_TIMEOUT_S
     try:
-        replies = await _query_all(finder, list(masters.addresses), timeout_s)
-        named = {m.grpc: m for reply in replies.values() if reply for m in reply.masters if m.grpc}
-        further = [address for address in named if address not in replies]
-        replies |= await _query_all(finder, further, timeout_s)
+        replies = await finder.poll(timeout_s)
     finally:
         await finder.close()
-    rows = [_row(address, reply, named) for address, reply in replies.items()]
-    # One master may have several addresses, such as localhost and 127.0.0.1.
-    unique = {row["id"]: row for row in rows}
+    # The most recent knowledge comes last, and wins.
+    answered = sorted(filter(None, replies.values()), key=lambda r: (r.leading, r.applied_index))
+    named = {m.grpc: m for reply in answered for m in reply.masters if m.grpc}
+    current = {m.grpc for m in answered[-1].masters} if answered else set(replies)
+    # Former addresses are left out. One master may have several, such as localhost and 127.0.0.1.
+    listed = [a for a, reply in replies.items() if reply is not None or a in current]
+    listed.sort(key=lambda address: (replies[address] is not None, address in current))
+    unique = {row["id"]: row for row in (_row(a, replies[a], named) for a in listed)}
     return sorted(unique.values(), key=lambda row: (row["state"] == "unreachable", row["id"]))
-
-
-async def _query_all(
-    finder: LeaderFinder, addresses: list[str], timeout_s: float
-) -> dict[str, cluster_pb2.GetLeaderReply | None]:
-    replies = await asyncio.gather(*(_query(finder, each, timeout_s) for each in addresses))
-    return dict(zip(addresses, replies, strict=True))
-
-
-async def _query(
-    finder: LeaderFinder, address: str, timeout_s: float
-) -> cluster_pb2.GetLeaderReply | None:
-    stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
-    try:
-        return await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=timeout_s)
-    except grpc.aio.AioRpcError:
-        return None
 
 
 def _row(

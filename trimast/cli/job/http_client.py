@@ -6,16 +6,20 @@ request, since it searches for the leader and can interpret each failure.
 
 import json
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from queue import Empty, SimpleQueue
+from threading import Thread
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from urllib.parse import quote
 
 from trimast.auth.identity_directory import (
     AUTHORITIES_HEADER,
+    MASTERS_HEADER,
     are_fresh,
     has_authorities,
     masters_in,
 )
+from trimast.auth.known_clusters import save_masters
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
 from trimast.cli.output import message_to_dict
@@ -30,6 +34,7 @@ if TYPE_CHECKING:
     from trimast.jobs.client import JobClient
 
 CONNECT_TIMEOUT_S: Final = 0.3
+NEXT_ADDRESS_S: Final = 0.05
 RESPONSE_TIMEOUT_S: Final = 1.0
 """The response timeout. A frozen leader does not respond, and another is elected meanwhile."""
 REDIRECTS_MAX: Final = 2
@@ -163,6 +168,8 @@ class _LeaderConnection:
         self._at = ""
         self._authorities = ""
         """The digest of the authorities in the leader's last response."""
+        self._named = ""
+        """The masters in the leader's last response."""
 
     def close(self) -> None:
         if self._connection is not None:
@@ -184,6 +191,7 @@ class _LeaderConnection:
             match response.status:
                 case 200:
                     self._sync_authorities(response.headers.get(AUTHORITIES_HEADER, ""))
+                    self._sync_masters(response.headers.get(MASTERS_HEADER, ""))
                     return json.loads(response.body)
                 case 307:
                     self.close()
@@ -211,14 +219,54 @@ class _LeaderConnection:
         if own := self._masters.own_identity():
             asyncio.run(renew_now(own))
 
+    def _sync_masters(self, header: str) -> None:
+        """Remember the masters that the leader names, since all known ones may be replaced."""
+        if header and header != self._named:
+            self._named = header
+            if directory := self._masters.certificate_directory():
+                save_masters(directory, json.loads(header))
+
     def _connect(self, addresses: Iterable[str]) -> None:
-        """Connect to the first reachable address."""
-        for address in addresses:
-            with suppress(OSError):
-                self._connection = self._masters.master_at(address).connect(CONNECT_TIMEOUT_S)
-                self._at = address
-                return
+        """Connect to the first master that responds.
+
+        The next address is tried as soon as one has failed or is slow, as in RFC 8305.
+        """
+        results: SimpleQueue[tuple[str, ShortConnection | None]] = SimpleQueue()
+        untried, pending = list(addresses), 0
+        while untried or pending:
+            if untried:
+                Thread(target=self._probe, args=(untried.pop(0), results), daemon=True).start()
+                pending += 1
+            with suppress(Empty):
+                self._at, self._connection = results.get(
+                    timeout=NEXT_ADDRESS_S if untried else None
+                )
+                pending -= 1
+                if self._connection is not None:
+                    Thread(target=_close_late, args=(results, pending), daemon=True).start()
+                    return
         raise _Inconclusive
+
+    def _probe(
+        self, address: str, results: "SimpleQueue[tuple[str, ShortConnection | None]]"
+    ) -> None:
+        """Connect and wait for a response, since the kernel also accepts for a frozen master."""
+        responsive = None
+        try:
+            with suppress(OSError, ValueError), ExitStack() as closing:
+                connection = self._masters.master_at(address).connect(CONNECT_TIMEOUT_S)
+                closing.enter_context(connection).ask("GET", "/health", timeout_s=CONNECT_TIMEOUT_S)
+                closing.pop_all()
+                responsive = connection
+        finally:
+            results.put((address, responsive))
 
     def _name(self) -> str:
         return next((name for name, http in self._known.items() if http == self._at), self._at)
+
+
+def _close_late(results: "SimpleQueue[tuple[str, ShortConnection | None]]", pending: int) -> None:
+    """Close the connections of the probes that have lost the race."""
+    for _ in range(pending):
+        if connection := results.get()[1]:
+            connection.close()

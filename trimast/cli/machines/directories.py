@@ -1,24 +1,43 @@
 """The directory layout of the processes that `trimast init` and `trimast join` set up."""
 
 import json
+import shutil
 import socket
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
-from typing import Final
+from tempfile import mkdtemp
+from typing import Any, Final
 
 import click
 import psutil
 
-from trimast.auth.identity_directory import Addresses, write_private
-from trimast.auth.known_clusters import default_machine_directory, link_master
-from trimast.cli.errors import InvalidUsage
-from trimast.model.addresses import host_in, join_host_port
+from trimast.auth.identity_directory import write_private
+from trimast.auth.known_clusters import default_machine_directory, link_master, read_settings
+from trimast.cli.errors import Failed, InvalidUsage
+from trimast.model.addresses import (
+    address_in,
+    is_loopback,
+    is_wildcard,
+    join_host_port,
+    local_host,
+    parse_host,
+)
+from trimast.model.identity import is_name
+from trimast.net.errors import CannotListen, reason_of
+from trimast.net.listener import (
+    find_address_towards,
+    is_foreign_address,
+    open_listener,
+    resolve_host,
+)
 
-HTTP_PORT: Final = 5050
+MASTER_PORTS: Final = {"raft": 5053, "grpc": 5052, "http": 5050}
 AGENT_PORT: Final = 5051
-GRPC_PORT: Final = 5052
-RAFT_PORT: Final = 5053
+_OWN_NAME_ON_DEBIAN: Final = "127.0.1.1"
+"""Debian resolves the machine's own name to this address, unlike all other machines."""
 
 directory_option = click.option(
     "--dir",
@@ -27,14 +46,70 @@ directory_option = click.option(
     help="Directory for data, certificates and settings.  [default: /var/lib/trimast, or "
     "~/.local/share/trimast for users other than root]",
 )
+
+
+def _parse_host(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    try:
+        return None if text is None else parse_host(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+
+def _check_id(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    if text is not None and not is_name(text):
+        raise click.BadParameter(
+            f"{text!r} is not a valid id: use up to 64 letters, digits, '.', '_' and '-', and begin"
+            " with a letter or a digit"
+        )
+    return text
+
+
 address_option = click.option(
     "--address",
-    metavar="IP",
-    help="Address to advertise to other machines.  [default: detected]",
+    "--advertise",
+    "address",
+    metavar="HOST",
+    callback=_parse_host,
+    help="DNS name, IPv4 or IPv6 address at which other machines reach this one.  "
+    "[default: detected]",
+)
+bind_option = click.option(
+    "--bind",
+    metavar="HOST",
+    callback=_parse_host,
+    help="Address to listen on, such as 0.0.0.0 behind NAT.  [default: that of --address, or all "
+    "addresses if it is a name]",
+)
+id_option = click.option(
+    "--id",
+    "chosen_id",
+    metavar="ID",
+    callback=_check_id,
+    help="Id of the new master or agent. It cannot be changed later.  [default: generated]",
 )
 start_option = click.option(
     "--start/--no-start", "starts", default=True, help="Start the process.  [default: start]"
 )
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """The addresses of a process.
+
+    Attributes:
+        advertised: the host at which other machines reach it.
+        bound: the host on which it listens.
+        follows: whether a master may switch to another address if the machine loses this one.
+    """
+
+    advertised: str
+    bound: str
+    follows: bool = False
+
+    @property
+    def local(self) -> str:
+        """The host at which this machine reaches the process."""
+        return local_host(self.bound)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,33 +145,88 @@ class Machine:
     def ready_file(self) -> Path:
         return self.directory / "ready"
 
-    def write_settings(self, settings: Mapping[str, str | int | Sequence[str]]) -> None:
-        """Write the settings file. Raises OSError."""
-        # JSON strings, numbers and lists are valid TOML.
-        lines = [f"{name} = {json.dumps(value)}\n" for name, value in settings.items()]
-        write_private(self.settings, "".join(lines).encode())
+    def read_settings(self) -> dict[str, Any]:
+        """Return the settings, or {} if there are none yet. Raises InvalidUsage."""
+        try:
+            return read_settings(self.settings, self.kind)
+        except FileNotFoundError:
+            return {}
+        except ValueError as error:
+            raise InvalidUsage(f"{self.settings} cannot be read: {error}") from error
 
-    def write_master_settings(self, cluster: str, name: str, masters: Addresses) -> None:
-        """Write the settings file of a master. Raises OSError."""
-        peers = [f"{each}={a['raft']}/{a['grpc']}/{a['http']}" for each, a in masters.items()]
-        self.write_settings(
+    def write_settings(self, settings: Mapping[str, str | int | Sequence[str]]) -> bool:
+        """Change these settings, keep all others, and return whether any has changed.
+
+        Raises:
+            OSError
+        """
+        old = {k: v for k, v in self.read_settings().items() if not isinstance(v, dict)}
+        if {**old, **settings} == old:
+            return False
+        # JSON strings, numbers and lists are valid TOML.
+        lines = [f"{name} = {json.dumps(value)}\n" for name, value in {**old, **settings}.items()]
+        write_private(self.settings, "".join(lines).encode())
+        return True
+
+    def write_master_settings(self, cluster: str, name: str, endpoint: Endpoint) -> bool:
+        """Write the settings of a master, like `write_settings`."""
+        link_master(cluster, name, self.identity)
+        return self.write_settings(
             {
                 "id": name,
                 "cluster": cluster,
                 "data_dir": str(self.data),
                 "identity": str(self.identity),
-                "host": host_in(masters[name]["raft"]),
-                "peers": peers,
+                "host": endpoint.bound,
+                "advertise": "" if endpoint.advertised == endpoint.bound else endpoint.advertised,
+                "follow_address": endpoint.follows,
                 "ready_file": str(self.ready_file),
                 "backup_dir": str(self.directory / "backups"),
             }
         )
-        link_master(cluster, name, self.identity)
+
+    def has_data(self) -> bool:
+        return any(path.name != "lost+found" for path in self.data.glob("*"))
+
+    def check_ports(self, endpoint: Endpoint) -> None:
+        """Raise Failed if the process could not listen, before anything is created for it."""
+        defaults = MASTER_PORTS if self.kind == "master" else {"http": AGENT_PORT}
+        for port in self._ports(defaults).values():
+            try:
+                open_listener(f"the {self.kind}", endpoint.bound, port, backlog=1).close()
+            except CannotListen as error:
+                raise Failed(str(error)) from error
+
+    def master_addresses(self, host: str) -> dict[str, str]:
+        """Return the addresses of this master at a host, with the ports in its settings."""
+        return addresses_at(host, self._ports(MASTER_PORTS))
+
+    def _ports(self, defaults: Mapping[str, int]) -> dict[str, int]:
+        settings = self.read_settings()
+        return {name: settings.get(f"{name}_port", port) for name, port in defaults.items()}
+
+    def set_aside(self, *paths: Path) -> None:
+        """Move those of the paths that exist to a new subdirectory, and say so. Raises OSError."""
+        if found := [path for path in paths if path.exists()]:
+            target = Path(mkdtemp(prefix=time.strftime("obsolete-%Y%m%d-"), dir=self.directory))
+            for path in found:
+                _move_contents(path, target / path.name)
+            names = " and ".join(path.name for path in found)
+            click.echo(f"moved the obsolete {names} of this {self.kind} to {target}", err=True)
 
 
-def addresses_at(host: str) -> dict[str, str]:
-    """Return the addresses of a master that uses the default ports."""
-    ports = {"raft": RAFT_PORT, "grpc": GRPC_PORT, "http": HTTP_PORT}
+def _move_contents(source: Path, target: Path) -> None:
+    """Move a directory. If it is a link or a mount point, it stays in place and becomes empty."""
+    if not source.is_symlink() and not source.is_mount():
+        source.rename(target)
+        return
+    target.mkdir(mode=0o700)
+    for path in source.iterdir():
+        shutil.move(path, target)
+
+
+def addresses_at(host: str, ports: Mapping[str, int] = MASTER_PORTS) -> dict[str, str]:
+    """Return the "raft", "grpc" and "http" addresses of a master."""
     return {name: join_host_port(host, port) for name, port in ports.items()}
 
 
@@ -105,19 +235,45 @@ def machine(directory: Path | None, kind: str) -> Machine:
     return Machine((directory or default_machine_directory()).absolute() / kind, kind)
 
 
-def detect_address(towards: str | None = None) -> str:
-    """Return the address of this machine in its network.
+def choose_endpoint(address: str | None, bind: str | None, towards: Sequence[str] = ()) -> Endpoint:
+    """Return the endpoint for the options --address and --bind. Raises InvalidUsage.
 
     Args:
-        towards: another machine in that network.
+        towards: other machines of the cluster, to detect the address of this one.
     """
-    if towards is not None:
-        family = socket.AF_INET6 if ":" in towards else socket.AF_INET
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect((towards, HTTP_PORT))  # Sends nothing.
-            return str(probe.getsockname()[0])
-    for addresses in psutil.net_if_addrs().values():
-        for each in addresses:
-            if each.family is socket.AF_INET and not each.address.startswith("127."):
+    if address is None:
+        address = bind if bind and not is_wildcard(bind) else _detect_address(towards)
+    if is_wildcard(address):
+        raise InvalidUsage(
+            f"other machines cannot connect to {address}: pass it as --bind, and a reachable "
+            "address as --address"
+        )
+    try:
+        resolved = resolve_host(address)
+    except OSError as error:
+        raise InvalidUsage(f"--address {address}: {reason_of(error)}") from error
+    if bind is not None:
+        return Endpoint(address, bind)
+    every_address = "::" if ":" in resolved else "0.0.0.0"
+    if is_foreign_address(resolved):
+        shown = address if address == resolved else f"{address} ({resolved})"
+        raise InvalidUsage(
+            f"{shown} is not an address of this machine (see `ip address`). If other machines "
+            f"reach this one there, as behind NAT, add --bind {every_address}"
+        )
+    if address_in(address) is not None:
+        return Endpoint(address, address, follows=True)
+    # A name may get another address at any time.
+    is_local_only = is_loopback(resolved) and resolved != _OWN_NAME_ON_DEBIAN
+    return Endpoint(address, address if is_local_only else every_address)
+
+
+def _detect_address(towards: Sequence[str]) -> str:
+    if found := find_address_towards(towards):
+        return found
+    for family in (socket.AF_INET, socket.AF_INET6):
+        for each in chain.from_iterable(psutil.net_if_addrs().values()):
+            is_link_local = "%" in each.address
+            if each.family is family and not is_link_local and not is_loopback(each.address):
                 return each.address
     raise InvalidUsage("cannot detect a reachable address for this machine; pass --address")

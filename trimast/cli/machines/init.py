@@ -3,29 +3,37 @@
 import asyncio
 import getpass
 import os
+import shutil
+import time
+from collections.abc import Mapping
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
 import click
 
 from trimast.auth.bootstrap import bootstrap_identities
-from trimast.auth.identity_directory import CERTIFICATE_FILE
-from trimast.auth.known_clusters import clusters_directory
+from trimast.auth.identity_directory import CERTIFICATE_FILE, FOUNDING_FILE
+from trimast.auth.known_clusters import clusters_directory, set_login_aside
 from trimast.cli.auth.ca_options import ca_options, load_ca
 from trimast.cli.auth.requests import new_token, show_access
 from trimast.cli.cluster.backup import replace_recovery_key
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
-from trimast.cli.errors import InvalidUsage, run_async
+from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.cli.machines.directories import (
+    Machine,
     address_option,
-    addresses_at,
-    detect_address,
+    bind_option,
+    choose_endpoint,
     directory_option,
+    id_option,
     machine,
 )
+from trimast.cli.machines.login import report_replaced_login
 from trimast.cli.machines.restore import print_next_steps, restore_master, restore_options
-from trimast.cli.machines.startup import start, start_command
+from trimast.cli.machines.startup import start, start_command, stop
 from trimast.cli.machines.token_input import format_token_command
+from trimast.jobs.masters import LOCAL
 from trimast.model.access import Level
 from trimast.model.identity import IdentityKind, is_name
 
@@ -35,13 +43,17 @@ POLL_S: Final = 0.05
 
 @click.command()
 @click.option("--cluster", help="Name of the cluster.  [default: trimast, or that of the backup]")
+@id_option
 @address_option
+@bind_option
 @directory_option
 @ca_options
 @restore_options
 def init(
     cluster: str | None,
+    chosen_id: str | None,
     address: str | None,
+    bind: str | None,
     directory: Path | None,
     ca_cert: Path | None,
     ca_key: Path | None,
@@ -59,40 +71,86 @@ def init(
         raise InvalidUsage(
             f"{cluster!r} is not a valid name: use letters, digits, '.', '_' and '-'"
         )
+    if cluster == LOCAL:
+        raise InvalidUsage(f"the name {LOCAL} is reserved for `trimast up`; choose another one")
     authority = load_ca(cluster, ca_cert, ca_key)
     here = machine(directory, "master")
-    if (here.identity / CERTIFICATE_FILE).exists():
-        raise InvalidUsage(f"this machine has a master already; start it: {start_command(here)}")
-    host = address or detect_address()
-    addresses = addresses_at(host)
-    if backup is not None:
-        restored = restore_master(
-            backup, key_file, here, FIRST_MASTER, addresses, user=own_name(), cluster=expected
-        )
-        cluster = restored.cluster
-    else:
-        # Fail here, before this user gets an identity for a cluster that does not exist.
-        here.identity.mkdir(mode=0o700, parents=True, exist_ok=True)
-        bootstrap_identities(
-            cluster,
-            {FIRST_MASTER: (here.identity, addresses)},
-            {own_name(): (clusters_directory() / cluster, Level.ADMIN)},
-            authority=authority,
-        )
-    here.write_master_settings(cluster, FIRST_MASTER, {FIRST_MASTER: addresses})
-    start(here)
-    masters = Masters((addresses["grpc"],), TIMEOUT_DEFAULT_S)
-    run_async(lambda: _wait_until_bootstrapped(masters))
+    _require_no_master(here)
+    endpoint = choose_endpoint(address, bind)
+    here.check_ports(endpoint)
+    addresses, replaced = here.master_addresses(endpoint.advertised), None
+    with ExitStack() as undo:
+        undo.callback(_remove_master, here, here.read_settings())
+        if backup is not None:
+            restored = restore_master(
+                backup, key_file, here, chosen_id, addresses, user=own_name(), cluster=expected
+            )
+            cluster, name = restored.cluster, restored.master_id
+        else:
+            # Fail here, before this user gets an identity for a cluster that does not exist.
+            here.identity.mkdir(mode=0o700, parents=True, exist_ok=True)
+            name, replaced = chosen_id or FIRST_MASTER, set_login_aside(cluster)
+            undo.callback(_restore_login, clusters_directory() / cluster, replaced)
+            bootstrap_identities(
+                cluster,
+                {name: (here.identity, addresses)},
+                {own_name(): (clusters_directory() / cluster, Level.ADMIN)},
+                authority=authority,
+            )
+        here.write_master_settings(cluster, name, endpoint)
+        start(here)
+        local = here.master_addresses(endpoint.local)["grpc"]
+        masters = Masters((local,), TIMEOUT_DEFAULT_S, clusters_directory() / cluster)
+        run_async(lambda: _wait_until_bootstrapped(masters))
+        undo.pop_all()
     if restored is not None:
         run_async(lambda: print_next_steps(masters, restored))
         return
+    report_replaced_login(cluster, replaced)
     click.echo(
-        f"Created the cluster {cluster}, with master {FIRST_MASTER} at {host}. You are its "
+        f"Created the cluster {cluster}, with master {name} at {endpoint.advertised}. You are its "
         "administrator."
     )
     run_async(lambda: _print_joins(masters))
     click.echo()
     replace_recovery_key(masters)
+
+
+def _require_no_master(here: Machine) -> None:
+    """Raise InvalidUsage if this machine has a master. Clear away an interrupted `init`."""
+    has_data = here.has_data()
+    if not (here.identity / CERTIFICATE_FILE).exists():
+        if has_data:
+            raise InvalidUsage(
+                f"{here.data} has the data of an earlier master; move it away, or pass --dir"
+            )
+        return
+    # Nobody can use a cluster before its master has consumed the founding file.
+    is_unused = (here.identity / FOUNDING_FILE).exists() if here.settings.exists() else not has_data
+    if not is_unused:
+        raise InvalidUsage(
+            f"this machine has a master already; start it: {start_command(here)}. To let other "
+            "machines join, see: trimast token"
+        )
+    stop(here)
+    here.set_aside(here.identity, here.data)
+
+
+def _remove_master(here: Machine, settings: Mapping[str, object]) -> None:
+    """Undo a failed `init`, except for its log, and for settings that existed before."""
+    stop(here)
+    for directory in (here.identity, here.data):
+        shutil.rmtree(directory, ignore_errors=True)
+        for path in directory.glob("*"):  # The directory is a link.
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+    if not settings:
+        here.settings.unlink(missing_ok=True)
+
+
+def _restore_login(login: Path, replaced: Path | None) -> None:
+    shutil.rmtree(login, ignore_errors=True)
+    if replaced is not None:
+        replaced.rename(login)
 
 
 def own_name() -> str:
@@ -104,11 +162,11 @@ def own_name() -> str:
 
 
 async def _wait_until_bootstrapped(masters: Masters) -> None:
-    async with asyncio.timeout(masters.timeout_s):
-        while True:
-            if (await show_access(masters)).authorities_pem:
-                return
-            await asyncio.sleep(POLL_S)
+    end_s = time.monotonic() + masters.timeout_s
+    while not (await show_access(masters)).authorities_pem:
+        if time.monotonic() >= end_s:
+            raise Failed("the master has not stored the authority of the cluster; see its log")
+        await asyncio.sleep(POLL_S)
 
 
 async def _print_joins(masters: Masters) -> None:

@@ -5,32 +5,44 @@ from typing import Final
 
 import click
 
-from trimast.auth.enrollment import CannotEnroll, Enrolled, load_or_create_key
+from trimast.auth.authority import key_to_pem
+from trimast.auth.enrollment import (
+    CannotEnroll,
+    Enrolled,
+    is_key_known,
+    is_named_by,
+    load_or_create_key,
+)
 from trimast.auth.enrollment import join as enroll
 from trimast.auth.identity_directory import (
     AUTHORITY_FILE,
     CERTIFICATE_FILE,
+    KEY_FILE,
     SEAL_FILE,
+    read_authorities,
     write_identity,
     write_private,
 )
-from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.own_identity import identity_in
 from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.cli.machines.directories import (
-    AGENT_PORT,
+    Endpoint,
     Machine,
     address_option,
-    addresses_at,
-    detect_address,
+    bind_option,
+    choose_endpoint,
     directory_option,
+    id_option,
     machine,
     start_option,
 )
-from trimast.cli.machines.promotion import admit_masters
-from trimast.cli.machines.startup import start, start_command
+from trimast.cli.machines.promotion import admit_master
+from trimast.cli.machines.startup import is_running, last_id, start, start_command, stop
 from trimast.cli.machines.token_input import read_token, token_argument
-from trimast.model.identity import IdentityKind
+from trimast.model.addresses import host_in
+from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import JoinToken
+from trimast.net.listener import is_foreign_address
 
 SANDBOX_BYTES_MAX: Final = 10 * 1024**3
 """The sandbox size limit, so that users of a shared machine do not fill its disk by accident."""
@@ -38,7 +50,9 @@ SANDBOX_BYTES_MAX: Final = 10 * 1024**3
 
 @click.command()
 @token_argument
+@id_option
 @address_option
+@bind_option
 @directory_option
 @start_option
 @click.option(
@@ -49,11 +63,19 @@ SANDBOX_BYTES_MAX: Final = 10 * 1024**3
     help="Replace a master whose machine or disk is lost, such as m3.",
 )
 def join(
-    given: str, address: str | None, directory: Path | None, starts: bool, replaced: str
+    given: str,
+    chosen_id: str | None,
+    address: str | None,
+    bind: str | None,
+    directory: Path | None,
+    starts: bool,
+    replaced: str,
 ) -> None:
     """Add this machine to a cluster as a master or an agent, depending on the token.
 
     The token is read from standard input or a file. On a terminal, you are prompted for it.
+
+    The command can be repeated, after a failure or to change the addresses of this machine.
     """
     token = read_token(given)
     if token.kind is IdentityKind.USER:
@@ -63,56 +85,134 @@ def join(
             "--replace needs a token for masters, and cannot be used with --no-start"
         )
     here = machine(directory, token.kind)
-    host = address or detect_address(token.addresses[0].rpartition(":")[0].strip("[]"))
-    if not (here.identity / CERTIFICATE_FILE).exists():
-        _enroll(here, token, host)
-    own = OwnIdentity(here.identity)
-    if not starts:
-        click.echo(f"{own.identity.name} has its certificate; start it: {start_command(here)}")
-        return
-    start(here)
-    if token.kind is IdentityKind.AGENT:
-        click.echo(f"agent {own.identity.name} runs tasks at {host}")
-        return
-    run_async(lambda: admit_masters(own, replaced))
-
-
-def _enroll(here: Machine, token: JoinToken, host: str) -> None:
-    """Exchange the token for a certificate, and write the settings."""
-    key = load_or_create_key(here.identity)
-    where = addresses_at(host)
-    addresses = "/".join(where.values()) if token.kind is IdentityKind.MASTER else ""
+    endpoint = _endpoint(here, token, address, bind)
+    if not is_running(here):
+        here.check_ports(endpoint)
     try:
-        enrolled = run_async(lambda: enroll(token, key, addresses=addresses))
+        name, has_changed = _enroll(here, token, endpoint, chosen_id or "")
     except CannotEnroll as error:
         raise Failed(f"cannot join: {error}") from error
-    _write(here, enrolled)
-    identity = OwnIdentity(here.identity).identity
-    if token.kind is IdentityKind.MASTER:
-        masters = {**enrolled.masters, identity.name: where}
-        here.write_master_settings(identity.cluster, identity.name, masters)
-        return
-    here.write_settings(
-        {
-            "masters": [master["grpc"] for master in enrolled.masters.values()],
-            "work_dir": str(here.data),
-            "identity": str(here.identity),
-            "http_host": host,
-            "http_port": AGENT_PORT,
-            "hostname": host,
-            "ready_file": str(here.ready_file),
-            "sandbox_bytes_max": SANDBOX_BYTES_MAX,
-        }
-    )
+    if not starts:
+        verb = "restart" if is_running(here) else "start"
+        click.echo(f"{name} has its certificate; {verb} it: {start_command(here)}")
+    elif token.kind is IdentityKind.AGENT:
+        stop(here)  # Only a new start proves that the leader accepts the agent now.
+        ready = start(here, until="registered")
+        if "hostname" in ready["distrusted"]:
+            raise Failed(
+                f"agent {name} is registered, but the leader keeps its former address. An operator"
+                f" can allow the new one: trimast agent trust {name}"
+            )
+        click.echo(f"agent {name} runs tasks at {endpoint.advertised}")
+    else:
+        if has_changed or not is_running(here):
+            stop(here)
+            start(here)
+        run_async(lambda: admit_master(here, name, endpoint, replaced))
 
 
-def _write(here: Machine, enrolled: Enrolled) -> None:
-    if enrolled.registry_key:
+def _endpoint(here: Machine, token: JoinToken, address: str | None, bind: str | None) -> Endpoint:
+    """Return the endpoint of the options or, without any, that of an earlier run if it is valid."""
+    settings = here.read_settings()
+    is_master = token.kind is IdentityKind.MASTER
+    bound = settings.get("host" if is_master else "http_host")
+    if address is None and bind is None and bound and not is_foreign_address(bound):
+        advertised = settings.get("advertise" if is_master else "hostname") or bound
+        return Endpoint(advertised, bound, settings.get("follow_address", False))
+    return choose_endpoint(address, bind, [host_in(each) for each in token.addresses])
+
+
+def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> tuple[str, bool]:
+    """Get a certificate that the cluster accepts, and write the settings.
+
+    Returns:
+        The id of this machine, and whether a running process has to be restarted.
+
+    Raises:
+        CannotEnroll
+    """
+    is_master = token.kind is IdentityKind.MASTER
+    old = _read_identity(here)
+    is_refused = old is not None and _is_refused(here, token, old)
+    if old is not None and not (is_refused and is_master):
+        name = _require_id(here, old.name, name)
+    elif not is_master and here.has_data() and last_id(here):
+        name = _require_id(here, last_id(here), name)  # Its tasks belong to that id.
+    # A refused key may have been stolen, so it is replaced. The new key is on disk before the token
+    # is used, so that a repeated command gets the same identity.
+    key_directory = here.identity / "next" if is_refused else here.identity
+    key = load_or_create_key(key_directory)
+    own = here.master_addresses(endpoint.advertised) if is_master else {}
+    enrolled = run_async(lambda: enroll(token, key, name=name, addresses="/".join(own.values())))
+    identity = identity_in(enrolled.certificate_pem)
+    is_new = old is None or is_refused
+    # The data of a master that was revoked or removed must not be used again.
+    was_removed = identity.name not in enrolled.masters and (here.data / "configuration").exists()
+    if is_master and here.has_data() and (is_new or was_removed):
+        stop(here)
+        here.set_aside(here.data)
+    elif is_refused:
+        stop(here)
+    # Settings first: a certificate without them would look like an interrupted `trimast init`.
+    if is_master:
+        has_changed = here.write_master_settings(identity.cluster, identity.name, endpoint)
         write_private(here.identity / SEAL_FILE, enrolled.registry_key)
         write_private(here.identity / AUTHORITY_FILE, enrolled.authority)
+    else:
+        has_changed = _write_agent_settings(here, enrolled, endpoint)
     write_identity(
         here.identity,
         authorities_pem=enrolled.authorities_pem,
         certificate_pem=enrolled.certificate_pem,
-        masters=enrolled.masters,
+        key_pem=key_to_pem(key),
+        masters={**enrolled.masters, identity.name: own} if is_master else enrolled.masters,
+    )
+    if is_refused:
+        (key_directory / KEY_FILE).unlink()
+        key_directory.rmdir()
+    return identity.name, has_changed or is_new
+
+
+def _read_identity(here: Machine) -> Identity | None:
+    """Return the identity in this machine's certificate, or None if it has no readable one."""
+    try:
+        return identity_in((here.identity / CERTIFICATE_FILE).read_bytes())
+    except (FileNotFoundError, ValueError):
+        return None
+
+
+def _is_refused(here: Machine, token: JoinToken, old: Identity) -> bool:
+    """Return whether the cluster no longer knows this machine. Raises CannotEnroll."""
+    if run_async(lambda: is_key_known(token, load_or_create_key(here.identity))):
+        return False
+    if not is_named_by(token, read_authorities(here.identity)):
+        raise InvalidUsage(
+            f"this machine is {old.kind} {old.name} of the cluster {old.cluster}, and the token has"
+            f" another authority. To leave that cluster, stop the {old.kind} and move "
+            f"{here.directory} away; to be in both, pass --dir"
+        )
+    return True
+
+
+def _require_id(here: Machine, present: str, chosen: str) -> str:
+    if chosen not in {"", present}:
+        raise InvalidUsage(
+            f"this machine is {here.kind} {present}, and an id cannot change: omit --id, or stop"
+            f" the {here.kind} and move {here.directory} away"
+        )
+    return present
+
+
+def _write_agent_settings(here: Machine, enrolled: Enrolled, endpoint: Endpoint) -> bool:
+    limit = here.read_settings().get("sandbox_bytes_max", SANDBOX_BYTES_MAX)
+    return here.write_settings(
+        {
+            "masters": [master["grpc"] for master in enrolled.masters.values()],
+            "work_dir": str(here.data),
+            "identity": str(here.identity),
+            "http_host": endpoint.bound,
+            "hostname": endpoint.advertised,
+            "ready_file": str(here.ready_file),
+            "sandbox_bytes_max": limit,
+        }
     )

@@ -1,20 +1,36 @@
 """`trimast login`: gets a certificate with which this user can access a cluster."""
 
 from functools import partial
+from pathlib import Path
 
 import click
 
 from trimast.auth.authority import key_to_pem, new_key
 from trimast.auth.enrollment import CannotEnroll, EnrollmentRefused, load_or_create_key, renew
 from trimast.auth.enrollment import join as enroll
-from trimast.auth.identity_directory import read_authorities, write_identity
-from trimast.auth.known_clusters import clusters_directory, known_clusters
+from trimast.auth.identity_directory import read_authorities, trusts_any_of, write_identity
+from trimast.auth.known_clusters import (
+    IDENTITY_VARIABLE,
+    clusters_directory,
+    known_clusters,
+    set_login_aside,
+)
 from trimast.auth.own_identity import identity_in
 from trimast.cli.errors import Failed, InvalidUsage, run_async
-from trimast.cli.machines.directories import HTTP_PORT
+from trimast.cli.machines.directories import MASTER_PORTS
 from trimast.cli.machines.token_input import STANDARD_INPUT, read_token, token_argument
 from trimast.model.addresses import is_host, join_host_port, split_host_port
 from trimast.model.identity import IdentityKind
+
+
+def report_replaced_login(cluster: str, replaced: Path | None) -> None:
+    """Tell the user where `set_login_aside` has moved an earlier login."""
+    if replaced is not None:
+        click.echo(
+            f"trimast: you were logged in to another cluster named {cluster}; to use that one, "
+            f"export {IDENTITY_VARIABLE}={replaced}",
+            err=True,
+        )
 
 
 @click.command()
@@ -35,7 +51,9 @@ def login(given: str, address: str | None) -> None:
         if given != STANDARD_INPUT:
             raise InvalidUsage("pass either a token or --address")
         try:
-            host, port = (address, HTTP_PORT) if is_host(address) else split_host_port(address)
+            host, port = (
+                (address, MASTER_PORTS["http"]) if is_host(address) else split_host_port(address)
+            )
         except ValueError as error:
             raise InvalidUsage(f"--address: {error}") from error
         _follow_cluster(join_host_port(host, port))
@@ -49,6 +67,8 @@ def login(given: str, address: str | None) -> None:
     except CannotEnroll as error:
         raise Failed(f"cannot log in: {error}") from error
     identity = identity_in(enrolled.certificate_pem)
+    if not trusts_any_of(clusters_directory() / identity.cluster, enrolled.authorities_pem):
+        report_replaced_login(identity.cluster, set_login_aside(identity.cluster))
     write_identity(
         clusters_directory() / identity.cluster,
         authorities_pem=enrolled.authorities_pem,

@@ -1,54 +1,108 @@
 """Promotes new masters in pairs, because an even number of voters tolerates no more failures."""
 
 import asyncio
+import time
 from random import Random
 from typing import Final
 
 import click
 import grpc.aio
 
-from protos.trimast.v1 import access_pb2, access_pb2_grpc, cluster_pb2, cluster_pb2_grpc
+from protos.trimast.v1 import access_pb2, cluster_pb2, cluster_pb2_grpc
 from trimast.auth.identity_directory import masters_in
-from trimast.auth.own_identity import OwnIdentity
-from trimast.cli.auth.requests import change_access
+from trimast.cli.auth.audit import fetch_members
+from trimast.cli.auth.requests import change_access, show_access
 from trimast.cli.cluster.member_changes import change_membership
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
-from trimast.cli.errors import InvalidUsage
-from trimast.cli.leader import leader_channel
+from trimast.cli.errors import Failed, InvalidUsage
+from trimast.cli.machines.directories import Endpoint, Machine
 from trimast.model.identity import IdentityKind
+from trimast.net.http_peer import detail_in
 from trimast.net.leader_finder import LeaderFinder
 
 CHANGE_TIMEOUT_S: Final = 120.0
 RESPONSE_TIMEOUT_S: Final = 2.0
+POLL_S: Final = 0.1
+_TRANSIENT: Final = frozenset({grpc.StatusCode.FAILED_PRECONDITION, grpc.StatusCode.UNAVAILABLE})
 
 
-async def admit_masters(own: OwnIdentity, replaced: str = "") -> None:
-    """Promote all waiting masters, if that makes the number of voters odd.
+async def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "") -> None:
+    """Make this machine's master a voter and wait until it is ready, unless it lacks a partner.
 
     Args:
         replaced: the id of a lost master, which is removed and whose certificate is revoked.
     """
-    addresses = tuple(master["grpc"] for master in masters_in(own.directory).values())
-    masters = Masters(addresses, TIMEOUT_DEFAULT_S, own.directory)
-    voting, waiting = await _voting_and_waiting(masters)
-    name = own.identity.name
-    if replaced and replaced not in voting:
-        raise InvalidUsage(f"{replaced} is not one of the masters {', '.join(sorted(voting))}")
-    if name in voting:
-        click.echo(f"{name} is already a master")
-    elif replaced:
-        new = [member for member in waiting if member.id == name]
-        await _change(masters, cluster_pb2.ChangeMembersRequest(add=new, remove=[replaced]))
+    local = here.master_addresses(endpoint.local)
+    others = (each["grpc"] for other, each in masters_in(here.identity).items() if other != name)
+    masters = Masters((*others, local["grpc"]), TIMEOUT_DEFAULT_S, here.identity)
+    own = _member(name, "/".join(here.master_addresses(endpoint.advertised).values()))
+    end_s = time.monotonic() + CHANGE_TIMEOUT_S
+    while True:
+        try:
+            if not await _promote(masters, own, replaced):
+                return
+            break
+        except grpc.aio.AioRpcError as error:  # Other masters may join at the same time.
+            is_busy = "in progress" in (error.details() or "")
+            if not (is_busy or error.code() in _TRANSIENT) or time.monotonic() >= end_s:
+                raise
+        await asyncio.sleep(POLL_S)
+    if replaced not in {"", name}:
         gone = access_pb2.RevokeIdentity(kind=IdentityKind.MASTER, name=replaced)
         await change_access(masters, access_pb2.AccessCommand(revoke=gone))
-    elif (len(voting) + len(waiting)) % 2 == 0:
-        click.echo(
-            f"{name} is ready, and waits for one more master: an even number would survive no more"
-            " failures. Run the same command on another machine. If a current master"
-            f" ({', '.join(sorted(voting))}) is lost instead, run: trimast master remove ID"
-        )
-    else:
-        await _change(masters, cluster_pb2.ChangeMembersRequest(add=waiting))
+    end_s = time.monotonic() + CHANGE_TIMEOUT_S
+    while (reason := await _validate_in_service(masters, own, local["http"])) is not None:
+        if time.monotonic() >= end_s:
+            raise Failed(
+                f"{name} is not in service after {CHANGE_TIMEOUT_S:g} s: {reason}. See its log, and"
+                " run this command again"
+            )
+        await asyncio.sleep(POLL_S)
+    _print_members(list(await fetch_members(masters)))
+
+
+async def _promote(masters: Masters, own: cluster_pb2.Member, replaced: str) -> bool:
+    """Add this master and waiting ones to the voters, and return whether it is a voter now."""
+    voting, waiting = await _voting_and_waiting(masters, own.id)
+    request = cluster_pb2.ChangeMembersRequest()
+    if own.id not in voting and not replaced:
+        request.add.extend(_for_odd_number(voting, [own, *waiting]))
+        if not request.add:
+            click.echo(
+                f"{own.id} has joined but does not vote yet: it waits for one more master, since an"
+                " even number would survive no more failures. Run the same command on another"
+                f" machine. If a current master ({', '.join(sorted(voting))}) is lost instead, run:"
+                " trimast master remove ID"
+            )
+            return False
+    elif replaced in voting and replaced != own.id:
+        request.add.append(own)
+        request.remove.append(replaced)
+    elif own.id not in voting:
+        raise InvalidUsage(f"{replaced} is not one of the masters {', '.join(sorted(voting))}")
+    if request.add:
+        await change_membership(request, masters, CHANGE_TIMEOUT_S)
+    return True
+
+
+def _for_odd_number(
+    voting: set[str], waiting: list[cluster_pb2.Member]
+) -> list[cluster_pb2.Member]:
+    """Return as many of the waiting masters as make the number of voters odd."""
+    return waiting if (len(voting) + len(waiting)) % 2 else waiting[:-1]
+
+
+async def _validate_in_service(masters: Masters, own: cluster_pb2.Member, http: str) -> str | None:
+    """Return why this master does not count towards the quorum at its address, or None."""
+    try:
+        with masters.master_at(http).connect(RESPONSE_TIMEOUT_S) as connection:
+            response = connection.ask("GET", "/ready", timeout_s=RESPONSE_TIMEOUT_S)
+        if response.status != 200:
+            return detail_in(response.body)
+        member = (await fetch_members(masters)).get(own.id)
+    except (OSError, ValueError, grpc.aio.AioRpcError) as error:
+        return str(error)
+    return None if member and member.raft == own.raft else f"the leader does not know {own.raft}"
 
 
 async def admit_waiting(masters: Masters) -> None:
@@ -57,21 +111,21 @@ async def admit_waiting(masters: Masters) -> None:
         voting, waiting = await _voting_and_waiting(masters)
     except grpc.aio.AioRpcError:
         return  # Only administrators may list waiting masters. The removal has succeeded.
-    if waiting and (len(voting) + len(waiting)) % 2:
-        await _change(masters, cluster_pb2.ChangeMembersRequest(add=waiting))
+    if new := _for_odd_number(voting, waiting):
+        request = cluster_pb2.ChangeMembersRequest(add=new)
+        done = await change_membership(request, masters, CHANGE_TIMEOUT_S)
+        _print_members([member.id for member in done.members])
 
 
-async def _voting_and_waiting(masters: Masters) -> tuple[set[str], list[cluster_pb2.Member]]:
-    async with leader_channel(masters) as channel:
-        members = await cluster_pb2_grpc.ClusterStub(channel).ListMembers(
-            cluster_pb2.ListMembersRequest()
-        )
-        access = await access_pb2_grpc.AccessStub(channel).Show(access_pb2.ShowAccessRequest())
-    voting = {member.id for member in members.members}
+async def _voting_and_waiting(
+    masters: Masters, own_id: str = ""
+) -> tuple[set[str], list[cluster_pb2.Member]]:
+    """Return the ids of the voters, and the waiting masters other than `own_id`."""
+    voting = set(await fetch_members(masters))
     others = [
         _member(each.name, each.addresses)
-        for each in access.identities
-        if each.kind == IdentityKind.MASTER and each.name not in voting
+        for each in (await show_access(masters)).identities
+        if each.kind == IdentityKind.MASTER and each.name not in {*voting, own_id}
     ]
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
@@ -94,12 +148,10 @@ async def _is_waiting(finder: LeaderFinder, member: cluster_pb2.Member) -> bool:
     return reply.master_id == member.id and reply.epoch == 0
 
 
-async def _change(masters: Masters, request: cluster_pb2.ChangeMembersRequest) -> None:
-    done = await change_membership(request, masters, CHANGE_TIMEOUT_S)
-    names = ", ".join(member.id for member in done.members)
-    tolerated = (len(done.members) - 1) // 2
+def _print_members(names: list[str]) -> None:
+    tolerated = (len(names) - 1) // 2
     failures = "failure" if tolerated == 1 else "failures"
-    click.echo(f"the masters are {names}; the cluster tolerates {tolerated} {failures}")
+    click.echo(f"the masters are {', '.join(names)}; the cluster tolerates {tolerated} {failures}")
 
 
 def _member(name: str, addresses: str) -> cluster_pb2.Member:

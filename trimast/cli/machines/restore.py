@@ -48,6 +48,7 @@ class RestoredCluster:
     """
 
     cluster: str
+    master_id: str
     user: str
     description: str
 
@@ -56,7 +57,7 @@ def restore_master(
     backup: Path,
     key_file: str | None,
     here: Machine,
-    master_id: str,
+    master_id: str | None,
     addresses: Mapping[str, str],
     *,
     user: str,
@@ -67,6 +68,7 @@ def restore_master(
     If the backup cannot be restored, nothing is written and the command exits.
 
     Args:
+        master_id: None for an id that no master in the backup has had.
         user: The preferred name of the administrator.
         cluster: The cluster that the backup must belong to, or None for any.
     """
@@ -74,7 +76,7 @@ def restore_master(
         "data-dir": here.data,
         "identity": here.identity,
         "id": master_id,
-        "peers": f"{master_id}={addresses['raft']}/{addresses['grpc']}/{addresses['http']}",
+        "addresses": "/".join(addresses.values()),
         "user": user,
         "cluster": cluster,
         "key-file": key_file or STANDARD_INPUT,
@@ -96,6 +98,7 @@ async def print_next_steps(masters: Masters, restored: RestoredCluster) -> None:
     for_masters = await new_token(masters, IdentityKind.MASTER, uses=4)
     for_agents = await new_token(masters, IdentityKind.AGENT, uses=AGENTS_MAX)
     print(f"""Restored the cluster {restored.cluster} from the {restored.description}.
+This machine is its master {restored.master_id}.
 You are logged in as its administrator {restored.user}. The recovery key stays the same.
 
 On two more machines, so that the cluster survives the loss of a master:

@@ -1,6 +1,7 @@
 """Starts a master or an agent with systemd if its unit is installed, or else in the background."""
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -11,17 +12,23 @@ from typing import Any, Final
 from trimast.auth.identity_directory import write_private
 from trimast.cli.errors import Failed
 from trimast.cli.machines.directories import Machine
+from trimast.local import processes
 from trimast.local.processes import is_alive, start_detached
 
 SYSTEMD: Final = Path("/run/systemd/system")
 SETTINGS_OF_UNITS: Final = Path("/etc/trimast")
 START_TIMEOUT_S: Final = 30.0
+STOP_TIMEOUT_S: Final = 10.0
 LOG_LINES_SHOWN: Final = 8
 _POLL_S: Final = 0.02
 
 
-def start(machine: Machine) -> dict[str, Any]:
-    """Start the process and return the contents of its ready file. Raises Failed."""
+def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
+    """Start the process and return the contents of its ready file. Raises Failed.
+
+    Args:
+        until: the field of the ready file to wait for.
+    """
     machine.ready_file.unlink(missing_ok=True)
     unit = f"trimast-{machine.kind}"
     process = None
@@ -38,18 +45,61 @@ def start(machine: Machine) -> dict[str, Any]:
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:
         ready = _ready(machine)
-        if ready is not None:
+        if ready.get(until):
             return ready
         if process is not None and not is_alive(process):
             raise Failed(
                 f"the {machine.kind} exited; the end of its log:\n{_log_tail(machine.log)}"
             )
         if time.monotonic() >= deadline_s:
-            where = f"journalctl -u {unit}" if process is None else str(machine.log)
-            raise Failed(
-                f"the {machine.kind} was not ready after {START_TIMEOUT_S:g} s; see {where}"
-            )
+            hint = f"see journalctl -u {unit}"
+            if process is not None:
+                hint = f"the end of {machine.log}:\n{_log_tail(machine.log)}"
+            raise Failed(f"the {machine.kind} was not ready after {START_TIMEOUT_S:g} s; {hint}")
         time.sleep(_POLL_S)
+
+
+def is_running(machine: Machine) -> bool:
+    return _find_process(machine) is not None
+
+
+def stop(machine: Machine) -> None:
+    """Stop the process if it runs. The tasks of an agent keep running."""
+    unit = f"trimast-{machine.kind}"
+    if _has_unit(unit) and _unit_runs(machine):
+        subprocess.run(["systemctl", "stop", unit], check=True)
+    if (process := _find_process(machine)) is not None:
+        processes.stop([process], STOP_TIMEOUT_S)
+    machine.ready_file.unlink(missing_ok=True)
+
+
+def last_id(machine: Machine) -> str:
+    """Return the id with which the process last ran, or ""."""
+    return str(_ready(machine).get("id") or "")
+
+
+def _unit_runs(machine: Machine) -> bool:
+    """Return whether the unit is set up for this directory, and not for another one."""
+    try:
+        return str(machine.settings) in (SETTINGS_OF_UNITS / f"{machine.kind}.env").read_text()
+    except OSError:
+        return False
+
+
+def _find_process(machine: Machine) -> processes.ProcessIdentity | None:
+    """Return the process that wrote the ready file. After a reboot, its pid may be reused."""
+    try:
+        process = processes.identify_process(_ready(machine)["pid"])
+        if process is None:
+            return None
+        # Masters and agents keep files in their data directory open.
+        files = Path(f"/proc/{process.pid}/fd").iterdir()
+        data = machine.data.resolve()
+        return (
+            process if any(Path(os.path.realpath(f)).is_relative_to(data) for f in files) else None
+        )
+    except (KeyError, OSError):
+        return None
 
 
 def start_command(machine: Machine) -> str:
@@ -78,12 +128,12 @@ def _chown_to_unit_user(unit: str, machine: Machine) -> None:
             shutil.chown(path, user, user)
 
 
-def _ready(machine: Machine) -> dict[str, Any] | None:
+def _ready(machine: Machine) -> dict[str, Any]:
     try:
         ready: dict[str, Any] = json.loads(machine.ready_file.read_text(encoding="utf-8"))
     except (OSError, ValueError):
-        return None
-    return ready if ready["id"] else None
+        return {}
+    return ready
 
 
 def _log_tail(log: Path) -> str:

@@ -1,6 +1,7 @@
 """Requests over HTTP have the guarantees of `JobClient`, which takes over in case of trouble."""
 
 import asyncio
+import socket
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -20,16 +21,23 @@ NAME = new_name("web")
 WEB = {"name": NAME, "command": ["web"]}
 
 
+async def healthy(_request: web.Request) -> web.Response:
+    return web.json_response({})
+
+
 def asked(ask: Callable[[HttpJobClient], Any], handler: Handler, jobs: Jobs) -> Any:
     """The result of `ask`, if the masters answer with `handler` over HTTP and `jobs` over gRPC."""
-    results = []
+    results: list[Any] = []
 
     async def story() -> None:
         master, app = FakeMaster(), web.Application()
         master.jobs = jobs
+        app.router.add_get("/health", healthy)
         app.router.add_route("*", "/{path:.*}", handler)
         async with master, TestServer(app) as server:
-            masters = Masters((master.address,), 10, http={"m1": f"127.0.0.1:{server.port}"})
+            ports = {"frozen": frozen.getsockname()[1], "m1": server.port}
+            http = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
+            masters = Masters((master.address,), 10, http=http)
 
             def block() -> None:
                 with HttpJobClient(masters) as client:
@@ -37,7 +45,9 @@ def asked(ask: Callable[[HttpJobClient], Any], handler: Handler, jobs: Jobs) -> 
 
             await asyncio.to_thread(block)
 
-    run(story())
+    # The first master is frozen: the kernel accepts its connections, but it never responds.
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        run(story())
     return results[0]
 
 

@@ -1,0 +1,64 @@
+"""Masters move and are replaced, and nobody edits a file."""
+
+import json
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration import joined_cluster
+from tests.integration.joined_cluster import TOKEN, JoinedCluster
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
+    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.48")
+    cluster = JoinedCluster(tmp_path)
+    try:
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def test_a_failed_init_can_be_repeated_with_an_address_behind_nat(cluster: JoinedCluster) -> None:
+    cluster.machines.append(machine := cluster.directory / "machine")
+    host = cluster.address(machine)
+    init = ("init", "--dir", str(machine), "--id", "east", "--address", "203.0.113.7")
+    assert "add --bind" in cluster.run(*init, code=2)
+    with socket.create_server((host, 5052)):
+        assert "address already in use" in cluster.run(*init, "--bind", host, code=1)
+    assert "@203.0.113.7:5050" in cluster.run(*init, "--bind", host)
+    [row] = json.loads(cluster.run("masters", "--json"))
+    assert (row["id"], row["state"], row["grpc"]) == ("east", "leading", "203.0.113.7:5052")
+
+
+def test_a_master_that_the_quorum_needs_returns_at_another_address(cluster: JoinedCluster) -> None:
+    for_masters, _ = TOKEN.findall(cluster.set_up("init"))
+    for _ in range(2):
+        cluster.set_up("join", for_masters)
+    _, lost, moved = cluster.machines
+    cluster.kill(lost)
+    cluster.kill(moved)
+    cluster.run("join", for_masters, "--dir", str(moved), "--address", "127.77.48.99")
+    rows = json.loads(cluster.run("master", "list", "--json"))
+    assert {row["id"]: row["raft"] for row in rows}["m3"] == "127.77.48.99:5053"
+
+
+def test_clients_outlive_all_masters_that_they_knew(cluster: JoinedCluster) -> None:
+    for_masters, for_agents = TOKEN.findall(cluster.set_up("init"))
+    for token in (for_masters, for_masters, for_agents):
+        cluster.set_up("join", token)
+    *originals, agent = cluster.machines
+    cluster.log_in("ann", "developer")
+    for number, machine in enumerate(originals, 1):
+        cluster.kill(machine)
+        cluster.set_up("join", cluster.token("master"), "--replace", f"m{number}")
+        cluster.run("jobs", user="ann")
+    cluster.restart(agent, "agent")
+    first = f"{cluster.address(originals[0])}:5052"
+    assert cluster.run("run", "--master", first, "--", "echo", "hi", user="ann") == "hi\n"
+    where = ("--dir", str(cluster.directory / "new"), "--address", "127.77.48.99")
+    assert "retired" in cluster.run("join", cluster.token("master"), "--id", "m1", *where, code=1)
