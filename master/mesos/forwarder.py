@@ -107,6 +107,8 @@ class ForwardedStreams:
 
 FORWARDED_BY: Final = "Trimast-Forwarded-By"
 IN_PROGRESS_MAX: Final = 100
+WAITING_MAX: Final = 400
+"""Further small calls wait for their turn, since many clients never repeat a call."""
 TIMEOUT_S: Final = 8.0
 """The timeout for a response, or for the start of a stream. Clients give up after 10 s."""
 ELECTION_MAX_S: Final = 5.0
@@ -115,9 +117,13 @@ HELD_BYTES_MAX: Final = 128 * 1024
 """The largest subscription that waits for a leader, which bounds the memory of waiting requests."""
 _STALE_STREAM_ERRORS: Final = ("Framework is not subscribed", "didn't match the stream ID")
 """Parts of the responses to calls whose stream was closed with its leader."""
-_DROPPABLE_CALLS: Final = (Call.ACKNOWLEDGE, Call.DECLINE, Call.REVIVE, Call.MESSAGE, Call.REQUEST)
+_ROUTINE_CALLS: Final = (Call.ACKNOWLEDGE, Call.DECLINE, Call.REVIVE, Call.MESSAGE, Call.REQUEST)
 _REQUEST_HEADERS: Final = ("Accept", "Authorization", "Content-Type", STREAM_ID)
 _RESPONSE_HEADERS: Final = ("Allow", "Content-Type", "WWW-Authenticate")
+
+
+class _Overloaded(Refusal):
+    """Too many calls wait for the leader, which may be healthy."""
 
 
 class CallForwarder:
@@ -138,6 +144,7 @@ class CallForwarder:
         self._limits = limits
         self._session: aiohttp.ClientSession | None = None
         self._in_progress = 0
+        self._slots = asyncio.Semaphore(IN_PROGRESS_MAX)
         self._streams = ForwardedStreams(throttle, registry)
         self._leader_changed = asyncio.Event()
         self._ending: asyncio.Task[None] | None = None
@@ -189,30 +196,31 @@ class CallForwarder:
         """Forward a call other than SUBSCRIBE. Raises `Refusal` if no leader is available."""
         try:
             answer = await self._forward(request, body)
+        except _Overloaded:
+            raise
         except Refusal:
-            if self._may_be_lost(request, body):
-                return web.Response(status=202)
+            if self._is_routine(request, body):
+                return hang_up(request)
             raise
         text = (isinstance(answer, web.Response) and answer.text) or ""
         is_of_lost_stream = any(known in text for known in _STALE_STREAM_ERRORS)
-        if is_of_lost_stream and self._may_be_lost(request, body):
-            return web.Response(status=202)
+        if is_of_lost_stream and self._is_routine(request, body):
+            return hang_up(request)
         return answer
 
-    def _may_be_lost(self, request: web.Request, body: bytes) -> bool:
-        """Parse the call and apply `may_be_lost`. Raises `Refusal` if it is invalid."""
+    def _is_routine(self, request: web.Request, body: bytes) -> bool:
+        """Parse the call and apply `is_routine`. Raises `Refusal` if it is invalid."""
         content_type = request.headers.get("Content-Type", "")
-        return self.knows(request) and self.may_be_lost(
+        return self.knows(request) and self.is_routine(
             request, parse_call(body, content_type, Call)
         )
 
-    def may_be_lost(self, request: web.Request, call: Call) -> bool:
-        """Return whether a new subscription compensates for the loss of this call.
+    def is_routine(self, request: web.Request, call: Call) -> bool:
+        """Return whether clients send this call at any time, so that any failover may hit one.
 
-        A 202 promises no more than that, and some clients, such as pymesos, give up if a call fails
-        during a failover.
+        If such a call cannot be delivered, use `hang_up` instead of an error status.
         """
-        return self.knows(request) and call.type in _DROPPABLE_CALLS
+        return self.knows(request) and call.type in _ROUTINE_CALLS
 
     def knows(self, request: web.Request) -> bool:
         """Return whether the request belongs to a stream that a failover may have closed."""
@@ -225,11 +233,14 @@ class CallForwarder:
     async def _forward(self, request: web.Request, body: bytes) -> web.StreamResponse:
         """Send a request to the leader. Raises `Refusal` if no leader is available."""
         address = leader_address(self._leader_check)
-        if self._in_progress >= IN_PROGRESS_MAX:
-            raise Refusal(503, f"{IN_PROGRESS_MAX} calls are being forwarded to the leader already")
+        limit = IN_PROGRESS_MAX + (WAITING_MAX if len(body) <= HELD_BYTES_MAX else 0)
+        if self._in_progress >= limit:
+            raise _Overloaded(503, f"{limit} calls are being forwarded to the leader already")
         self._in_progress += 1
         try:
-            async with asyncio.timeout(TIMEOUT_S):
+            async with asyncio.timeout(TIMEOUT_S), self._slots:
+                if STREAM_ID not in request.headers:
+                    refuse_if_gone(request)
                 answer = await self._send(request, body, address)
                 is_stream = STREAM_ID in answer.headers
                 text = b"" if is_stream else await answer.read()
@@ -292,6 +303,16 @@ class CallForwarder:
                 auto_decompress=False,
             )
         return self._session
+
+
+def hang_up(request: web.Request) -> web.Response:
+    """Close the connection without a response, as a leader does that crashes during a call.
+
+    Clients must cope with that anyway. Some, such as pymesos, terminate after an error status.
+    """
+    if request.transport is not None:
+        request.transport.abort()
+    return web.Response(status=503)
 
 
 def refuse_if_gone(request: web.Request) -> None:

@@ -30,7 +30,7 @@ from master.leader.events import (
     TeardownRequested,
 )
 from master.leader.presence import StreamId
-from master.mesos.forwarder import STREAM_ID, CallForwarder, refuse_if_gone
+from master.mesos.forwarder import STREAM_ID, CallForwarder, hang_up, refuse_if_gone
 from master.mesos.live_stream import LiveStream
 from master.mesos.master_info import master_info
 from master.mesos.redirects import Redirect, leader_or_redirect
@@ -126,8 +126,8 @@ class SchedulerApi:
         known = leader.state.registry.frameworks[framework_id].info
         _check_principal(call, known.principal, _bad_request)
         is_of_other_stream = request.headers.get(STREAM_ID) != self._ids.get(number)
-        if is_of_other_stream and self._forwarding.may_be_lost(request, call):
-            return web.Response(status=202)  # It subscribed through this master, which now leads.
+        if is_of_other_stream and self._forwarding.is_routine(request, call):
+            return hang_up(request)  # It subscribed through this master, which now leads.
         if stream is None:
             raise Refusal(403, "Framework is not subscribed")
         self._check_stream(request, framework_id, number)

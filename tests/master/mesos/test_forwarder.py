@@ -133,6 +133,7 @@ def test_an_unreachable_leader_is_reported() -> None:
 
 def test_forwarded_calls_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subject, "IN_PROGRESS_MAX", 0)
+    monkeypatch.setattr(subject, "WAITING_MAX", 0)
     assert asyncio.run(ask_follower())[0] == 503
 
 
@@ -169,19 +170,18 @@ def test_a_subscription_does_not_wait_forever(monkeypatch: pytest.MonkeyPatch) -
     assert (status, "cannot be reached" in text) == (503, True)
 
 
-ACKNOWLEDGE, ACCEPT = '{"type": "ACKNOWLEDGE"}', '{"type": "ACCEPT"}'
-
-
-@pytest.mark.parametrize(
-    ("body", "is_known", "status"),
-    [(ACKNOWLEDGE, True, 202), (ACCEPT, True, 503), (ACKNOWLEDGE, False, 503)],
-)
-def test_a_call_that_the_next_subscription_makes_up_for_does_not_fail(
-    monkeypatch: pytest.MonkeyPatch, body: str, is_known: bool, status: int
+@pytest.mark.parametrize("kind", ["ACKNOWLEDGE", "DECLINE", "REVIVE", "MESSAGE", "REQUEST"])
+def test_a_call_that_is_not_delivered_is_never_accepted(
+    monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
-    monkeypatch.setattr(ForwardedStreams, "knows", lambda *_: is_known)
-    headers = {**STREAM, "Content-Type": "application/json"}
-    assert asyncio.run(ask_follower("127.0.0.1:1", headers=headers, body=body))[0] == status
+    headers, body = {**STREAM, "Content-Type": "application/json"}, f'{{"type": "{kind}"}}'
+    assert asyncio.run(ask_follower("127.0.0.1:1", headers=headers, body=body))[0] == 503
+    monkeypatch.setattr(ForwardedStreams, "knows", lambda *_: True)
+    with pytest.raises(aiohttp.ClientConnectionError):
+        asyncio.run(ask_follower("127.0.0.1:1", headers=headers, body=body))
+    monkeypatch.setattr(subject, "IN_PROGRESS_MAX", 0)
+    monkeypatch.setattr(subject, "WAITING_MAX", 0)
+    assert asyncio.run(ask_follower(headers=headers, body=body))[0] == 503
 
 
 LARGE = b"x" * 300_000
