@@ -2,6 +2,7 @@
 
 import asyncio
 import secrets
+import time
 from collections import deque
 from collections.abc import AsyncIterable, Callable
 from random import Random
@@ -13,6 +14,7 @@ import structlog
 from agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
 from agent.core.tasks.unsent_reports import UnsentReports
 from agent.server.link_codec import message_to_protos, order_from_proto, reports_to_protos
+from agent.server.tls_diagnosis import diagnose_tls
 from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 from trimast.model.addresses import host_in
 from trimast.model.agent_link import (
@@ -42,6 +44,7 @@ FIRST_HEARTBEAT_S: Final = 5.0
 BACKOFF_INITIAL_MS: Final = 50
 BACKOFF_MAX_MS: Final = 2_000
 NO_LEADER_LOG_INTERVAL_S: Final = 10.0
+TLS_LOG_INTERVAL_S: Final = 60.0
 
 _Call = grpc.aio.StreamStreamCall[agent_link_pb2.AgentMessage, agent_link_pb2.MasterMessage]
 
@@ -95,6 +98,7 @@ class MasterLink:
         self._outbox: _Outbox | None = None
         self._task: asyncio.Task[None] | None = None
         self._failures = 0
+        self._quiet_until_s = 0.0
         self.leader_host = ""
         """The host of the most recently dialed leader."""
 
@@ -172,7 +176,17 @@ class MasterLink:
             try:
                 return await self._finder.find(NO_LEADER_LOG_INTERVAL_S, epoch_min=epoch_min)
             except NoLeader as error:
-                log.warning("no_leader_found", reason=str(error))
+                await self._log_no_leader(error)
+
+    async def _log_no_leader(self, error: NoLeader) -> None:
+        if time.monotonic() < self._quiet_until_s:
+            return
+        failure = await diagnose_tls(self._finder.failing, self._finder.identity)
+        if failure is None:
+            log.warning("no_leader_found", reason=str(error))
+            return
+        self._quiet_until_s = time.monotonic() + TLS_LOG_INTERVAL_S
+        log.error("tls_failed", master=failure.master, cause=failure.cause, remedy=failure.remedy)
 
     async def _watch_for_new_leader(
         self, link_id: LinkId, heartbeats: Heartbeats, leader: LeaderAddress

@@ -82,7 +82,5 @@ def recover(arguments: tuple[str, ...]) -> None:
 
 
 def exec_module(module: str, arguments: tuple[str, ...]) -> NoReturn:
-    # Only the CLI suppresses gRPC's log messages; servers keep them.
-    kept = {name: text for name, text in os.environ.items() if name != "GRPC_VERBOSITY"}
     command = [*module_command(module), *arguments]
-    os.execve(sys.executable, command, child_environment(kept))
+    os.execve(sys.executable, command, child_environment(os.environ))

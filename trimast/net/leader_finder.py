@@ -150,6 +150,11 @@ class LeaderFinder:
         """All masters known so far."""
         return tuple(self._known)
 
+    @property
+    def failing(self) -> list[str]:
+        """The masters that could not be reached when they were last queried."""
+        return [a for a, last in self._responses.items() if last.kind is ResponseKind.FAILS]
+
     def no_leader(self) -> NoLeader:
         """Return a `NoLeader` error with each master's last response, in a stable order."""
         addresses = dict.fromkeys([*self._known, *self._responses])

@@ -13,6 +13,9 @@ import sys
 from types import ModuleType
 from typing import cast
 
+# gRPC writes a line in its own format for each failed connection. Set the variable to see them.
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+
 # None makes Python report that there is no such module.
 sys.modules.setdefault("rich", cast(ModuleType, None))
 

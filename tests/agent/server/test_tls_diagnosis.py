@@ -1,0 +1,62 @@
+import asyncio
+import ssl
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from agent.server.tls_diagnosis import diagnose_tls
+from trimast.auth.authority import Authority
+from trimast.auth.identity_directory import write_identity
+from trimast.auth.own_identity import OwnIdentity
+from trimast.model.identity import Identity, IdentityKind
+
+NOW = datetime.now(UTC)
+OURS, OTHER = (Authority.create("blue", now=NOW, days=9) for _ in range(2))
+
+
+def identity(
+    directory: Path, kind: IdentityKind, issuer: Authority, trusts: Authority
+) -> OwnIdentity:
+    issued = issuer.issue(Identity("blue", kind, "x"), now=NOW, days=1)
+    write_identity(
+        directory / kind,
+        authorities_pem=trusts.certificate_pem,
+        certificate_pem=issued.certificate_pem,
+        key_pem=issued.key_pem,
+    )
+    return OwnIdentity(directory / kind)
+
+
+async def cause_of(agent: OwnIdentity | None, context: ssl.SSLContext | None) -> str | None:
+    def greet(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"the settings of HTTP/2")
+        writer.close()
+
+    async with await asyncio.start_server(greet, "127.0.0.1", 0, ssl=context) as server:
+        port = server.sockets[0].getsockname()[1]
+        failure = await diagnose_tls(["127.0.0.1:1", f"127.0.0.1:{port}"], agent)
+    return None if failure is None else failure.cause
+
+
+@pytest.mark.parametrize(
+    ("issuer", "trusts", "cause"),
+    [
+        (OURS, OURS, "None"),
+        (OURS, OTHER, "this agent rejects the master's certificate"),
+        (OTHER, OURS, "the master rejects this agent's certificate"),
+        (None, OURS, "this agent has none"),
+    ],
+)
+def test_the_side_that_rejects_is_named(
+    tmp_path: Path, issuer: Authority | None, trusts: Authority, cause: str
+) -> None:
+    master = identity(tmp_path, IdentityKind.MASTER, OURS, OURS)
+    agent = None if issuer is None else identity(tmp_path, IdentityKind.AGENT, issuer, trusts)
+    assert cause in str(asyncio.run(cause_of(agent, master.server_context())))
+
+
+def test_a_master_without_tls_is_named(tmp_path: Path) -> None:
+    agent = identity(tmp_path, IdentityKind.AGENT, OURS, OURS)
+    assert asyncio.run(cause_of(agent, None)) == "the master does not use TLS"
+    assert asyncio.run(cause_of(None, None)) is None
