@@ -169,7 +169,9 @@ class RunningAgent:
             work_dir.fetcher,
             fetch_rules(config),
             FetchMetrics(registry),
-            lambda sha256: read_content({a: finder.channel(a) for a in finder.addresses}, sha256),
+            lambda sha256: read_content(
+                lambda: {a: finder.channel(a) for a in finder.addresses}, sha256
+            ),
         )
         self._volumes = Volumes(work_dir.volumes, self.submit)
         self._containerizer = LauncherContainerizer(

@@ -17,7 +17,8 @@ from master.api.backups import (
     add_backup_metrics,
 )
 from master.api.cluster_service import ClusterService
-from master.api.content_service import ContentService, sync_content_periodically
+from master.api.content_replicator import ContentReplicator
+from master.api.content_service import ContentService
 from master.api.content_store import ContentStore
 from master.api.drills import DrillRoutes
 from master.api.job_requests import JobRequests, JobWaiters
@@ -139,8 +140,6 @@ async def run_master(config: MasterConfig) -> None:
         on_fatal=_abort_on_log_failure,
         observer=metrics,
     )
-    # Set this after the start, so that restoring the master's own snapshot does not trigger it.
-    registry_log.replaced = lambda index: access.record_snapshot(index, wall_ms())
     access.revoked = replicated_log.close_revoked_sessions
     access.knows_all_masters = lambda: leadership.leader is not None
     directory = PeerDirectory(
@@ -215,7 +214,24 @@ async def run_master(config: MasterConfig) -> None:
         2 * config.disk_reserve_bytes,
         lambda: registry_log.state.jobs.records,
     )
-    content_pb2_grpc.add_ContentServicer_to_server(ContentService(content, prometheus), server)
+    replicator = ContentReplicator(
+        content,
+        lambda: registry_log.state.jobs.records,
+        directory,
+        replicated_log.status,
+        prometheus,
+    )
+    registry_log.observers.append(replicator.on_applied)
+
+    def on_snapshot_installed(index: int) -> None:
+        access.record_snapshot(index, wall_ms())
+        replicator.on_snapshot_installed()
+
+    # Set this after the start, so that restoring the master's own snapshot does not trigger it.
+    registry_log.replaced = on_snapshot_installed
+    content_pb2_grpc.add_ContentServicer_to_server(
+        ContentService(content, prometheus, replicator.may_get), server
+    )
     jobs_pb2_grpc.add_JobsServicer_to_server(JobService(leader_check, job_requests, waits), server)
     agent_link_pb2_grpc.add_AgentLinkServicer_to_server(
         AgentService(leader_check, links, limits.idle_agents), server
@@ -236,7 +252,7 @@ async def run_master(config: MasterConfig) -> None:
         JoinRoutes(
             leader_check, operator_requests, access.signer, lambda: registry_log.state.access
         ).mount(app)
-    add_health_routes(app, leader_check, registry_log)
+    add_health_routes(app, leader_check, registry_log, replicator.validate_complete)
     add_openapi_route(app)
     JobRoutes(leader_check, job_requests, waits).mount(app)
     supervision = Supervision(config.supervisor, own_id, config.local_dir)
@@ -311,11 +327,7 @@ async def run_master(config: MasterConfig) -> None:
         background_tasks = [
             start_critical_task(transfer_when_partitioned(leader_check)),
             start_critical_task(access.run(leadership.submit)),
-            start_critical_task(
-                sync_content_periodically(
-                    content, lambda: registry_log.state.jobs.records, directory
-                )
-            ),
+            start_critical_task(replicator.run()),
         ]
         if config.identity is not None:
             background_tasks.append(

@@ -114,7 +114,7 @@ async def mounted() -> set[str]:
         Throttle(),
         CallForwarder(leader_check, nobody, Throttle(), prometheus),
     ).mount(app)
-    add_health_routes(app, leader_check, nobody)
+    add_health_routes(app, leader_check, nobody, nobody)
     paths = {resource.canonical for resource in app.router.resources()}
     return {
         path

@@ -28,6 +28,7 @@ from trimast.auth.call_limits import is_limited, usable_limit
 from trimast.auth.principal import Principal
 from trimast.model.command import STORED_FILE_URI
 from trimast.model.ids import JobName
+from trimast.model.jobs.info import JobInfo
 from trimast.net.content import CONTENT_BYTES_MAX, PIECE_BYTES
 
 ALL_BYTES_MAX: Final = 1024 * 1024 * 1024
@@ -90,9 +91,14 @@ async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReference
 def content_of(job: JobRecord) -> Iterator[str]:
     """Yield the SHA-256 of each stored file that the job may need."""
     for info in (job.info, *([] if job.good is None else [job.good.info])):
-        for uri in info.template.command.uris:
-            if uri.source == STORED_FILE_URI and uri.checksum is not None:
-                yield uri.checksum[1]
+        yield from files_of(info)
+
+
+def files_of(job: JobInfo) -> Iterator[str]:
+    """Yield the SHA-256 of each stored file of a job."""
+    for uri in job.template.command.uris:
+        if uri.source == STORED_FILE_URI and uri.checksum is not None:
+            yield uri.checksum[1]
 
 
 UNUSED_MAX_S: Final = 3600.0
@@ -136,6 +142,7 @@ class ContentStore:
         self._counts = 0
         self._counting = asyncio.Lock()  # No upload completes while this is held.
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        _sync_directory(directory.parent)
         for partial_path in directory.glob(".*"):  # Partial uploads left by a crash.
             partial_path.unlink()
         self.held_bytes = self._count_bytes()
@@ -175,7 +182,11 @@ class ContentStore:
         finally:
             self._uploading[user] -= size
             os.close(file)
+        await asyncio.to_thread(_sync_directory, self._directory)
         return digest.hexdigest()
+
+    def has(self, sha256: str) -> bool:
+        return (self._directory / sha256).exists()
 
     async def read(self, sha256: str, offset: int = 0) -> AsyncIterator[bytes]:
         """Yield the file's chunks from `offset`, or raise FileNotFoundError."""
@@ -301,6 +312,14 @@ class ContentStore:
                 (self._directory / name).unlink()
                 removed += size
         return removed
+
+
+def _sync_directory(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def _mib(size: int) -> str:

@@ -1,5 +1,6 @@
 """Serves the liveness probe `GET /health` and the readiness probe `GET /ready`."""
 
+from collections.abc import Callable
 from typing import Final
 
 from aiohttp import web
@@ -15,14 +16,18 @@ ENTRIES_BEHIND_MAX: Final = 1_000
 
 
 def add_health_routes(
-    app: web.Application, leader_check: LeaderCheck, registry_log: RegistryLog
+    app: web.Application,
+    leader_check: LeaderCheck,
+    registry_log: RegistryLog,
+    validate_files: Callable[[], str | None],
 ) -> None:
     """Add the `/health` and `/ready` routes.
 
     `/health` returns 200 as long as the process serves requests, on followers too.
 
-    `/ready` returns 503 until this master counts towards the quorum. A rolling update that did not
-    wait for it would stop the second of three masters while the first is still catching up.
+    `/ready` returns 503 until this master votes and has all state, including the files of jobs.
+    A rolling update that did not wait for it would stop the second of three masters while the first
+    is still catching up.
     """
 
     async def health(_request: web.Request) -> web.Response:
@@ -47,6 +52,7 @@ def add_health_routes(
         replicated_log = leader_check.replicated_log
         status = replicated_log.status()
         error = validate_ready(status, is_voter=replicated_log.membership().is_voter)
+        error = error or validate_files()
         if error is not None:
             return json_error(503, error)
         return web.json_response({"id": status.replica_id, "leader": status.leader_id})

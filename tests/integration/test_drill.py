@@ -61,6 +61,7 @@ def test_an_operator_drills_the_cluster_of_the_login(tmp_path: Path) -> None:
         with cluster.begin("drill", "kill-leader", "--yes", "--times", "100") as endless:
             assert until(lambda: cluster.run("audit").count("drill: kill") > 1)
             endless.send_signal(signal.SIGINT)
+            endless.communicate()
         assert endless.returncode == 130
         assert json.loads(cluster.run("jobs", "--completed", "--json")) == []
         assert until(lambda: "unreachable" not in cluster.run("masters"))

@@ -1,7 +1,7 @@
 """Uploads job files to the masters, and downloads them."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from typing import Final
 
 import grpc
@@ -15,7 +15,8 @@ CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
 """The maximum size of one file."""
 OTHERS_S: Final = 0.2
 """How long to wait for the other masters once a majority has a file. They fetch it later."""
-ROUNDS: Final = 20
+NOT_COPIED_YET: Final = grpc.StatusCode.FAILED_PRECONDITION
+DENIALS_MAX: Final = 20
 ROUND_S: Final = 0.5
 
 
@@ -25,6 +26,10 @@ class ContentRefused(Exception):
 
 class ContentMissing(Exception):
     """No master has the file."""
+
+
+class ContentUnavailable(Exception):
+    """The file cannot be read now, but perhaps later."""
 
 
 async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> str:
@@ -80,37 +85,76 @@ def _pieces(data: bytes) -> Iterator[content_pb2.ContentChunk]:
 
 
 async def read_content(
-    masters: Mapping[str, grpc.aio.Channel], sha256: str, *, rounds: int = ROUNDS
+    masters: Callable[[], Mapping[str, grpc.aio.Channel]], sha256: str
 ) -> AsyncIterator[bytes]:
-    """Read a file from any master. If one fails in the middle, the next one continues.
+    """Read a file from any master, and wait as long as one may still provide it.
+
+    If a master fails in the middle, the next one continues.
 
     Args:
-        masters: channels, by name.
-        rounds: how often to ask all of them while some cannot be reached.
+        masters: Returns the current channels, by name.
 
     Raises:
-        ContentMissing
+        ContentMissing: The masters that respond are sure that none of them will get the file.
     """
-    offset = 0
-    errors: dict[str, str] = {}
-    for _ in range(rounds):
-        are_sure = True
+    download, denials = _Download(sha256), 0
+    while True:
+        async for data in download.ask(masters()):
+            yield data
+        if download.is_complete:
+            return
+        # A master that has just fallen behind denies a file, too, but not for long.
+        codes = download.codes
+        is_denied = grpc.StatusCode.NOT_FOUND in codes and NOT_COPIED_YET not in codes
+        denials = denials + 1 if is_denied else 0
+        if codes == {grpc.StatusCode.NOT_FOUND} or denials >= DENIALS_MAX:
+            raise ContentMissing(f"no master has it: {download}")
+        await asyncio.sleep(ROUND_S)
+
+
+async def copy_content(
+    masters: Mapping[str, grpc.aio.Channel], sha256: str
+) -> AsyncIterator[bytes]:
+    """Read a file for another master, asking each of these masters once.
+
+    Raises:
+        ContentMissing: All have responded, and none has the file.
+        ContentUnavailable: A master that has not responded may have it.
+    """
+    download = _Download(sha256)
+    async for data in download.ask(masters):
+        yield data
+    if not download.is_complete:
+        is_lost = download.codes <= {grpc.StatusCode.NOT_FOUND, NOT_COPIED_YET}
+        raise (ContentMissing if is_lost else ContentUnavailable)(str(download))
+
+
+class _Download:
+    """The progress of reading one file, and the errors of the latest round."""
+
+    def __init__(self, sha256: str) -> None:
+        self._sha256 = sha256
+        self._offset = 0
+        self._errors: dict[str, str] = {}
+        self.codes: set[grpc.StatusCode] = set()
+        self.is_complete = False
+
+    def __str__(self) -> str:
+        return "; ".join(f"{name}: {message}" for name, message in self._errors.items())
+
+    async def ask(self, masters: Mapping[str, grpc.aio.Channel]) -> AsyncIterator[bytes]:
+        """Yield the rest of the file, as far as these masters provide it."""
+        self._errors, self.codes = {}, set()
         for name, channel in masters.items():
-            request = content_pb2.GetContentRequest(sha256=sha256, offset=offset)
+            request = content_pb2.GetContentRequest(sha256=self._sha256, offset=self._offset)
             try:
                 async for piece in content_pb2_grpc.ContentStub(channel).Get(request):
-                    offset += len(piece.data)
+                    self._offset += len(piece.data)
                     yield piece.data
             except grpc.aio.AioRpcError as error:
-                errors[name] = error.details() or error.code().name
-                are_sure &= error.code() is grpc.StatusCode.NOT_FOUND
+                is_away = error.code() is grpc.StatusCode.UNAVAILABLE
+                self._errors[name] = "it cannot be reached" if is_away else str(error.details())
+                self.codes.add(error.code())
             else:
+                self.is_complete = True
                 return
-        if are_sure:
-            break
-        await asyncio.sleep(ROUND_S)
-    raise ContentMissing(f"no master has it: {'; '.join(_shown(errors))}")
-
-
-def _shown(errors: Mapping[str, str]) -> Iterable[str]:
-    return (f"{name}: {message}" for name, message in errors.items())

@@ -88,9 +88,16 @@ class Fetcher:
         uri = uris[0]
         tree = SandboxTree(sandbox, owner)
         try:
-            async with asyncio.timeout(self._rules.timeout_ms / 1000):
-                for uri in uris:
+            left_s = self._rules.timeout_ms / 1000
+            for uri in uris:
+                if uri.source == STORED_FILE_URI:
+                    # The task is not to blame while the masters are away, so it has no timeout.
                     await self._fetch(uri, tree)
+                    continue
+                began_s = time.monotonic()
+                async with asyncio.timeout(left_s):
+                    await self._fetch(uri, tree)
+                left_s -= time.monotonic() - began_s
         except FetchFailed as error:
             raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error}") from None
         except TimeoutError:

@@ -217,7 +217,7 @@ MONITORING: Final[Mapping[str, Mapping[str, Operation]]] = {
     "/ready": {
         "get": _operation(
             "getReady",
-            "Readiness probe. Succeeds once this master is a voter and has caught up.",
+            "Readiness probe. Succeeds once this master is a voter and has all state.",
             _json(reference("Ready")),
             503,
         )

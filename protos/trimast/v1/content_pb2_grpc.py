@@ -58,7 +58,7 @@ class ContentServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Get(self, request, context):
-        """NOT_FOUND if this master does not have it.
+        """NOT_FOUND if this master does not have it, or FAILED_PRECONDITION if it may still get it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -19,7 +19,7 @@ class ContentStub:
     RESOURCE_EXHAUSTED means that the file is too large, or that there is no space.
     """
     Get: _aio.UnaryStreamMultiCallable[_content_pb2.GetContentRequest, _content_pb2.ContentChunk]
-    """NOT_FOUND if this master does not have it."""
+    """NOT_FOUND if this master does not have it, or FAILED_PRECONDITION if it may still get it."""
 
 class ContentServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -38,6 +38,6 @@ class ContentServicer(metaclass=_abc_1.ABCMeta):
         request: _content_pb2.GetContentRequest,
         context: _aio.ServicerContext[_content_pb2.GetContentRequest, _abc.AsyncIterator[_content_pb2.ContentChunk]],
     ) -> _abc.AsyncIterator[_content_pb2.ContentChunk]:
-        """NOT_FOUND if this master does not have it."""
+        """NOT_FOUND if this master does not have it, or FAILED_PRECONDITION if it may still get it."""
 
 def add_ContentServicer_to_server(servicer: ContentServicer, server: _aio.Server) -> None: ...

@@ -11,17 +11,22 @@ import grpc.aio
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.api.content_service import ContentService, sync_content
+from master.api.content_replicator import ContentReplicator
+from master.api.content_service import ContentService
 from master.api.content_store import ContentStore
-from master.registry.jobs.submission import JobAction
+from master.registry.command import Entry
+from master.registry.jobs.submission import JobAction, SubmitJob
 from master.server.peers import MasterAddress, PeerDirectory
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, content_pb2_grpc
 from replication.membership import BLANK
+from replication.replicated_log import LogStatus
 from tests.master.job_cluster import JobCluster
 from trimast.model.ids import MasterId
 from trimast.net.content import ContentMissing, ContentRefused, read_content, store_content
 from trimast.net.leader_finder import LeaderFinder
 
+M2 = MasterId("m2")
+STATUS = LogStatus("m2", "m1", False, 1, 1, 1, 1, 0, 0, 1)
 DATA = b"x" * 3_000_000
 
 
@@ -70,9 +75,11 @@ def test_a_file_is_on_a_majority_and_is_read_from_any_master(tmp_path: Path) -> 
             sha256 = uri.removeprefix("trimast:#sha256=")
             assert sha256 == hashlib.sha256(DATA).hexdigest()
             channels = {name: finder.channel(addresses[name]) for name in ("m3", "m2")}
-            assert b"".join([piece async for piece in read_content(channels, sha256)]) == DATA
-            with pytest.raises(ContentMissing, match="removed after its job finished"):
-                [piece async for piece in read_content(channels, "0" * 64, rounds=1)]
+            assert (
+                b"".join([piece async for piece in read_content(lambda: channels, sha256)]) == DATA
+            )
+            with pytest.raises(ContentMissing, match="does not have the file"):
+                [piece async for piece in read_content(lambda: {"m2": channels["m2"]}, "0" * 64)]
             addresses["m2"] = "127.0.0.1:1"
             with pytest.raises(ContentRefused, match="too few masters"):
                 await store_content(finder, DATA, 10)
@@ -89,18 +96,53 @@ def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
             await finder.close()
             jobs = JobCluster()
             name = jobs.submit(uris=[{"value": uri, "output_file": "data"}])
-            named = {MasterId("m1"): addresses["m1"], MasterId("m2"): "127.0.0.1:1"}
-            directory = PeerDirectory(
-                MasterId("m2"),
-                {master: MasterAddress("", grpc, "") for master, grpc in named.items()},
-                lambda: BLANK,
-            )
-            store = ContentStore(tmp_path / "new", 0)
-            await sync_content(store, jobs.registry.jobs.records, directory)
-            assert store.held_bytes == len(DATA)
+
+            def new_master(name: str, peer: str) -> tuple[ContentStore, ContentReplicator]:
+                named = {MasterId("m1"): MasterAddress("", peer, ""), M2: MasterAddress("", "", "")}
+                directory = PeerDirectory(M2, named, lambda: BLANK)
+                store, records = ContentStore(tmp_path / name, 0), jobs.registry.jobs.records
+                return store, ContentReplicator(
+                    store, lambda: records, directory, lambda: STATUS, CollectorRegistry()
+                )
+
+            store, replicator = new_master("new", addresses["m1"])
+            assert "has not checked" in str(replicator.validate_complete())
+            await replicator.sync()
+            assert (store.held_bytes, replicator.validate_complete()) == (len(DATA), None)
+
+            _, alone = new_master("alone", "127.0.0.1:1")
+            await alone.sync()
+            assert "lacks 1 file" in str(alone.validate_complete())
+            assert alone.may_get(uri[-64:])
             jobs.order(name, JobAction.CANCEL)
-            other = ContentStore(tmp_path / "other", 0)
-            await sync_content(other, jobs.registry.jobs.records, directory)
-            assert other.held_bytes == 0
+            await alone.sync()
+            assert alone.validate_complete() is None
+
+            # A new job is noticed at once. If no master has its file, waiting cannot help.
+            lost = jobs.submit(
+                name="lost", uris=[{"value": uri[:-64] + "0" * 64, "output_file": "data"}]
+            )
+            replicator.on_applied(Entry(1, 0, SubmitJob(jobs.registry.jobs.records[lost].info)))
+            assert "lacks 1 file" in str(replicator.validate_complete())
+            await replicator.sync()
+            assert replicator.validate_complete() is None
+
+    asyncio.run(story())
+
+
+def test_a_reader_waits_while_the_masters_are_away(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.net.content.ROUND_S", 0)
+    monkeypatch.setattr("trimast.net.content.DENIALS_MAX", 1)
+
+    async def story() -> None:
+        async with masters(tmp_path, 1) as (addresses, _):
+            finder = LeaderFinder([addresses["m1"]], random=Random(0))
+            uri = await store_content(finder, DATA, 10)
+            rounds = iter(["127.0.0.1:1"] * 3 + [addresses["m1"]])
+            chunks = read_content(lambda: {"m1": finder.channel(next(rounds))}, uri[-64:])
+            assert b"".join([chunk async for chunk in chunks]) == DATA
+            await finder.close()
 
     asyncio.run(story())

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace as changed
 from random import Random
 from typing import Final
@@ -15,18 +15,29 @@ from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, LeaderMissing
 from trimast.cli.leader import connect_to_leader
 from trimast.net.failover import LEADERS_MAX, Failure, failure_of
+from trimast.net.http_peer import detail_in
 from trimast.net.leader_finder import LeaderFinder, NoLeader
 
 RETRY_S: Final = 0.2
+READY_POLL_S: Final = 0.05
+READY_TIMEOUT_S: Final = 2.0
 
 
 async def change_membership(
-    request: cluster_pb2.ChangeMembersRequest, masters: Masters, retry_timeout_s: float
+    request: cluster_pb2.ChangeMembersRequest,
+    masters: Masters,
+    retry_timeout_s: float,
+    *,
+    own_id: str = "",
 ) -> cluster_pb2.ListMembersReply:
     """Change the membership, retrying the idempotent request after a leader change.
 
     The change may take minutes and outlive several leaders. Only a leader that fails before
     reporting progress may have crashed because of the request; see `submit_to_leader`.
+
+    Args:
+        own_id: A new master on this machine. The caller waits until it is ready, since its
+            advertised address may be unreachable from here.
     """
     end_s = time.monotonic() + retry_timeout_s
     failures_without_progress = 0
@@ -36,6 +47,8 @@ async def change_membership(
             done = await _request_once(request, masters, printed)
             addresses = tuple(member.grpc for member in done.members)
             await _prove_quorum(changed(masters, addresses=addresses), end_s)
+            others = [member for member in request.add if member.id != own_id]
+            await _wait_until_ready(masters, others, end_s)
             return done
         except grpc.aio.AioRpcError as error:
             if failure_of(error) is Failure.ANSWERED or time.monotonic() >= end_s:
@@ -85,6 +98,27 @@ async def _prove_quorum(masters: Masters, end_s: float) -> None:
             await asyncio.sleep(RETRY_S)
     finally:
         await finder.close()
+
+
+async def _wait_until_ready(
+    masters: Masters, added: Iterable[cluster_pb2.Member], end_s: float
+) -> None:
+    """Wait until the new members have all state, since only then may an old one fail."""
+    for member in added:
+        while error := await asyncio.to_thread(validate_ready, masters, member.http):
+            if time.monotonic() >= end_s:
+                raise Failed(f"the change was made, but {member.id} is not ready yet: {error}")
+            await asyncio.sleep(READY_POLL_S)
+
+
+def validate_ready(masters: Masters, http: str) -> str | None:
+    """Return why the master at this address is not ready, or None. It blocks."""
+    try:
+        with masters.master_at(http).connect(READY_TIMEOUT_S) as connection:
+            response = connection.ask("GET", "/ready", timeout_s=READY_TIMEOUT_S)
+    except (OSError, ValueError) as error:
+        return f"{http} does not respond: {error}"
+    return None if response.status == 200 else detail_in(response.body)
 
 
 def _progress_text(learners: Sequence[cluster_pb2.Learner]) -> str:

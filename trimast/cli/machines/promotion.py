@@ -12,12 +12,11 @@ from protos.trimast.v1 import access_pb2, cluster_pb2, cluster_pb2_grpc
 from trimast.auth.identity_directory import masters_in
 from trimast.cli.auth.audit import fetch_members
 from trimast.cli.auth.requests import change_access, show_access
-from trimast.cli.cluster.member_changes import change_membership
+from trimast.cli.cluster.member_changes import change_membership, validate_ready
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import Endpoint, Machine
 from trimast.model.identity import IdentityKind
-from trimast.net.http_peer import detail_in
 from trimast.net.leader_finder import LeaderFinder
 
 CHANGE_TIMEOUT_S: Final = 120.0
@@ -81,7 +80,7 @@ async def _promote(masters: Masters, own: cluster_pb2.Member, replaced: str) -> 
     elif own.id not in voting:
         raise InvalidUsage(f"{replaced} is not one of the masters {', '.join(sorted(voting))}")
     if request.add:
-        await change_membership(request, masters, CHANGE_TIMEOUT_S)
+        await change_membership(request, masters, CHANGE_TIMEOUT_S, own_id=own.id)
     return True
 
 
@@ -94,13 +93,11 @@ def _for_odd_number(
 
 async def _validate_in_service(masters: Masters, own: cluster_pb2.Member, http: str) -> str | None:
     """Return why this master does not count towards the quorum at its address, or None."""
+    if error_text := validate_ready(masters, http):
+        return error_text
     try:
-        with masters.master_at(http).connect(RESPONSE_TIMEOUT_S) as connection:
-            response = connection.ask("GET", "/ready", timeout_s=RESPONSE_TIMEOUT_S)
-        if response.status != 200:
-            return detail_in(response.body)
         member = (await fetch_members(masters)).get(own.id)
-    except (OSError, ValueError, grpc.aio.AioRpcError) as error:
+    except grpc.aio.AioRpcError as error:
         return str(error)
     return None if member and member.raft == own.raft else f"the leader does not know {own.raft}"
 

@@ -1,20 +1,37 @@
 """`trimast master add`, `remove`, `replace` and `list`."""
 
 import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
 
-NEW = "10.0.0.4:5053/10.0.0.4:5052/10.0.0.4:5050"
+
+@asynccontextmanager
+async def new_master() -> AsyncIterator[str]:
+    """Yield the addresses of a master that is ready at the second probe, and require that probe."""
+    statuses = [200, 503]
+
+    async def ready(_request: web.Request) -> web.Response:
+        return web.json_response({}, status=statuses.pop())
+
+    app = web.Application()
+    app.router.add_get("/ready", ready)
+    async with TestServer(app) as server:
+        yield f"10.0.0.4:5053/10.0.0.4:5052/127.0.0.1:{server.port}"
+    assert not statuses
 
 
 def test_progress_is_shown_while_a_master_is_added() -> None:
     async def story() -> None:
-        async with FakeMaster() as master:
-            result = await trimast("master", "add", f"m4={NEW}", "--master", master.address)
-            assert master.cluster.members["m4"] == NEW
+        async with FakeMaster() as master, new_master() as new:
+            result = await trimast("master", "add", f"m4={new}", "--master", master.address)
+            assert master.cluster.members["m4"] == new
         assert result.code == 0
         assert result.out == "the masters are m1, m2, m4 (configuration 2)\n"
         assert "m4 is 7 entries behind" in result.err
@@ -33,9 +50,9 @@ def test_a_removed_master_can_be_switched_off_afterwards() -> None:
 
 def test_a_master_can_be_replaced_in_one_step() -> None:
     async def story() -> None:
-        async with FakeMaster() as master:
+        async with FakeMaster() as master, new_master() as new:
             result = await trimast(
-                "master", "replace", "m2", f"m3={NEW}", "--json", "--master", master.address
+                "master", "replace", "m2", f"m3={new}", "--json", "--master", master.address
             )
         assert json.loads(result.out) == {"configuration": 2, "members": ["m1", "m3"]}
 

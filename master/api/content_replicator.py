@@ -1,0 +1,151 @@
+"""Copies the files that unfinished jobs need to this master, and removes the other files."""
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Final
+
+import structlog
+from prometheus_client import CollectorRegistry, Gauge
+
+from master.api.content_store import ContentStore, NoSpace, files_of, find_references
+from master.registry.command import Entry
+from master.registry.jobs.records import JobRecord
+from master.registry.jobs.submission import SubmitJob
+from master.server.peers import PeerDirectory
+from replication.replicated_log import LogStatus
+from trimast.model.ids import JobName
+from trimast.net.content import ContentMissing, ContentUnavailable, copy_content
+from trimast.net.grpc_channel import open_channel
+
+log = structlog.get_logger()
+
+SCAN_INTERVAL_S: Final = 60.0
+RETRY_INTERVAL_S: Final = 1.0
+POLL_S: Final = 0.05
+
+
+class ContentReplicator:
+    """Keeps the content store complete. A master is not ready while it lacks a file.
+
+    A file is missing if this master is new, or was down or slow during the upload.
+    """
+
+    def __init__(
+        self,
+        store: ContentStore,
+        jobs: Callable[[], Mapping[JobName, JobRecord]],
+        directory: PeerDirectory,
+        status: Callable[[], LogStatus],
+        registry: CollectorRegistry,
+    ) -> None:
+        self._store = store
+        self._jobs = jobs
+        self._directory = directory
+        self._status = status
+        self._missing: dict[str, str] = {}
+        """The last error of each file that is still to be copied."""
+        self._is_scanned = False
+        self._is_watching = False
+        self._snapshots = 0
+        self._wake = asyncio.Event()
+        Gauge(
+            "trimast_master_content_missing_files",
+            "Files of unfinished jobs that this master still has to copy. It is not ready before.",
+            registry=registry,
+        ).set_function(lambda: len(self._missing))
+
+    def validate_complete(self) -> str | None:
+        """Return what this master lacks, or None if it has every file that any master has."""
+        if not self._is_scanned:
+            return "this master has not checked the files of jobs yet"
+        if not self._missing:
+            return None
+        sha256, error = next(iter(self._missing.items()))
+        count = "1 file" if len(self._missing) == 1 else f"{len(self._missing)} files"
+        return f"this master lacks {count} of unfinished jobs, such as {sha256[:12]}: {error}"
+
+    def may_get(self, sha256: str) -> bool:
+        """Return whether a file that this master lacks may still arrive."""
+        return not self._is_scanned or sha256 in self._missing or not self._status().leader_id
+
+    def on_applied(self, entry: Entry) -> None:
+        if isinstance(entry.command, SubmitJob) and self._is_watching:
+            for sha256 in files_of(entry.command.info):
+                if not self._store.has(sha256):
+                    self._missing.setdefault(sha256, "it is being copied")
+                    self._wake.set()
+
+    def on_snapshot_installed(self) -> None:
+        self._snapshots += 1
+        self._is_scanned = False
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Copy and remove files until cancelled."""
+        collect_at_s = time.monotonic() + SCAN_INTERVAL_S
+        while True:
+            if not self._is_scanned:
+                await self._catch_up()
+            self._wake.clear()
+            is_due = time.monotonic() >= collect_at_s
+            if is_due:
+                collect_at_s = time.monotonic() + SCAN_INTERVAL_S
+            try:
+                await self.sync(collect=is_due)
+            except OSError as error:
+                log.warning("content_sync_failed", error=str(error))
+            # Each scan visits all jobs, so they must not follow each other without a pause.
+            await asyncio.sleep(RETRY_INTERVAL_S)
+            if self._is_scanned and not self._missing:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(collect_at_s - time.monotonic()):
+                        await self._wake.wait()
+
+    async def sync(self, *, collect: bool = False) -> None:
+        """Scan the jobs, and try once to copy each missing file. Raises OSError."""
+        # From here on `on_applied` reports new jobs, so that none falls between two scans.
+        snapshots, before = self._snapshots, set(self._missing)
+        self._is_watching = True
+        needed = (await find_references(self._jobs())).owners
+        missing = await asyncio.to_thread(self._store.missing, needed)
+        for sha256 in before.difference(missing):
+            del self._missing[sha256]
+        for sha256 in missing:
+            self._missing.setdefault(sha256, "it is being copied")
+        self._is_scanned = snapshots == self._snapshots
+        for sha256 in missing:
+            await self._copy(sha256)
+        if collect and self._is_scanned:
+            await asyncio.to_thread(self._store.collect, needed)
+
+    async def _catch_up(self) -> None:
+        """Wait until this master knows every job that was submitted before it met a leader."""
+        target = 0
+        while not target or self._status().applied_index < target:
+            target = target or self._status().leader_commit_index
+            await asyncio.sleep(POLL_S)
+
+    async def _copy(self, sha256: str) -> None:
+        directory = self._directory
+        others = {
+            str(master_id): open_channel(master.grpc, directory.identity)
+            for master_id, master in directory.masters.items()
+            if master_id != directory.own_id
+        }
+        try:
+            if await self._store.put(copy_content(others, sha256)) != sha256:
+                raise ContentUnavailable("the copy of another master is corrupt")
+        except ContentMissing:
+            # Waiting cannot help, and must not keep all masters from being ready.
+            log.error("content_lost", sha256=sha256, remedy="submit its job again")
+        except (ContentUnavailable, NoSpace, OSError) as error:
+            if self._missing[sha256] != str(error):
+                log.warning("content_copy_failed", sha256=sha256, error=str(error))
+            self._missing[sha256] = str(error)
+            return
+        finally:
+            for channel in others.values():
+                await channel.close()
+        del self._missing[sha256]
