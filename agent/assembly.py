@@ -328,8 +328,10 @@ class RunningAgent:
         self._runner.stop()
         for task in self._background_tasks:
             task.cancel()
-        await self._link.stop()
         stopping = self._state.stopping
+        if stopping is not None and not stopping.end_tasks:
+            await self._link.say_goodbye()
+        await self._link.stop()
         await self._containerizer.close(end=stopping is not None and stopping.end_tasks)
         await self._fetcher.close()
         self._volumes.close()

@@ -101,6 +101,7 @@ class EffectPerformer:
                 | agent_link.DiskSpace()
                 | agent_link.BrokenGpus()
                 | agent_link.Pong()
+                | agent_link.Goodbye()
                 | agent_link.MessageFromExecutor()
                 | agent_link.ExecutorExited()
                 | agent_link.VolumesDestroyed()

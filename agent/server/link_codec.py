@@ -34,6 +34,7 @@ from trimast.model.agent_link import (
     BrokenGpus,
     DiskSpace,
     ExecutorExited,
+    Goodbye,
     Hello,
     Inventory,
     KeepVolumes,
@@ -106,6 +107,8 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
         case VolumesDestroyed():
             for volumes in in_batches(map(held_volume_to_proto, message.volumes)):
                 yield pb.AgentMessage(volumes_destroyed=pb.VolumesDestroyed(volumes=volumes))
+        case Goodbye():
+            yield pb.AgentMessage(goodbye=pb.Goodbye())
         case Pong():
             yield pb.AgentMessage(pong=pb.Pong())
         case DiskSpace():

@@ -19,6 +19,7 @@ from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 from trimast.model.addresses import host_in
 from trimast.model.agent_link import (
     AgentMessage,
+    Goodbye,
     LinkId,
     MessageFromExecutor,
     StatusReports,
@@ -41,6 +42,7 @@ OUTBOX_MESSAGES_MAX: Final = 1_000
 REPORTS_PER_MESSAGE_MAX: Final = 500
 FIRST_HEARTBEAT_S: Final = 5.0
 """How long a leader may take to welcome the agent before the agent looks for a newer leader."""
+GOODBYE_TIMEOUT_S: Final = 1.0
 BACKOFF_INITIAL_MS: Final = 50
 BACKOFF_MAX_MS: Final = 2_000
 NO_LEADER_LOG_INTERVAL_S: Final = 10.0
@@ -98,6 +100,7 @@ class MasterLink:
         self._outbox: _Outbox | None = None
         self._task: asyncio.Task[None] | None = None
         self._failures = 0
+        self._is_leaving = False
         self._quiet_until_s = 0.0
         self.leader_host = ""
         """The host of the most recently dialed leader."""
@@ -120,6 +123,13 @@ class MasterLink:
             self._outbox.put(message)
         except OverflowError:
             self._on_lost(message.link_id, "the master reads too slowly")
+
+    async def say_goodbye(self) -> None:
+        """Tell the leader that the tasks keep running, and wait until it has closed the link."""
+        if self._outbox is not None and self._task is not None:
+            self._is_leaving = True
+            self._outbox.put(Goodbye(self._link_id))
+            await asyncio.wait([self._task], timeout=GOODBYE_TIMEOUT_S)
 
     async def stop(self) -> None:
         task = self._task
@@ -168,7 +178,7 @@ class MasterLink:
             writer.cancel()
             watcher.cancel()
         # Do not await after this point: `_on_lost` cancels the task that runs this code.
-        if self._outbox is outbox:
+        if self._outbox is outbox and not self._is_leaving:
             self._on_lost(link_id, reason)
 
     async def _find(self, epoch_min: int) -> LeaderAddress:

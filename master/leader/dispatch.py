@@ -5,7 +5,7 @@ from typing import assert_never
 
 from master.leader import events as ev
 from master.leader.agents.capacity import on_broken_gpus, on_disk_pressure_changed
-from master.leader.agents.loss import on_agent_disconnected, on_pong_received
+from master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
 from master.leader.agents.registration import on_agent_connected, on_inventory_received
 from master.leader.agents.reports import on_agent_reported, on_report_acknowledged
 from master.leader.decisions import on_command_decided, on_command_requested
@@ -111,6 +111,8 @@ class Leader:
                 return on_executor_shutdown_requested(state, event, now_ms)
             case agent_link.VolumesDestroyed():
                 return on_volumes_destroyed(state, event, now_ms)
+            case agent_link.Goodbye():
+                return on_goodbye(state, event, now_ms)
             case agent_link.Pong():
                 return on_pong_received(state, event, now_ms)
             case ev.AgentDisconnected():

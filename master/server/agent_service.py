@@ -218,6 +218,8 @@ def event_from_message(
         case "reports":
             reports = message.reports.reports
             return agent_link.StatusReports(link_id, tuple(map(_report_from_proto, reports)))
+        case "goodbye":
+            return agent_link.Goodbye(link_id)
         case "pong":
             return agent_link.Pong(link_id)
         case "hello":

@@ -246,6 +246,12 @@ class Pong(Value):
     link_id: LinkId
 
 
+class Goodbye(Value):
+    """The agent exits in an orderly way and leaves its tasks running, usually for a restart."""
+
+    link_id: LinkId
+
+
 class MessageFromExecutor(Value):
     """Bytes from an executor to its framework. They may be lost."""
 
@@ -278,6 +284,7 @@ AgentMessage = (
     | Inventory
     | StatusReports
     | Pong
+    | Goodbye
     | MessageFromExecutor
     | ExecutorExited
     | VolumesDestroyed

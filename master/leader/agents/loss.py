@@ -27,12 +27,14 @@ from master.registry.agents import MarkAgentUnreachable, RemoveAgent
 from master.registry.outcome import Outcome
 from master.registry.records import AgentState
 from trimast.model.agent import AgentInfo
-from trimast.model.agent_link import Pong
+from trimast.model.agent_link import Goodbye, Pong
 from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
+RESTART_GRACE_MS: Final = 30_000
+"""The time for an orderly restart of an agent, after which `lost_after` begins to count."""
 MARKED_TASKS_MAX: Final = 500
 MARKED_AGENTS_MAX: Final = 50
 LOST_AT_ONCE_MAX: Final = 5
@@ -54,6 +56,16 @@ def on_agent_disconnected(
 ) -> list[LeaderEffect]:
     link = state.agents.links.get(event.link_id)
     return _disconnect(state, link, "its connection was closed", now_ms) if link is not None else []
+
+
+def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEffect]:
+    """Disconnect an agent whose tasks are known to keep running, and give it time to return."""
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        return [CloseAgentLink(event.link_id, "the agent has stopped")]
+    effects = _disconnect(state, link, "it has stopped, and left its tasks running", now_ms)
+    state.jobs.lost_since_ms[link.agent_id] = now_ms + RESTART_GRACE_MS
+    return [*effects, CloseAgentLink(link.link_id, f"{link.agent_id} has stopped")]
 
 
 def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

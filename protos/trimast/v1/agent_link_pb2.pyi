@@ -37,6 +37,7 @@ class AgentMessage(_message.Message):
     VOLUMES_DESTROYED_FIELD_NUMBER: _builtins.int
     DISK_SPACE_FIELD_NUMBER: _builtins.int
     BROKEN_GPUS_FIELD_NUMBER: _builtins.int
+    GOODBYE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
     @_builtins.property
@@ -55,6 +56,8 @@ class AgentMessage(_message.Message):
     def disk_space(self) -> Global___DiskSpace: ...
     @_builtins.property
     def broken_gpus(self) -> Global___BrokenGpus: ...
+    @_builtins.property
+    def goodbye(self) -> Global___Goodbye: ...
     def __init__(
         self,
         *,
@@ -67,12 +70,13 @@ class AgentMessage(_message.Message):
         volumes_destroyed: Global___VolumesDestroyed | None = ...,
         disk_space: Global___DiskSpace | None = ...,
         broken_gpus: Global___BrokenGpus | None = ...,
+        goodbye: Global___Goodbye | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "reports", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "reports", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -884,6 +888,23 @@ class Pong(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Pong: _TypeAlias = Pong  # noqa: Y015
+
+@_typing.final
+class Goodbye(_message.Message):
+    """The agent exits in an orderly way, and leaves its tasks running. The master closes the stream."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Goodbye: _TypeAlias = Goodbye  # noqa: Y015
 
 @_typing.final
 class AgentRejected(_message.Message):

@@ -13,7 +13,7 @@ from master.registry.snapshot import capture
 from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.views.job_rows import explanation
 from tests.master.job_cluster import JobCluster, an_agent
-from trimast.model.agent_link import StatusReports
+from trimast.model.agent_link import Goodbye, StatusReports
 from trimast.model.ids import AgentId
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import TaskState
@@ -165,6 +165,20 @@ def test_08_nothing_is_replaced_while_half_of_the_agents_are_silent() -> None:
     cluster.wait(1_000)
     assert len(cluster.all_running) == 8
     assert cluster.killed == set()
+
+
+@pytest.mark.parametrize(("away_ms", "is_replaced"), [(40_000, False), (46_000, True)])
+def test_an_agent_that_says_goodbye_has_time_to_restart(away_ms: int, is_replaced: bool) -> None:
+    cluster = JobCluster()
+    agent = cluster.connect("a1")
+    cluster.submit(service=True)
+    for other in ("a2", "a3"):
+        cluster.connect(other)
+    cluster.feed(Goodbye(cluster.leader.state.agents.link_of[agent].link_id))
+    cluster.wait(away_ms)
+    cluster.connect("a1")
+    cluster.wait(1_000)
+    assert bool(cluster.killed) is is_replaced
 
 
 def test_instances_on_unreachable_agents_do_not_count_as_running() -> None:
