@@ -8,6 +8,7 @@
   processes start in 60% of the time.
 * Processes do not load the machine's list of certificate authorities, which no test needs: that is
   a tenth of their start.
+* Tests neither see nor change the logins of the user who runs them.
 * Ordinary users learn at the end which tests only root can run.
 """
 
@@ -54,6 +55,11 @@ def installed_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     from tests.wheel import install_wheel  # It imports setuptools, which most tests do not need.
 
     return install_wheel(tmp_path_factory)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def no_logins(tmp_path_factory: pytest.TempPathFactory) -> None:
+    os.environ["TRIMAST_CLUSTERS"] = str(tmp_path_factory.mktemp("logins"))
 
 
 def pytest_configure() -> None:
