@@ -27,21 +27,23 @@ def health(url: str, timeout_s: float) -> None:
     """Exit with 0 if the master or agent at URL is ready; otherwise print why and exit with 1.
 
     URL defaults to 127.0.0.1:5050, the master on this machine. The default path is /ready;
-    URL/health only checks that the process responds. Use https:// if the cluster has certificates,
-    which is the default when TRIMAST_IDENTITY is set, as in a container.
+    URL/health only checks that the process responds. Without a scheme, HTTPS and HTTP are tried.
     """
-    address = _endpoint_url(url)
     # Bypass proxies, which would resolve 127.0.0.1 to themselves.
     opener = build_opener(ProxyHandler({}), HTTPSHandler(context=_unverified_context()))
-    try:
-        with opener.open(address, timeout=timeout_s):
-            click.echo("ready")
-    except HTTPError as error:
-        with error:
-            raise Failed(f"not ready: {_reason(error)}") from None
-    except (HTTPException, OSError) as error:
-        reason = error.reason if isinstance(error, URLError) else error
-        raise Failed(f"no response from {address}: {reason}") from None
+    *_, last = addresses = _endpoint_urls(url)
+    for address in addresses:
+        try:
+            with opener.open(address, timeout=timeout_s):
+                click.echo("ready")
+                return
+        except HTTPError as error:
+            with error:
+                raise Failed(f"not ready: {_reason(error)}") from None
+        except (HTTPException, OSError) as error:
+            reason = error.reason if isinstance(error, URLError) else error
+            if address == last or isinstance(reason, ConnectionRefusedError | TimeoutError):
+                raise Failed(f"no response from {address}: {reason}") from None
 
 
 def _unverified_context() -> ssl.SSLContext:
@@ -52,16 +54,19 @@ def _unverified_context() -> ssl.SSLContext:
     return context
 
 
-def _endpoint_url(url: str) -> str:
-    scheme = "https" if os.environ.get(IDENTITY_VARIABLE) else "http"
+def _endpoint_urls(url: str) -> list[str]:
+    """Return the URLs to try, the more likely one first."""
+    schemes = ("https", "http") if os.environ.get(IDENTITY_VARIABLE) else ("http", "https")
     wrong = InvalidUsage(f"{url} is not a valid address (example: {MASTER})")
     try:
-        parts = urlsplit(url if "://" in url else f"{scheme}://{url}")
+        parts = urlsplit(url if "://" in url else f"//{url}")
     except ValueError:
         raise wrong from None
-    if parts.scheme not in {"http", "https"} or not parts.netloc:
+    if parts.scheme not in {"", *schemes} or not parts.netloc:
         raise wrong
-    return parts._replace(path="/ready" if parts.path in {"", "/"} else parts.path).geturl()
+    path = "/ready" if parts.path in {"", "/"} else parts.path
+    chosen = [parts.scheme] if parts.scheme else schemes
+    return [parts._replace(scheme=scheme, path=path).geturl() for scheme in chosen]
 
 
 def _reason(error: HTTPError) -> str:
