@@ -46,7 +46,7 @@ from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.addresses import join_host_port, local_host
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.http_server import HttpServer, add_recent_log_route, new_application
 from trimast.net.leader_finder import LeaderFinder
 from trimast.net.metrics import add_metrics_route, new_registry
 from trimast.net.open_files import http_connections_max
@@ -220,7 +220,9 @@ class RunningAgent:
         )
 
         app = new_application()
-        add_metrics_route(app, registry)
+        identity = self._access.identity
+        add_metrics_route(app, registry, dict if identity is None else identity.expiry_times)
+        add_recent_log_route(app)
         executor_api = add_routes(
             app,
             self._state,

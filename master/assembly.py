@@ -3,6 +3,7 @@
 import asyncio
 import signal
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import structlog
@@ -25,6 +26,7 @@ from master.api.job_requests import JobRequests, JobWaiters
 from master.api.job_routes import JobRoutes
 from master.api.job_service import JobService
 from master.api.openapi.operations import add_openapi_route
+from master.api.status_routes import StatusRoutes
 from master.api.web.routes import WebEndpoints, is_from_web_ui
 from master.auth.guard import MasterAccess
 from master.auth.interceptor import CallLimits, check_open_files
@@ -42,11 +44,11 @@ from master.mesos.scheduler_codec import StreamEffect
 from master.mesos.scheduler_service import SchedulerService
 from master.mesos.zookeeper import LeaderPublisher
 from master.metrics.counters import MasterMetrics
-from master.metrics.gauges import StateCollector
+from master.metrics.gauges import QuorumCollector, StateCollector
 from master.recovery.archive import CONTENT_DIRECTORY
 from master.server.agent_service import AgentService
 from master.server.failover_recorder import FailoverRecorder
-from master.server.health import add_health_routes
+from master.server.health import CONTACT_AGO_MAX_MS, MasterHealth, add_health_routes
 from master.server.leader_changes import LeaderChanges
 from master.server.leader_check import LeaderCheck, transfer_before_shutdown
 from master.server.leadership import Leadership
@@ -73,7 +75,12 @@ from trimast.model.addresses import join_host_port
 from trimast.model.agent_link import Order
 from trimast.model.ids import MasterId
 from trimast.net.grpc_server import new_grpc_server
-from trimast.net.http_server import CONNECTIONS_MAX, HttpServer, new_application
+from trimast.net.http_server import (
+    CONNECTIONS_MAX,
+    HttpServer,
+    add_recent_log_route,
+    new_application,
+)
 from trimast.net.metrics import add_metrics_route, new_registry
 from trimast.net.open_files import raise_open_files_limit, share_open_files
 from trimast.net.origin_checks import CrossSiteGuard, HostNames
@@ -89,8 +96,6 @@ STOP_GRACE_S: Final = 0.5
 TRANSFER_TIMEOUT_S: Final = 1.0
 """How long a leader that is shutting down waits for its leadership transfer."""
 
-PEER_CONTACT_MAX_MS: Final = 2_000
-"""The web UI shows a master as connected if it has responded to the leader within this time."""
 LOOP_WATCH_S: Final = 0.1
 OBJECTS_PER_TASK: Final = 16
 """The estimated number of objects per task that Python's garbage collector tracks."""
@@ -239,20 +244,24 @@ async def run_master(config: MasterConfig) -> None:
     scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(
         SchedulerService(leader_check, streams, metrics.called, limits.idle_frameworks), server
     )
+    health = MasterHealth(leader_check, replicated_log.peers, replicator.validate_complete)
+    prometheus.register(QuorumCollector(own_id, health.members))
     app = new_application()
     access.guard(app)
     names = HostNames(config.host, config.host_names, known=directory.host_names)
     CrossSiteGuard(
         names, config.jsonp_origins, lambda request: is_from_web_ui(request, directory)
     ).mount(app)
-    add_metrics_route(app, prometheus)
+    certificates = partial(_certificate_expiry_times, access, replicated_log)
+    add_metrics_route(app, prometheus, certificates)
+    add_recent_log_route(app)
     if access.identity is not None:
         from master.auth.join import JoinRoutes  # See `master/auth/guard.py`.
 
         JoinRoutes(
             leader_check, operator_requests, access.signer, lambda: registry_log.state.access
         ).mount(app)
-    add_health_routes(app, leader_check, registry_log, replicator.validate_complete)
+    add_health_routes(app, health, registry_log)
     add_openapi_route(app)
     JobRoutes(leader_check, job_requests, waits).mount(app)
     supervision = Supervision(config.supervisor, own_id, config.local_dir)
@@ -265,10 +274,11 @@ async def run_master(config: MasterConfig) -> None:
         replicated_log.peers,
     ).mount(app)
     BackupRoutes(
-        config, registry_log.state, leader_check, operator_requests, access.unknown_identities
+        registry_log.state, leader_check, operator_requests, access.unknown_identities
     ).mount(app)
     addresses = AddressReader(registry_log.state, replicated_log)
     ServiceRoutes(addresses).mount(app)
+    StatusRoutes(config, leader_check, health, addresses, certificates).mount(app)
     WebEndpoints(
         config.cluster,
         leader_check,
@@ -277,7 +287,7 @@ async def run_master(config: MasterConfig) -> None:
         connected=lambda: [
             peer.replica_id
             for peer in replicated_log.peers()
-            if peer.connected and (peer.contact_ago_ms or 0) < PEER_CONTACT_MAX_MS
+            if peer.connected and (peer.contact_ago_ms or 0) < CONTACT_AGO_MAX_MS
         ],
         local_dir=config.local_dir,
         identity=access.identity,
@@ -372,12 +382,18 @@ def _add_collector(
     prometheus.register(
         StateCollector(
             log_status=replicated_log.status,
-            certificate_expires_in_s=replicated_log.certificate_expires_in_s,
             peers=replicated_log.peers,
             registry=registry_log.state,
             leader=lambda: _leader_of(leadership),
         )
     )
+
+
+def _certificate_expiry_times(access: MasterAccess, replicated_log: RaftLog) -> dict[str, float]:
+    if access.identity is not None:
+        return access.identity.expiry_times()
+    expires_in_s = replicated_log.certificate_expires_in_s()  # Only the Raft port may have TLS.
+    return {} if expires_in_s is None else {"own": wall_ms() / 1000 + expires_in_s}
 
 
 def _leader_of(leadership: Leadership) -> LeaderState | None:

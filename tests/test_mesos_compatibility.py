@@ -19,7 +19,7 @@ from master.mesos.routes import MesosEndpoints
 from master.mesos.scheduler_codec import event_from_call
 from master.metrics.counters import MasterMetrics
 from master.registry.state import RegistryState
-from master.server.health import add_health_routes
+from master.server.health import MasterHealth, add_health_routes
 from master.server.leader_check import LeaderCheck
 from master.server.operator_requests import OperatorRequests
 from master.server.peers import MasterAddress, PeerDirectory
@@ -114,7 +114,7 @@ async def mounted() -> set[str]:
         Throttle(),
         CallForwarder(leader_check, nobody, Throttle(), prometheus),
     ).mount(app)
-    add_health_routes(app, leader_check, nobody, nobody)
+    add_health_routes(app, MasterHealth(leader_check, list, nobody), nobody)
     paths = {resource.canonical for resource in app.router.resources()}
     return {
         path

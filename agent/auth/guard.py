@@ -23,6 +23,7 @@ from trimast.auth.local_users import LocalUsers
 from trimast.model.access import FULL_ACCESS, NO_RULES, AccessRules, Grant, Verb
 from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
+from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.http_server import json_error
 
 if TYPE_CHECKING:  # Agents without a certificate save 4 MiB if they do not import `cryptography`.
@@ -114,7 +115,7 @@ AGENT_ROUTES: Final = Routes(
         ("/api/v1(/.*)?", "", Verb.VIEW),
         ("/(state|flags|help|metrics|containers|monitor|system|logging)(/.*)?", "", Verb.VIEW),
         ("/usage/.*|/isolation", "GET HEAD", Verb.VIEW),
-        ("/audit(/check)?", "GET HEAD", Verb.OPERATE),
+        (f"/audit(/check)?|{RECENT_LOG_PATH}", "GET HEAD", Verb.OPERATE),
     ]
 )
 

@@ -24,8 +24,8 @@ from trimast.model.agent import AgentInfo
 from trimast.model.attributes import attributes_from_text
 from trimast.model.ids import LaunchId
 from trimast.model.resource_syntax import resources_from_text
-from trimast.model.version import VERSION
 from trimast.process import clock
+from trimast.process.build import build_version
 from trimast.process.gpus import detect_gpus
 
 
@@ -76,7 +76,7 @@ def build_agent_info(config: AgentConfig, work_dir: WorkDir) -> AgentInfo:
         resources=resources,
         attributes=attributes_from_text(config.attributes),
         boot_id=boot_id(),
-        version=VERSION,
+        version=build_version(),
     )
 
 

@@ -1,4 +1,4 @@
-"""The HTTP API for the state of backups, the recovery key, and the hold after a restore."""
+"""The HTTP API for the recovery key and for the hold after a restore."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
@@ -9,7 +9,6 @@ from aiohttp import web
 
 from master.api.job_requests import JobRefused
 from master.api.job_routes import redirect_to_leader
-from master.config import MasterConfig
 from master.leader.events import CommandRequested
 from master.registry.auth_state import IdentityKey
 from master.registry.backups import HELD_BY_RESTORE, ReleaseHold, SetRecoveryKey
@@ -30,7 +29,7 @@ _Handler = Callable[[web.Request, ActiveLeader], Awaitable[Any]]
 
 
 class BackupRoutes:
-    """The routes `/backups` and `/hold`.
+    """The routes `/backups/key` and `/hold`.
 
     Args:
         unknown_identities: The identities that this master has refused because they are not in the
@@ -39,20 +38,17 @@ class BackupRoutes:
 
     def __init__(
         self,
-        config: MasterConfig,
         registry: RegistryState,
         leader_check: LeaderCheck,
         requests: OperatorRequests,
         unknown_identities: Collection[IdentityKey],
     ) -> None:
-        self._config = config
         self._registry = registry
         self._leader_check = leader_check
         self._requests = requests
         self._unknown_identities = unknown_identities
 
     def mount(self, app: web.Application) -> None:
-        app.router.add_get("/backups", self._show_backups)
         app.router.add_put("/backups/key", self._wrap(self._set_key))
         app.router.add_get("/hold", self._wrap(self._show_hold))
         app.router.add_delete("/hold", self._wrap(self._release))
@@ -70,21 +66,6 @@ class BackupRoutes:
                 return json_error(503, str(lost))
 
         return handle
-
-    async def _show_backups(self, _request: web.Request) -> web.Response:
-        """Respond from this master's registry, so that no leader is needed."""
-        backups, config = self._registry.backups, self._config
-        return web.json_response(
-            {
-                "last_backup_at_ms": backups.made_at_ms,
-                "made_by": backups.made_by,
-                "path": backups.path,
-                "error": backups.error,
-                "interval_ms": config.backup_interval_ms if config.backup_dir else 0,
-                "recipient": backups.recipient,
-                "is_held": self._registry.restore.is_held,
-            }
-        )
 
     async def _set_key(self, request: web.Request, leader: ActiveLeader) -> Any:
         recipient = request.query.get("recipient", "")

@@ -230,7 +230,7 @@ def add_backup_metrics(prometheus: CollectorRegistry, registry: RegistryState) -
     ).set_function(lambda: registry.backups.made_at_ms / 1000)
     Gauge(
         "trimast_master_backup_failing",
-        "1 if the last scheduled backup has failed; GET /backups has the reason.",
+        "1 if the last scheduled backup has failed; `trimast status` has the reason.",
         registry=prometheus,
     ).set_function(lambda: bool(registry.backups.error))
     Gauge(

@@ -17,6 +17,7 @@ from trimast.auth.authority import (
     Seal,
     authority_to_json,
     is_generated,
+    lifetime_days,
     read_authority,
     sealed_authority,
 )
@@ -30,7 +31,7 @@ from trimast.auth.identity_directory import (
 )
 from trimast.auth.intermediate import import_authority
 from trimast.auth.own_identity import OwnIdentity
-from trimast.model.access import AuthorityRecord
+from trimast.model.access import AuthorityRecord, Grant
 from trimast.model.identity import Identity, IdentityKind
 
 log = structlog.get_logger()
@@ -79,7 +80,12 @@ class Signer:
         return AuthorityRecord(*sealed_authority(authority, self._seal))
 
     def certify(
-        self, record: AuthorityRecord, kind: IdentityKind, name: str, request: "SigningRequest"
+        self,
+        record: AuthorityRecord,
+        kind: IdentityKind,
+        name: str,
+        request: "SigningRequest",
+        grant: Grant | None = None,
     ) -> bytes:
         """Return a signed certificate.
 
@@ -87,7 +93,9 @@ class Signer:
         """
         identity = Identity(self._cluster, kind, name)
         authority = self._authority(record)
-        return authority.certify(identity, request.key, now=datetime.now(UTC), days=DAYS[kind])
+        return authority.certify(
+            identity, request.key, now=datetime.now(UTC), days=lifetime_days(kind, grant)
+        )
 
     def _authority(self, record: AuthorityRecord) -> Authority:
         if self._opened is None or self._opened[0] != record:

@@ -43,6 +43,7 @@ from trimast.auth.principal import Principal, Unidentified
 from trimast.model.access import Grant, InitialAccess
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import Refused
+from trimast.model.status import TARGETS_PATH
 from trimast.net.grpc_server import start_grpc_server
 
 if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
@@ -239,7 +240,7 @@ class MasterAccess:
         app.on_startup.append(MASTER_ROUTES.check)
         self.access_log.mount(app)
         if self._identifier is None:
-            restrict_to_local_users(app, self.users)
+            restrict_to_local_users(app, self.users, open_paths=[TARGETS_PATH])
             authenticate(app, self._config.host, self._credentials, self._prometheus)
             return
         passwords = (

@@ -193,14 +193,16 @@ class JoinRoutes:
         access = self._access()
         if self._signer is None or not access.has_authority:
             raise _Refusal(409, "this master cannot sign certificates yet: try again later")
+        grant = access.grant_of(name) if kind is IdentityKind.USER else None
         try:
-            certificate = self._signer.certify(access.authorities[0], kind, name, signing)
+            certificate = self._signer.certify(access.authorities[0], kind, name, signing, grant)
         except NoAuthority as error:
             raise _Refusal(409, f"the authority of the cluster cannot sign: {error}") from None
         masters = self._leader_check.directory.masters
         document = {
             "certificate": certificate.decode("ascii"),
             "authorities": access.authorities_pem.decode("ascii"),
+            "level": "" if grant is None else grant.level,
             "masters": {
                 master_id: {"raft": each.raft, "grpc": each.grpc, "http": each.http}
                 for master_id, each in masters.items()

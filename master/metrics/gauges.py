@@ -5,17 +5,18 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, TypeVar
 
-from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
 from master.leader.state import LeaderState
-from master.registry.jobs.records import JobState
 from master.registry.records import AgentRecord, AgentState, FrameworkState
 from master.registry.state import RegistryState
+from master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
 from master.views.roles import role_rows
 from replication.node.raft_log import PeerStatus
 from replication.replicated_log import LogStatus
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING, Resources
+from trimast.model.status import MemberHealth, failure_tolerance
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.clock import wall_ms
 
@@ -40,13 +41,11 @@ class StateCollector:
         self,
         *,
         log_status: Callable[[], LogStatus],
-        certificate_expires_in_s: Callable[[], float | None],
         peers: Callable[[], Sequence[PeerStatus]],
         registry: RegistryState,
         leader: Callable[[], LeaderState | None],
     ) -> None:
         self._log_status = log_status
-        self._certificate_expires_in_s = certificate_expires_in_s
         self._peers = peers
         self._registry = registry
         self._leader = leader
@@ -114,13 +113,6 @@ class StateCollector:
             if peer.round_trip_ms is not None:
                 trips.add_metric([peer.replica_id], peer.round_trip_ms / 1000)
         yield from (links, contacts, lags, trips)
-        expires_in_s = self._certificate_expires_in_s()
-        if expires_in_s is not None:
-            yield _gauge(
-                "trimast_raft_link_certificate_expiry_timestamp_seconds",
-                "When this master's TLS certificate expires, in seconds since 1970.",
-                wall_ms() / 1000 + expires_in_s,
-            )
 
     def _resources(self, leader: LeaderState | None) -> Iterator[Metric]:
         registry = self._registry
@@ -165,6 +157,35 @@ class StateCollector:
         )
 
 
+class QuorumCollector:
+    """A Prometheus collector for this master's id, and for the quorum as the leader sees it."""
+
+    def __init__(self, own_id: str, members: Callable[[], Sequence[MemberHealth]]) -> None:
+        self._own_id = own_id
+        self._members = members
+
+    def collect(self) -> Iterator[Metric]:
+        yield InfoMetricFamily(
+            "trimast_master", "The id of this master.", value={"master": self._own_id}
+        )
+        members = [each for each in self._members() if each.error is not None]
+        healthy = GaugeMetricFamily(
+            "trimast_master_member_healthy",
+            "1 while a master votes, responds and keeps up. Only the leader reports this.",
+            labels=["master"],
+        )
+        tolerance = GaugeMetricFamily(
+            "trimast_master_failure_tolerance",
+            "How many more masters may fail without losing quorum. Only the leader reports it.",
+        )
+        for each in members:
+            healthy.add_metric([each.id], not each.error)
+        if members:
+            count = sum(not each.error for each in members)
+            tolerance.add_metric([], failure_tolerance(count, len(members)))
+        yield from (healthy, tolerance)
+
+
 def _log_metrics(status: LogStatus) -> Iterator[Metric]:
     behind = max(0, status.leader_commit_index - status.applied_index)
     for name, description, value in (
@@ -180,27 +201,9 @@ def _log_metrics(status: LogStatus) -> Iterator[Metric]:
 
 def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
     """Yield the metrics of unfinished jobs and their instances."""
-    jobs = registry.jobs
-    states: Tally[JobState] = Tally()
-    running = unreachable = waiting = failed_updates = 0
-    first_ms = now_ms = wall_ms()
-    for name, job in jobs.records.items():
-        if name not in jobs.finished:
-            if job.schedule is not None:
-                continue
-            failed_updates += bool(job.update_error)
-            states[jobs.state_of(job)] += 1
-            if not (job.next or job.held or job.info.after):
-                first_ms = min(first_ms, job.submitted_at_ms)
-            away = registry.number_unreachable(name)
-            unreachable += away
-            running += jobs.number_running(name) - away
-            waiting += job.unstarted + jobs.number_idle(name)
-    for state, description in (
-        (JobState.WAITING, "Jobs without a running instance."),
-        (JobState.RUNNING, "Jobs with running instances."),
-    ):
-        yield _gauge(f"trimast_master_jobs_{state}", description, states[state])
+    jobs, summary = registry.jobs, summarize_jobs(registry, wall_ms())
+    yield _gauge("trimast_master_jobs_waiting", "Jobs without a running instance.", summary.waiting)
+    yield _gauge("trimast_master_jobs_running", "Jobs with running instances.", summary.running)
     yield _gauge(
         "trimast_master_job_descriptions_bytes",
         "Memory used by job descriptions. At job_bytes_max, new jobs are refused.",
@@ -216,19 +219,30 @@ def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
         "trimast_master_job_wait_seconds",
         "Longest time that a job has been waiting for its first instance to start. Held "
         "jobs and jobs with dependencies are excluded.",
-        (now_ms - first_ms) / 1000,
+        0 if summary.longest_waiting is None else summary.longest_waiting.waited_ms / 1000,
     )
-    yield _gauge(
-        "trimast_master_job_updates_failed",
-        "Services whose last rolling update failed and was rolled back.",
-        failed_updates,
-    )
-    for state_of_instances, number, description in (
-        ("running", running, "Running instances of jobs."),
-        ("unreachable", unreachable, "Instances of jobs on unreachable agents."),
-        ("waiting", waiting, "Waiting instances of jobs."),
+    for state, number, description in (
+        ("running", summary.instances_running, "Running instances of jobs."),
+        ("unreachable", summary.instances_unreachable, "Instances of jobs on unreachable agents."),
+        ("waiting", summary.instances_waiting, "Waiting instances of jobs."),
     ):
-        yield _gauge(f"trimast_master_job_instances_{state_of_instances}", description, number)
+        yield _gauge(f"trimast_master_job_instances_{state}", description, number)
+    counts = GaugeMetricFamily(
+        "trimast_master_jobs_failing",
+        "Services in a crash loop, cron jobs whose last run failed, and services whose last "
+        "rolling update failed.",
+        labels=["kind"],
+    )
+    for kind, number in summary.failing_counts.items():
+        counts.add_metric([kind], number)
+    named = GaugeMetricFamily(
+        "trimast_master_job_failing",
+        f"1 for each failing job. At most {FAILING_JOBS_MAX} of each kind are named.",
+        labels=["name", "owner", "kind"],
+    )
+    for each in summary.failing:
+        named.add_metric([each.name, each.owner, each.kind], 1)
+    yield from (counts, named)
 
 
 def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterator[Metric]:
@@ -290,10 +304,7 @@ def _agents(agents: Iterable[AgentRecord]) -> Metric:
     description = (
         "Agents in the registry. Drained ones that are not connected are retired, not unreachable."
     )
-    tally = Tally(
-        "retired" if agent.drain and agent.state is AgentState.UNREACHABLE else agent.state.value
-        for agent in agents
-    )
+    tally = Tally("retired" if agent.is_retired else agent.state.value for agent in agents)
     family = GaugeMetricFamily("trimast_master_agents", description, labels=["state"])
     for state in (*AgentState, "retired"):
         family.add_metric([state], tally[state])

@@ -87,6 +87,11 @@ class AgentRecord(Value):
     broken_gpus: tuple[BrokenGpu, ...] = ()
 
     @property
+    def is_retired(self) -> bool:
+        """Whether the agent was drained and has been switched off, so that nobody misses it."""
+        return self.drain is not None and self.state is AgentState.UNREACHABLE
+
+    @property
     def claimed_info(self) -> AgentInfo:
         """The description as the agent sent it."""
         return self.info if self.claimed is None else self.info.with_traits(self.claimed)

@@ -1,25 +1,78 @@
-"""Serves the liveness probe `GET /health` and the readiness probe `GET /ready`."""
+"""Decides which masters are healthy, and serves the probes `GET /health` and `GET /ready`."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Container, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from aiohttp import web
 
 from master.server.leader_check import LeaderCheck
 from master.server.registry_log import RegistryLog
+from replication.node.raft_log import PeerStatus
 from replication.replicated_log import LogStatus
 from trimast.mesos.facts import MASTER
 from trimast.mesos.legacy_routes import add_endpoint
+from trimast.model.ids import MasterId
+from trimast.model.status import MemberHealth
 from trimast.net.http_server import json_error
 
 ENTRIES_BEHIND_MAX: Final = 1_000
+CONTACT_AGO_MAX_MS: Final = 2_000
+"""A follower is unresponsive if it has not acknowledged a message of the leader for this long."""
+
+
+@dataclass(frozen=True, slots=True)
+class MasterHealth:
+    """The health of this master, and that of the other members as this master sees it.
+
+    Attributes:
+        peers: Returns the status of the other masters.
+        validate_files: Returns which files of jobs this master lacks, or None.
+    """
+
+    leader_check: LeaderCheck
+    peers: Callable[[], Sequence[PeerStatus]]
+    validate_files: Callable[[], str | None]
+
+    def validate_ready(self) -> str | None:
+        """Return why this master does not count towards the quorum yet, or None if it does."""
+        replicated_log = self.leader_check.replicated_log
+        is_voter = replicated_log.membership().is_voter
+        return validate_ready(replicated_log.status(), is_voter=is_voter) or self.validate_files()
+
+    def members(self) -> list[MemberHealth]:
+        """Return the members of the quorum. Only a leader knows their health."""
+        directory, replicated_log = self.leader_check.directory, self.leader_check.replicated_log
+        membership, addresses = replicated_log.membership(), directory.masters
+        errors: dict[str, str] = {}
+        if replicated_log.status().leading:
+            errors = {
+                peer.replica_id: validate_follower(peer, membership.learners) or ""
+                for peer in self.peers()
+            }
+            errors[directory.own_id] = ""
+        names = membership.configuration.members or addresses
+        return [
+            MemberHealth(name, addresses[MasterId(name)].http, errors.get(name))
+            for name in sorted(names)
+        ]
+
+
+def validate_follower(peer: PeerStatus, learners: Container[str]) -> str | None:
+    """Return why the leader cannot rely on a follower, or None if it can."""
+    if not peer.connected:
+        return "it is not connected to the leader"
+    if peer.contact_ago_ms is None or peer.contact_ago_ms > CONTACT_AGO_MAX_MS:
+        return "it does not respond to the leader"
+    if peer.replica_id in learners:
+        return "it is copying the log, and does not vote yet"
+    if (peer.lag_entries or 0) > ENTRIES_BEHIND_MAX:
+        return f"it is {peer.lag_entries} log entries behind"
+    return None
 
 
 def add_health_routes(
-    app: web.Application,
-    leader_check: LeaderCheck,
-    registry_log: RegistryLog,
-    validate_files: Callable[[], str | None],
+    app: web.Application, master_health: MasterHealth, registry_log: RegistryLog
 ) -> None:
     """Add the `/health` and `/ready` routes.
 
@@ -29,6 +82,7 @@ def add_health_routes(
     A rolling update that did not wait for it would stop the second of three masters while the first
     is still catching up.
     """
+    leader_check = master_health.leader_check
 
     async def health(_request: web.Request) -> web.Response:
         status = leader_check.replicated_log.status()
@@ -49,12 +103,10 @@ def add_health_routes(
         )
 
     async def ready(_request: web.Request) -> web.Response:
-        replicated_log = leader_check.replicated_log
-        status = replicated_log.status()
-        error = validate_ready(status, is_voter=replicated_log.membership().is_voter)
-        error = error or validate_files()
+        error = master_health.validate_ready()
         if error is not None:
             return json_error(503, error)
+        status = leader_check.replicated_log.status()
         return web.json_response({"id": status.replica_id, "leader": status.leader_id})
 
     add_endpoint(app, MASTER, "/health", health)

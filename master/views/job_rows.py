@@ -23,11 +23,13 @@ from master.registry.jobs.reports import is_awaited
 from master.registry.ownership import owner_of_framework, owner_of_job
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
+from master.views.job_health import find_failure
 from master.views.service_addresses import InstanceAddress
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, task_id_of
+from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.ports import ports_in
 from trimast.model.resources import Resources
+from trimast.model.status import FailureKind
 from trimast.model.task import TaskInfo
 
 INSTANCES_SHOWN: Final = 100
@@ -41,7 +43,7 @@ class JobRow:
         running: The number of running instances, excluding unreachable ones.
         unreachable: The number of instances on unreachable agents. They may still be running.
         waiting: The number of instances that have no result and are not running.
-        why: The reason for a hold, a cancellation or a failed update, or a cron job's schedule.
+        why: The reason for a hold, a cancellation or repeated failures, or a cron job's schedule.
         outdated: The number of instances that run another version.
         is_held: Whether the job starts no instances until it is released.
     """
@@ -109,7 +111,7 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
         failed=job.number_failed,
         priority=info.priority,
         role=info.role,
-        why=job.cancelled or job.held or job.update_error or _describe_schedule(info),
+        why=_describe_state(registry, job),
         index=job.index,
         owner=job.owner,
         submitted_at_ms=job.submitted_at_ms,
@@ -121,8 +123,11 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
     )
 
 
-def _describe_schedule(job: JobInfo) -> str:
-    return f"runs at {job.cron.schedule} ({job.cron.time_zone})" if job.cron is not None else ""
+def _describe_state(registry: RegistryState, job: JobRecord) -> str:
+    failure, cron = find_failure(registry, job, now_ms=None), job.info.cron
+    schedule = "" if cron is None else f"runs at {cron.schedule} ({cron.time_zone})"
+    reasons = (schedule, "" if failure is None else failure.reason)
+    return job.cancelled or job.held or "; ".join(filter(None, reasons))
 
 
 def _number_outdated(registry: RegistryState, job: JobRecord) -> int:
@@ -215,11 +220,16 @@ def explanation(state: LeaderState, job: JobRecord) -> list[str]:
     jobs, name = state.registry.jobs, job.info.name
     if job.schedule is not None:
         next_run_ms = state.jobs.next_run_ms.get(name, 0)
-        return list(explain_cron_job(job, job.schedule, next_run_ms))
-    rooms = rooms_for(state, job.info)
-    retrying = len(jobs.waiting.get(name, ()))
-    running, queue = jobs.number_running(name), _queue_before(state, job)
-    return list(explain(job, running, retrying, rooms, queue, partial(holder_of, state)))
+        lines = list(explain_cron_job(job, job.schedule, next_run_ms))
+    else:
+        rooms = rooms_for(state, job.info)
+        retrying = len(jobs.waiting.get(name, ()))
+        running, queue = jobs.number_running(name), _queue_before(state, job)
+        lines = list(explain(job, running, retrying, rooms, queue, partial(holder_of, state)))
+    failure = find_failure(state.registry, job, now_ms=None)
+    if failure is not None and failure.kind is not FailureKind.UPDATE:  # `explain` covers updates.
+        lines.insert(1, f"  {failure.reason}")
+    return lines
 
 
 def has_ended(state: LeaderState, name: JobName) -> bool:
@@ -297,7 +307,8 @@ def _open_row(
     task_id = task_id_of(job.info.name, number, max(instance.attempt, 0))
     task = registry.tasks.get(TaskKey(JOBS, task_id))
     if not instance.is_running or task is None:
-        return InstanceRow(number, task_id, "waiting", AgentId(""))
+        message = instance.last_failure if instance.failures else ""
+        return InstanceRow(number, task_id, "waiting", AgentId(""), message)
     state = "stopping" if instance.stopping else str(registry.state_of(task)).lower()
     if state == "running" and task.info.health_check is not None:
         state = _health_of(task)

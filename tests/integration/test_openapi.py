@@ -65,6 +65,10 @@ def test_answers_have_the_described_form(ask: Ask) -> None:
     ask("GET", "/ready")
     ask("GET", "/drill")
     assert "confirm" in ask("POST", "/drill")["error"]
+    ask("GET", "/v1/status/master")
+    ask("GET", "/v1/status/cluster")
+    for role in ("master", "agent", "other"):
+        ask("GET", f"/v1/prometheus/targets?role={role}", "/v1/prometheus/targets")
     submitted = ask("POST", "/jobs", body=JOB)
     assert submitted == {"name": "described", "has_ended": False, "warnings": []}
     job = "/jobs/{name}"

@@ -16,7 +16,7 @@ from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
 
-CERTIFICATE_EXPIRY = "trimast_raft_link_certificate_expiry_timestamp_seconds"
+CERTIFICATE_EXPIRY = "trimast_certificate_expiry_timestamp_seconds"
 HOSTS = {f"m{number}": f"127.79.{os.getpid() % 250}.{number}" for number in (1, 2, 3)}
 DAY_S = 86_400
 
@@ -88,5 +88,5 @@ def certificate_expiry(cluster: JoinedCluster, host: str) -> float:
     url = f"https://{host}:{directories.MASTER_PORTS['http']}/metrics"
     with urllib.request.urlopen(url, timeout=5, context=context) as response:
         families = text_string_to_metric_families(response.read().decode())
-    [sample] = (s for family in families for s in family.samples if s.name == CERTIFICATE_EXPIRY)
-    return sample.value
+    samples = (s for family in families for s in family.samples if s.name == CERTIFICATE_EXPIRY)
+    return next(each.value for each in samples if each.labels == {"certificate": "own"})

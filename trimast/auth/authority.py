@@ -20,6 +20,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from trimast.auth.certificates import uris_of
 from trimast.auth.identity_directory import AUTHORITY_FILE, SEAL_FILE, TlsFilesRefused
+from trimast.model.access import Grant, Level
 from trimast.model.identity import MEMBER_HOST, Identity, IdentityKind, host_name_of, is_name
 
 CLOCK_SKEW: Final = timedelta(days=2)
@@ -34,6 +35,16 @@ _DNS_NAME: Final = re.compile(r"[a-z0-9-]+(\.[a-z0-9-]+)*")
 
 SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 ExtensionT = TypeVar("ExtensionT", bound=x509.ExtensionType)
+
+
+def lifetime_days(kind: IdentityKind, grant: Grant | None) -> int:
+    """Return the lifetime of a certificate. That of a viewer lasts as long as the authority.
+
+    Viewers are programs such as Prometheus and Traefik, which read certificate files but cannot
+    renew them. Revocation does not depend on expiry: see `IdentityRecord`.
+    """
+    is_viewer = kind is IdentityKind.USER and grant is not None and grant.level is Level.VIEWER
+    return AUTHORITY_DAYS if is_viewer else DAYS[kind]
 
 
 class NoAuthority(ValueError):

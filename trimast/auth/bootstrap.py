@@ -19,11 +19,11 @@ from msgspec import msgpack
 
 from trimast.auth.authority import (
     AUTHORITY_DAYS,
-    DAYS,
     KEY_BYTES,
     Authority,
     Seal,
     authority_to_json,
+    lifetime_days,
     sealed_authority,
 )
 from trimast.auth.certificates import key_digest
@@ -37,7 +37,14 @@ from trimast.auth.identity_directory import (
     write_private,
 )
 from trimast.auth.recovery_key import RecoveryKey, new_recovery_key
-from trimast.model.access import AuthorityRecord, IdentityRecord, InitialAccess, Level, TokenRecord
+from trimast.model.access import (
+    AuthorityRecord,
+    Grant,
+    IdentityRecord,
+    InitialAccess,
+    Level,
+    TokenRecord,
+)
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
 
@@ -58,8 +65,8 @@ def bootstrap_identities(
     Args:
         masters: The directory and the "raft", "grpc" and "http" addresses of each master, by id.
         clients: The directory and level of each user, by name: one administrator, and viewers.
-        days: The lifetime of the user certificates and of the token. With None, users renew their
-            certificates themselves, and the token is not valid.
+        days: The lifetime of the administrator's certificate and of the token. With None, the
+            certificate has the usual lifetime, and the token is not valid.
         authority: The operator's own CA, or None to create one.
         recipient: The public half of the recovery key, or "" to set it later.
 
@@ -74,7 +81,10 @@ def bootstrap_identities(
     identities: list[IdentityRecord] = []
 
     def issue(kind: IdentityKind, name: str, directory: Path, addresses: str = "") -> None:
-        valid_days = days if days and kind is IdentityKind.USER else DAYS[kind]
+        grant = Grant(clients[name][1]) if kind is IdentityKind.USER else None
+        valid_days = lifetime_days(kind, grant)
+        if days and grant is not None and grant.level is Level.ADMIN:
+            valid_days = days
         issued = authority.issue(Identity(cluster, kind, name), now=now, days=valid_days)
         write_identity(
             directory,
@@ -140,7 +150,7 @@ def provision_cluster(
 
     Args:
         masters: the "raft", "grpc" and "http" addresses of each master, by id.
-        days: validity of the join token and of the client certificates.
+        days: validity of the join token and of the administrator's certificate.
         authority: the operator's own CA, or None to create one.
 
     Raises:

@@ -61,6 +61,8 @@ class Enrolled:
     masters: Addresses
     registry_key: bytes
     authority: bytes
+    level: str = ""
+    """The level of a user's permissions; "" for machines and users without permissions."""
 
 
 def load_or_create_key(directory: Path) -> ec.EllipticCurvePrivateKey:
@@ -241,6 +243,7 @@ async def _request_certificate(
             document["masters"],
             bytes.fromhex(document.get("registry_key", "")),
             document.get("authority", "").encode("ascii"),
+            document.get("level", ""),
         )
     except (ValueError, KeyError, TypeError, AttributeError):
         raise CannotEnroll(f"answered {status}: {text[:200]}") from None

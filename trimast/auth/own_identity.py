@@ -9,6 +9,8 @@ from typing import Final
 import grpc
 import structlog
 from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
 from trimast.auth.certificates import CertificateFacts, facts_of, is_issued_by
@@ -58,6 +60,19 @@ class OwnIdentity:
     @property
     def public_key(self) -> CertificatePublicKeyTypes:
         return self._public_key
+
+    @property
+    def private_key(self) -> ec.EllipticCurvePrivateKey:
+        key = serialization.load_pem_private_key(self._key, password=None)
+        assert isinstance(key, ec.EllipticCurvePrivateKey), "`new_key` has created it"
+        return key
+
+    def expiry_times(self) -> dict[str, float]:
+        """Return when the `own` certificate and the `authority` expire, in Unix seconds."""
+        return {
+            "own": self._facts.not_after.timestamp(),
+            "authority": self._authority_not_after.timestamp(),
+        }
 
     def has_names(self, names: Iterable[x509.GeneralName]) -> bool:
         """Return whether the certificate contains all of these alternative names."""
@@ -155,7 +170,7 @@ class OwnIdentity:
             certificate = (self.directory / CERTIFICATE_FILE).read_bytes()
             key = (self.directory / KEY_FILE).read_bytes()
             read = x509.load_pem_x509_certificate(certificate)
-            first = x509.load_pem_x509_certificate(authorities)
+            trusted = x509.load_pem_x509_certificates(authorities)
         except OSError as error:
             raise TlsFilesRefused(f"{error.filename} cannot be read: {error.strerror}") from error
         except ValueError as error:
@@ -173,7 +188,8 @@ class OwnIdentity:
             read.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         )
         self._public_key = read.public_key()
-        self._is_of_signing_authority = is_issued_by(read, first)
+        self._is_of_signing_authority = is_issued_by(read, trusted[0])
+        self._authority_not_after = min(each.not_valid_after_utc for each in trusted)
         self._authorities, self._certificate, self._key = authorities, certificate, key
 
     def is_renewal_due(self, now: datetime | None = None) -> bool:

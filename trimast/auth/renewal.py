@@ -4,11 +4,9 @@ import asyncio
 from typing import Final
 
 import structlog
-from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import ec
 
 from trimast.auth.enrollment import CannotEnroll, renew
-from trimast.auth.identity_directory import KEY_FILE, SEAL_FILE, masters_in, write_identity
+from trimast.auth.identity_directory import SEAL_FILE, masters_in, write_identity
 from trimast.auth.own_identity import OwnIdentity
 
 log = structlog.get_logger()
@@ -38,7 +36,7 @@ async def renew_now(own: OwnIdentity) -> None:
 async def renew_certificate(own: OwnIdentity) -> None:
     """Renew the certificate, or raise CannotEnroll or OSError."""
     addresses = [master["http"] for master in masters_in(own.directory).values()]
-    new = await renew(_key_of(own), own.authorities_pem, addresses)
+    new = await renew(own.private_key, own.authorities_pem, addresses)
     write_identity(
         own.directory,
         authorities_pem=new.authorities_pem,
@@ -47,10 +45,3 @@ async def renew_certificate(own: OwnIdentity) -> None:
         masters=None if (own.directory / SEAL_FILE).exists() else new.masters,
     )
     own.refresh()
-
-
-def _key_of(own: OwnIdentity) -> ec.EllipticCurvePrivateKey:
-    """Load the private key, or raise OSError."""
-    key = serialization.load_pem_private_key((own.directory / KEY_FILE).read_bytes(), password=None)
-    assert isinstance(key, ec.EllipticCurvePrivateKey), "`OwnIdentity` has loaded it"
-    return key

@@ -11,9 +11,11 @@ from aiohttp import web
 
 from trimast.model.addresses import join_host_port
 from trimast.model.listen_policy import REFUSED_BY_BROWSERS
+from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.errors import CannotListen
 from trimast.net.listener import open_listener
 from trimast.net.tls_listener import TlsListener
+from trimast.process.logs import recent_messages
 
 log = structlog.get_logger()
 
@@ -135,6 +137,17 @@ def new_application(*, body_bytes_max: int = BODY_BYTES_MAX) -> web.Application:
     app[BODIES] = BodyBudget()
     app.on_response_prepare.append(_forbid_sniffing)
     return app
+
+
+def add_recent_log_route(app: web.Application) -> None:
+    """Serve the last messages of this process's log, wherever the log itself is written."""
+
+    async def recent_log(_request: web.Request) -> web.Response:
+        return web.Response(
+            body="".join(recent_messages).encode(errors="replace"), content_type="text/plain"
+        )
+
+    app.router.add_get(RECENT_LOG_PATH, recent_log)
 
 
 def json_error(status: int, message: str) -> web.Response:

@@ -1,6 +1,7 @@
 """`GET /metrics`: the metrics of a process in the text format of Prometheus."""
 
-from collections.abc import Awaitable, Callable
+import ssl
+from collections.abc import Awaitable, Callable, Mapping
 from contextvars import ContextVar
 from platform import python_version
 from time import perf_counter, time
@@ -19,7 +20,7 @@ from prometheus_client import (
 )
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 
-from trimast.model.version import VERSION
+from trimast.process.build import build_version
 
 RESPONSE_BUCKETS_S: Final = (0.001, 0.005, 0.025, 0.1, 0.5, 2.5)
 """Histogram buckets for response times. There are few, since each adds a series per endpoint."""
@@ -34,14 +35,36 @@ def new_registry() -> CollectorRegistry:
     registry = CollectorRegistry(auto_describe=True)
     ProcessCollector(registry=registry)
     build = Info("trimast_build", "Versions of this process.", registry=registry)
-    build.info({"version": VERSION, "python": python_version()})
+    build.info({"version": build_version(), "python": python_version()})
     clock = Gauge("trimast_clock_seconds", "Wall clock of this process.", registry=registry)
     clock.set_function(time)
     return registry
 
 
-def add_metrics_route(app: web.Application, registry: CollectorRegistry) -> None:
-    async def metrics(_request: web.Request) -> web.Response:
+def add_metrics_route(
+    app: web.Application,
+    registry: CollectorRegistry,
+    certificates: Callable[[], Mapping[str, float]] = dict,
+) -> None:
+    """Serve the metrics.
+
+    Args:
+        certificates: Returns the expiry time of each certificate, in seconds since the Unix epoch.
+    """
+    expiry = Gauge(
+        "trimast_certificate_expiry_timestamp_seconds",
+        "When a certificate expires: this process's `own`, the cluster's `authority`, or that with "
+        "which the `scraper` has requested these metrics.",
+        ["certificate"],
+        registry=registry,
+    )
+
+    async def metrics(request: web.Request) -> web.Response:
+        expiry.clear()
+        for name, expires_at_s in certificates().items():
+            expiry.labels(name).set(expires_at_s)
+        if presented := request.get_extra_info("peercert"):
+            expiry.labels("scraper").set(ssl.cert_time_to_seconds(presented["notAfter"]))
         # All releases of Prometheus can read this version.
         return web.Response(
             body=generate_latest(registry), headers={"Content-Type": CONTENT_TYPE_PLAIN_0_0_4}

@@ -2,6 +2,7 @@
 
 import logging
 import sys
+from collections import deque
 from collections.abc import Mapping, MutableMapping
 from contextlib import suppress
 from typing import Any, Final, TextIO, cast
@@ -12,6 +13,9 @@ LEVELS: Final = ("debug", "info", "warning", "error")
 
 _QUIET_LIBRARIES: Final = ("asyncio", "aiohttp", "grpc", "pysyncobj")
 """Libraries whose messages below `warning` are dropped, except at level debug."""
+MESSAGE_CHARS_MAX: Final = 4_000
+recent_messages: Final[deque[str]] = deque(maxlen=2_000)
+"""The end of this process's log, for support bundles. Each message ends with a newline."""
 
 
 def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
@@ -56,6 +60,7 @@ class _LossyWriter:
         self._to = to
 
     def write(self, text: str) -> None:
+        recent_messages.append(f"{text[:MESSAGE_CHARS_MAX].rstrip()}\n")
         with suppress(*_UNWRITABLE):
             self._to.write(text)
 

@@ -1,6 +1,7 @@
 """The schemas of the master's responses."""
 
 from collections.abc import Mapping
+from dataclasses import is_dataclass
 from typing import Final
 
 from master.api.openapi.job_description import JOB_SCHEMAS
@@ -14,9 +15,11 @@ from master.api.openapi.schemas import (
     row,
     string,
     string_array,
+    string_map,
 )
 from master.views.job_rows import InstanceRow, JobDetails, JobRow
 from master.views.restore_hold import HoldRow
+from trimast.model import status
 
 ERROR: Final = response_object(error=string("The problem and its remedy."))
 JOB_ROW: Final = row(
@@ -32,7 +35,7 @@ JOB_ROW: Final = row(
         "failed": "Number of instances that have failed.",
         "priority": "Jobs with a higher priority are scheduled first.",
         "role": "The role whose share of the cluster the job uses.",
-        "why": "Why the job is held or cancelled, or when a cron job runs.",
+        "why": "Why the job is held, cancelled or failing, or when a cron job runs.",
         "submitted_at_ms": "Submission time, in milliseconds since the Unix epoch.",
         "ended_at_ms": "Finish time, in milliseconds since the Unix epoch; null if unfinished.",
         "is_service": "Whether the instances are restarted whenever they exit.",
@@ -149,6 +152,7 @@ READY: Final = response_object(id=string("Id of this master."), leader=string("I
 CERTIFICATE: Final = response_object(
     certificate=string("The certificate in PEM format."),
     authorities=string("All trusted certificate authorities in PEM format."),
+    level=string("The level of a user's permissions, or an empty string."),
     masters={
         "type": "object",
         "description": "Addresses of all masters, by id.",
@@ -158,15 +162,6 @@ CERTIFICATE: Final = response_object(
     },
 )
 
-BACKUPS: Final = response_object(
-    last_backup_at_ms=integer("Time of the last complete backup, or 0 if there was none.", 0),
-    made_by=string("The master that made the last backup."),
-    path=string("Its file on that master, or an empty string if a user fetched it."),
-    error=string("Why the last scheduled backup failed, or an empty string."),
-    interval_ms=integer("This master's interval between backups, or 0 if it schedules none.", 0),
-    recipient=string("The public half of the recovery key, or an empty string."),
-    is_held=boolean("Whether work is held after a restore."),
-)
 HOLD: Final = response_object(
     is_held=boolean("Whether work is held after a restore."),
     backup_at_ms=integer("Time of the backup that was restored, or 0.", 0),
@@ -185,7 +180,6 @@ HOLD: Final = response_object(
 )
 
 SCHEMAS: Final[Mapping[str, Schema]] = {
-    "Backups": BACKUPS,
     "Hold": HOLD,
     **JOB_SCHEMAS,
     "Error": ERROR,
@@ -206,6 +200,18 @@ SCHEMAS: Final[Mapping[str, Schema]] = {
     "Explanation": response_object(lines=string_array("A human-readable explanation.")),
     "Roles": response_object(roles={"type": "array", "items": ROLE}),
     "RoleSettings": ROLE_SETTINGS,
+    **{
+        kind.__name__: row(kind)
+        for kind in vars(status).values()
+        if isinstance(kind, type) and is_dataclass(kind)
+    },
+    "Targets": {
+        "type": "array",
+        "items": response_object(
+            targets=string_array("HTTP addresses, as `host:port`."),
+            labels=string_map("The labels `cluster` and `role`."),
+        ),
+    },
     "Health": HEALTH,
     "Ready": READY,
     "Certificate": CERTIFICATE,

@@ -58,6 +58,7 @@ class Instance(Value):
         stopping: Why the masters are stopping the newest task, or None if they are not.
         version: The job's version when the newest task was started.
         is_prefetched: Whether the newest task is waiting on its agent for another one to finish.
+        last_failure: How a service instance last failed. It is relevant while there are `failures`.
     """
 
     attempt: int
@@ -70,6 +71,7 @@ class Instance(Value):
     version: int = 1
     forgiven: int = 0
     is_prefetched: bool = False
+    last_failure: str = ""
 
     @property
     def has_done_its_work(self) -> bool:

@@ -28,6 +28,7 @@ from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
 RESULTS_MAX: Final = 100
+MESSAGE_CHARS_MAX: Final = 300
 
 
 class UpdateInstanceStatuses(JobCommand):
@@ -128,6 +129,8 @@ def _finish_attempt(
         message = update.message or str(update.state)
         failure = Failure(number, attempt, task.agent_id, at_ms, message, _exit_code(update))
         job = fail(job, failure, is_invalid=finished.outcome is AttemptOutcome.INVALID)
+    elif job.info.is_service and step.failures > instance.failures:
+        step = replace(step, last_failure=(update.message or str(update.state))[:MESSAGE_CHARS_MAX])
     is_wanted = not job.cancelled and number < job.info.count
     waiting = step if isinstance(step, Instance) and is_wanted else None
     state.jobs.set_instance(name, number, waiting)

@@ -27,6 +27,7 @@ class JobsState:
         instances: The open instances of each job that has any, by number.
         waiting: The open instances that are waiting for their next attempt.
         prefetched: The open instances that are waiting on their agent for another task to finish.
+        failing: The instances of services that have failed since they last ran well.
         running: How many tasks of a job run on each agent, including replaced ones.
         finished: The names of finished jobs.
         past: The results of jobs that were evicted from `records`, oldest first. Users can still
@@ -42,6 +43,7 @@ class JobsState:
     instances: dict[JobName, dict[int, Instance]] = field(default_factory=dict)
     waiting: dict[JobName, dict[int, None]] = field(default_factory=dict)
     prefetched: dict[JobName, dict[int, None]] = field(default_factory=dict)
+    failing: dict[JobName, dict[int, None]] = field(default_factory=dict)
     running: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
     finished: dict[JobName, None] = field(default_factory=dict)
     dependents: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
@@ -202,6 +204,10 @@ class JobsState:
             self.prefetched.setdefault(job, {})[number] = None
         else:
             drop_key(self.prefetched, job, number)
+        if instance is not None and instance.last_failure and instance.failures:
+            self.failing.setdefault(job, {})[number] = None
+        elif self.failing:
+            drop_key(self.failing, job, number)
 
     def begin(self, instance_id: InstanceId) -> None:
         """Mark a prefetched instance as running."""

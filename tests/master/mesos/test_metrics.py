@@ -31,7 +31,6 @@ def shown(cluster: LedCluster, registry: CollectorRegistry) -> dict[str, float]:
     collector = StateCollector(
         log_status=lambda: STATUS,
         peers=list,
-        certificate_expires_in_s=lambda: None,
         registry=cluster.registry,
         leader=lambda: cluster.leader.state,
     )

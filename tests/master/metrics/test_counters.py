@@ -1,6 +1,5 @@
 """Metrics of the log and of the registry."""
 
-import time
 from typing import NoReturn
 
 from msgspec.structs import replace
@@ -73,7 +72,6 @@ def test_counting_tasks_does_not_loop_over_them() -> None:
     registry.register(
         StateCollector(
             log_status=lambda: status,
-            certificate_expires_in_s=lambda: None,
             peers=list,
             registry=state,
             leader=lambda: None,
@@ -93,7 +91,6 @@ def test_a_drained_agent_that_was_stopped_is_not_missed() -> None:
     registry.register(
         StateCollector(
             log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
-            certificate_expires_in_s=lambda: None,
             peers=list,
             registry=state,
             leader=lambda: None,
@@ -113,7 +110,6 @@ def test_the_largest_share_of_a_client_in_the_jobs_is_shown() -> None:
     registry.register(
         StateCollector(
             log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
-            certificate_expires_in_s=lambda: None,
             peers=list,
             registry=state,
             leader=lambda: None,
@@ -154,7 +150,6 @@ def shown(cluster: LedCluster) -> CollectorRegistry:
     registry.register(
         StateCollector(
             log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
-            certificate_expires_in_s=lambda: None,
             peers=list,
             registry=cluster.registry,
             leader=lambda: cluster.leader.state,
@@ -197,7 +192,6 @@ def test_a_follower_shows_how_much_it_lacks_and_whom_it_reaches() -> None:
             log_status=lambda: LogStatus(
                 "m1", "m2", False, 3, 40, 30, 50, 0, 0, leader_commit_index=100
             ),
-            certificate_expires_in_s=lambda: 60.0,
             peers=lambda: [
                 PeerStatus("m2", "h", 1, True, contact_ago_ms=20, lag_entries=7, round_trip_ms=2.5),
                 PeerStatus("m3", "h", 1, connected=False),
@@ -216,9 +210,6 @@ def test_a_follower_shows_how_much_it_lacks_and_whom_it_reaches() -> None:
     assert value("trimast_log_peer_lag_entries", {"peer": "m2"}) == 7
     assert value("trimast_log_peer_lag_entries", {"peer": "m3"}) is None
     assert value("trimast_raft_link_round_trip_seconds", {"peer": "m2"}) == 0.0025
-    expires_s = value("trimast_raft_link_certificate_expiry_timestamp_seconds")
-    assert expires_s is not None
-    assert 0 < expires_s - time.time() <= 60
 
 
 def test_proposals_are_counted_until_they_are_answered() -> None:

@@ -1,0 +1,112 @@
+"""Finds failing services and cron jobs, and counts the work that runs or waits."""
+
+from collections import Counter
+from itertools import takewhile
+from typing import Final
+
+from master.registry.jobs.lifecycle import HEALTHY_MS
+from master.registry.jobs.records import CronState, Instance, JobRecord, JobState
+from master.registry.state import RegistryState
+from trimast.model.ids import TaskKey
+from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.status import FailingJob, FailureKind, JobSummary, WaitingJob
+
+CRASH_LOOP_FAILURES: Final = 3
+"""A service instance is in a crash loop after this many consecutive failures."""
+FAILING_JOBS_MAX: Final = 20
+"""How many failing jobs of each kind are named. This bounds the number of Prometheus series."""
+
+
+def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
+    """Summarize the unfinished jobs.
+
+    Args:
+        now_ms: The wall clock time.
+    """
+    jobs = registry.jobs
+    states: Counter[JobState] = Counter()
+    running = unreachable = waiting = 0
+    failing: list[FailingJob] = []
+    kinds: Counter[FailureKind] = Counter()
+    longest: WaitingJob | None = None
+    for name, job in jobs.records.items():
+        if name in jobs.finished:
+            continue
+        if failure := find_failure(registry, job, now_ms):
+            kinds[failure.kind] += 1
+            if kinds[failure.kind] <= FAILING_JOBS_MAX:
+                failing.append(failure)
+        if job.schedule is not None:
+            continue
+        states[jobs.state_of(job)] += 1
+        waited_ms = max(0, now_ms - job.submitted_at_ms)
+        could_start = not (job.next or job.held or job.info.after)
+        if could_start and (longest is None or waited_ms > longest.waited_ms):
+            longest = WaitingJob(name, waited_ms)
+        away = registry.number_unreachable(name)
+        unreachable += away
+        running += jobs.number_running(name) - away
+        waiting += job.unstarted + jobs.number_idle(name)
+    return JobSummary(
+        running=states[JobState.RUNNING],
+        waiting=states[JobState.WAITING],
+        instances_running=running,
+        instances_unreachable=unreachable,
+        instances_waiting=waiting,
+        longest_waiting=longest,
+        failing_counts={kind: kinds[kind] for kind in FailureKind},
+        failing=failing,
+    )
+
+
+def find_failure(registry: RegistryState, job: JobRecord, now_ms: int | None) -> FailingJob | None:
+    """Return how a service or a cron job fails, or None if it does not.
+
+    Args:
+        now_ms: The wall clock time. An instance leaves a crash loop when it has run for
+            `HEALTHY_MS`. With None, it leaves the crash loop whenever it runs.
+    """
+    if job.cancelled or job.held:
+        return None
+    if job.schedule is not None:
+        return _find_failed_runs(registry, job, job.schedule)
+    for number in registry.jobs.failing.get(job.info.name, ()):
+        instance = registry.jobs.instances[job.info.name][number]
+        failures = instance.failures - instance.forgiven
+        if failures >= CRASH_LOOP_FAILURES and not _is_stable(
+            registry, job, number, instance, now_ms
+        ):
+            reason = f"crash loop: {failures} consecutive failures; {instance.last_failure}"
+            return FailingJob(
+                job.info.name, job.owner, FailureKind.CRASH_LOOP, reason, job.info.name
+            )
+    if job.update_error:
+        return FailingJob(
+            job.info.name, job.owner, FailureKind.UPDATE, job.update_error, job.info.name
+        )
+    return None
+
+
+def _is_stable(
+    registry: RegistryState, job: JobRecord, number: int, instance: Instance, now_ms: int | None
+) -> bool:
+    task = registry.tasks.get(TaskKey(JOBS, task_id_of(job.info.name, number, instance.attempt)))
+    if task is None or not instance.is_running:
+        return False
+    return now_ms is None or now_ms - task.launched_at_ms >= HEALTHY_MS
+
+
+def _find_failed_runs(
+    registry: RegistryState, job: JobRecord, schedule: CronState
+) -> FailingJob | None:
+    runs = filter(None, map(registry.jobs.records.get, reversed(schedule.runs)))
+    # A cancelled run says nothing about the job, unless it was cancelled because of a failure.
+    decided = (
+        run for run in runs if run.ended_at_ms is not None and (run.failed or not run.cancelled)
+    )
+    failed = list(takewhile(lambda run: run.failed, decided))
+    if not failed:
+        return None
+    count = "the last run" if len(failed) == 1 else f"the last {len(failed)} runs"
+    reason = f"{count} failed; {failed[0].info.name}: {failed[0].failures[-1].message}"
+    return FailingJob(job.info.name, job.owner, FailureKind.CRON, reason, failed[0].info.name)

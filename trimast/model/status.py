@@ -1,0 +1,202 @@
+"""The reports of masters about the health of a cluster, for `trimast status` and for metrics."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+MASTER_STATUS_PATH: Final = "/v1/status/master"
+CLUSTER_STATUS_PATH: Final = "/v1/status/cluster"
+RECENT_LOG_PATH: Final = "/v1/debug/log"
+TARGETS_PATH: Final = "/v1/prometheus/targets"
+
+
+@dataclass(frozen=True, slots=True)
+class MemberHealth:
+    """A member of the quorum.
+
+    Attributes:
+        id: The id of the master.
+        http: Its HTTP address, as `host:port`.
+        error: Why it does not count towards the failure tolerance, or "" if it does. Only the
+            leader knows this, so it is null in the reports of other masters.
+    """
+
+    id: str
+    http: str
+    error: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class MasterStatus:
+    """The report of one master about itself.
+
+    Attributes:
+        id: The id of the master.
+        cluster: The name of its cluster.
+        version: Its release and build.
+        is_leader: Whether it is the leader.
+        leader: The id of the leader that it knows, if any.
+        term: Its Raft term.
+        configuration: The number of the newest set of members that it knows.
+        applied_index: The index of the last log entry that it has applied.
+        is_voter: Whether it may vote. A master with an emptied disk may not.
+        error: Why it is not ready, or "" if it is.
+        is_short_of_space: Whether its disk is too full for the log to grow.
+        clock_ms: Its wall clock, in milliseconds since the Unix epoch.
+        certificates: The expiry time of each certificate, in milliseconds since the Unix epoch.
+        members: The members of the quorum.
+    """
+
+    id: str
+    cluster: str
+    version: str
+    is_leader: bool
+    leader: str | None
+    term: int
+    configuration: int
+    applied_index: int
+    is_voter: bool
+    error: str
+    is_short_of_space: bool
+    clock_ms: int
+    certificates: dict[str, int]
+    members: list[MemberHealth]
+
+
+class FailureKind(StrEnum):
+    CRASH_LOOP = "crash_loop"
+    CRON = "cron"
+    UPDATE = "update"
+
+
+@dataclass(frozen=True, slots=True)
+class FailingJob:
+    """A service or a cron job that needs the attention of its owner.
+
+    Attributes:
+        name: The name of the job.
+        owner: The user who submitted it, or "".
+        kind: A service that keeps crashing, a failed run of a cron job, or a failed rolling update.
+        reason: A description of the last failure.
+        failed_job: The job whose output shows the failure: the same job, or a run of a cron job.
+    """
+
+    name: str
+    owner: str
+    kind: FailureKind
+    reason: str
+    failed_job: str
+
+
+@dataclass(frozen=True, slots=True)
+class WaitingJob:
+    """A job that has not started any instance, although it is not held and has no dependencies.
+
+    Attributes:
+        name: The name of the job.
+        waited_ms: The time since its submission.
+    """
+
+    name: str
+    waited_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class JobSummary:
+    """The unfinished jobs of a cluster.
+
+    Attributes:
+        running: The number of jobs with a running instance.
+        waiting: The number of jobs without a running instance, excluding cron jobs.
+        instances_running: The number of running instances on reachable agents.
+        instances_unreachable: The number of instances on unreachable agents.
+        instances_waiting: The number of instances that have no result and are not running.
+        longest_waiting: The job that has waited longest for its first start, if any.
+        failing_counts: The number of failing jobs of each kind.
+        failing: The 20 oldest failing jobs of each kind.
+    """
+
+    running: int
+    waiting: int
+    instances_running: int
+    instances_unreachable: int
+    instances_waiting: int
+    longest_waiting: WaitingJob | None
+    failing_counts: dict[FailureKind, int]
+    failing: list[FailingJob]
+
+
+@dataclass(frozen=True, slots=True)
+class MissingAgent:
+    """An agent that should be connected, but is not.
+
+    Attributes:
+        id: The id of the agent.
+        hostname: The host name of the agent.
+        state: `disconnected` at first, and `unreachable` after the agent timeout.
+    """
+
+    id: str
+    hostname: str
+    state: str
+
+
+@dataclass(frozen=True, slots=True)
+class AgentSummary:
+    """The agents of a cluster.
+
+    Attributes:
+        states: The number of agents in each state: active, draining, disconnected, unreachable,
+            or retired (drained and switched off).
+        versions: The number of connected agents with each version.
+        missing: Up to 20 disconnected or unreachable agents.
+    """
+
+    states: dict[str, int]
+    versions: dict[str, int]
+    missing: list[MissingAgent]
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSummary:
+    """The backups of a cluster.
+
+    Attributes:
+        made_at_ms: The time of the last complete backup, if there is one.
+        made_by: The master that made it.
+        path: Its file on that master, or "" if a user fetched it.
+        error: Why the last scheduled backup failed, or "".
+        interval_ms: The interval between scheduled backups, if this master schedules any.
+        is_restore_held: Whether the work of a restored cluster waits for its release.
+    """
+
+    made_at_ms: int | None
+    made_by: str
+    path: str
+    error: str
+    interval_ms: int | None
+    is_restore_held: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterSummary:
+    """The agents, work and backups of a cluster, according to the registry of one master.
+
+    Attributes:
+        agents: The agents.
+        jobs: The unfinished jobs.
+        backup: The last backup.
+    """
+
+    agents: AgentSummary
+    jobs: JobSummary
+    backup: BackupSummary
+
+
+def majority_of(members: int) -> int:
+    return members // 2 + 1
+
+
+def failure_tolerance(healthy: int, members: int) -> int:
+    """Return how many more masters may fail before the quorum is lost."""
+    return max(0, healthy - majority_of(members))
