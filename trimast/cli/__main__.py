@@ -21,6 +21,14 @@ INTERRUPTED = 130
 """The exit code of shells for SIGINT: 128 + 2."""
 
 
+def _print_version(context: click.Context, _option: click.Parameter, is_requested: bool) -> None:
+    if is_requested:
+        from trimast.process.build import build_version
+
+        click.echo(f"trimast {build_version()}")
+        context.exit()
+
+
 @click.group(
     cls=LazyGroup,
     commands_by_title={
@@ -56,6 +64,7 @@ INTERRUPTED = 130
             "framework": ("cluster.frameworks:framework", "Remove a framework and its tasks."),
         },
         STATUS: {
+            "status": ("cluster.status:status", "Show whether the cluster is healthy."),
             "jobs": ("job.listing:jobs", "List jobs."),
             "events": ("cluster.events:events", "Stream cluster events."),
             "masters": ("cluster.masters:masters", "List masters: role, term and log position."),
@@ -67,6 +76,7 @@ INTERRUPTED = 130
             "health": ("cluster.health:health", "Check whether a master or an agent is ready."),
         },
         MAINTENANCE: {
+            "debug": ("cluster.debug:debug", "Write a support bundle with logs and metrics."),
             "role": ("cluster.roles:role", "Manage the weights and quotas of roles."),
             "transfer-leader": (
                 "cluster.transfer_leader:transfer_leader",
@@ -103,7 +113,14 @@ INTERRUPTED = 130
     },
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
-@click.version_option(package_name="trimast", message="trimast %(version)s")
+@click.option(
+    "--version",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_version,
+    help="Show the version and exit.",
+)
 def cli() -> None:
     """Trimast runs tasks on a cluster of machines, and keeps them running when its leader fails.
 

@@ -1,0 +1,163 @@
+"""The verdict of `trimast status` for each state of a cluster."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from trimast.cli.cluster.diagnosis import Diagnosis, diagnose
+from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
+from trimast.model.status import (
+    AgentSummary,
+    BackupSummary,
+    ClusterSummary,
+    FailingJob,
+    FailureKind,
+    JobSummary,
+    MasterStatus,
+    MemberHealth,
+    MissingAgent,
+    WaitingJob,
+)
+
+DAY_MS = 86_400_000
+IDS = ("m1", "m2", "m3", "m4", "m5")
+AGENTS = AgentSummary({"active": 3}, {"1+a": 3}, [])
+JOBS = JobSummary(2, 0, 7, 0, 0, None, {}, [])
+BACKUP = BackupSummary(-60_000, "m1", "/backups/prod.backup", "", 3_600_000, False)
+SUMMARY = ClusterSummary(AGENTS, JOBS, BACKUP)
+
+
+def reports(
+    responding: tuple[str, ...] = IDS, leader: str | None = "m1", **errors: str
+) -> dict[str, MasterStatus]:
+    """Return the reports of five masters. `errors` is the leader's view of its followers."""
+    return {
+        name: MasterStatus(
+            id=name,
+            cluster="prod",
+            version="1+a",
+            is_leader=name == leader,
+            leader=leader,
+            term=4,
+            configuration=2,
+            applied_index=100,
+            is_voter=True,
+            error="" if leader else "this master knows no leader",
+            is_short_of_space=False,
+            clock_ms=0,
+            certificates={"own": 60 * DAY_MS, "authority": 3_000 * DAY_MS},
+            members=[
+                MemberHealth(each, f"{each}:5050", errors.get(each, "") if name == leader else None)
+                for each in IDS
+            ],
+        )
+        for name in responding
+    }
+
+
+def with_master(name: str, **fields: Any) -> Diagnosis:
+    found = reports()
+    return diagnose(found | {name: replace(found[name], **fields)}, SUMMARY, 0)
+
+
+def test_a_healthy_cluster_fits_on_one_screen() -> None:
+    diagnosis = diagnose(reports(), SUMMARY, 0)
+    lines = list(format_diagnosis(diagnosis, 0))
+    assert lines[:3] == [
+        "Cluster prod is healthy.",
+        "",
+        "Quorum        5 of 5 masters healthy, failure tolerance 2, leader m1",
+    ]
+    assert lines[-2] == "Last backup   60s ago, /backups/prod.backup on m1"
+    assert lines[-1] == "Certificates  that of master m1 expires in 60d"
+    document = diagnosis_to_json(diagnosis)
+    assert (document["healthy"], document["failure_tolerance"]) == (True, 2)
+    assert document["agents"]["states"] == {"active": 3}
+
+
+def test_each_lost_master_lowers_the_failure_tolerance() -> None:
+    down = "it is not connected to the leader"
+    diagnosis = diagnose(reports(IDS[:3], m4=down, m5=down), SUMMARY, 0)
+    assert (diagnosis.healthy, diagnosis.quorum, diagnosis.failure_tolerance) == (False, True, 0)
+    assert [each.remedy.rpartition(": ")[2] for each in diagnosis.problems] == [
+        "trimast join --replace m4",
+        "trimast join --replace m5",
+    ]
+
+
+def test_a_master_that_only_this_machine_cannot_reach_still_counts() -> None:
+    diagnosis = diagnose(reports(IDS[:4]), SUMMARY, 0)
+    assert diagnosis.failure_tolerance == 2
+    assert ["this machine cannot reach it" in each.problem for each in diagnosis.problems] == [True]
+
+
+def test_a_master_that_was_removed_is_ignored() -> None:
+    found = reports()
+    removed = replace(found["m1"], id="m0", term=9, configuration=1, version="0+old")
+    assert diagnose(found | {"m0": removed}, SUMMARY, 0).healthy
+
+
+def test_without_a_majority_the_missing_masters_are_started() -> None:
+    diagnosis = diagnose(reports(IDS[:2], leader=None), None, 0)
+    assert (diagnosis.quorum, diagnosis.failure_tolerance, diagnosis.leader) == (False, 0, None)
+    assert diagnosis.problems[0].remedy.startswith("start the missing masters")
+    assert len(diagnosis.problems) == 4
+
+
+def test_a_majority_of_emptied_disks_needs_a_recovery() -> None:
+    found = reports(leader=None)
+    for name in IDS[:3]:
+        found[name] = replace(found[name], is_voter=False, configuration=0, term=0, applied_index=0)
+    [problem] = diagnose(found, None, 0).problems
+    assert problem.problem.endswith("m1, m2, m3 lost their data")
+    assert "run on m4: trimast recover" in problem.remedy
+
+
+@pytest.mark.parametrize(
+    ("fields", "tolerance", "problem"),
+    [
+        ({"is_short_of_space": True}, 1, "the disk of master m2 (m2:5050) is nearly full"),
+        ({"error": "it lacks files"}, 1, "master m2 (m2:5050) is not ready: it lacks files"),
+        ({"version": "1+b"}, 2, "the cluster runs 2 versions"),
+        ({"clock_ms": 3_600_000}, 2, "the clock of m2 differs from this machine's by 60m"),
+        ({"certificates": {"own": 3 * DAY_MS}}, 2, "the certificate of master m2 expires in 3d"),
+        ({"certificates": {"authority": -1}}, 2, "the certificate of the authority has expired"),
+    ],
+)
+def test_problems_of_a_master(fields: dict[str, Any], tolerance: int, problem: str) -> None:
+    diagnosis = with_master("m2", **fields)
+    assert [each.problem for each in diagnosis.problems] == [problem]
+    assert diagnosis.failure_tolerance == tolerance
+
+
+def test_problems_of_agents_and_jobs_name_a_command() -> None:
+    missing = [MissingAgent(f"a{n}", "host", "unreachable") for n in range(9)]
+    failing = [FailingJob("report", "ann", FailureKind.CRON, "failed", "report@1")]
+    summary = replace(
+        SUMMARY,
+        agents=replace(AGENTS, states={"unreachable": 9}, missing=missing),
+        jobs=replace(JOBS, failing=failing, longest_waiting=WaitingJob("big", DAY_MS)),
+    )
+    remedies = [each.remedy for each in diagnose(reports(), summary, 0).problems]
+    assert len(remedies) == 6
+    assert remedies[0].endswith("trimast agent remove a0")
+    assert "trimast job logs --stderr report@1" in remedies[4]
+    assert remedies[5] == "trimast explain job big"
+
+
+def test_a_cluster_is_not_healthy_while_its_work_is_unknown() -> None:
+    assert not diagnose(reports(), None, 0).healthy
+
+
+@pytest.mark.parametrize(
+    ("fields", "command"),
+    [
+        ({"made_at_ms": -3 * DAY_MS}, "trimast backup FILE"),
+        ({"error": "the disk is full"}, "trimast backup FILE"),
+        ({"is_restore_held": True}, "trimast hold release"),
+    ],
+)
+def test_problems_of_backups(fields: dict[str, Any], command: str) -> None:
+    [problem] = diagnose(reports(), replace(SUMMARY, backup=replace(BACKUP, **fields)), 0).problems
+    assert problem.remedy.endswith(command)

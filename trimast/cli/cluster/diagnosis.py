@@ -1,0 +1,311 @@
+"""Combines the reports of all masters into a verdict, with a remedy for each problem."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from trimast.cli.output import format_duration
+from trimast.model.status import (
+    BackupSummary,
+    ClusterSummary,
+    FailureKind,
+    MasterStatus,
+    failure_tolerance,
+    majority_of,
+)
+
+# These limits are those of the alerts in alerts.yml.
+BACKUP_AGE_MAX_MS: Final = 2 * 86_400_000
+CERTIFICATE_LEFT_MIN_MS: Final = 14 * 86_400_000
+CLOCK_ERROR_MAX_MS: Final = 30_000
+JOB_WAIT_MAX_MS: Final = 3_600_000
+
+NAMED_MAX: Final = 3
+"""How many agents or jobs with the same problem are named, so that the output fits on a screen."""
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    problem: str
+    remedy: str
+
+
+@dataclass(frozen=True, slots=True)
+class MasterRow:
+    """One member of the quorum.
+
+    Attributes:
+        state: leading, following, no leader, or unreachable (from this machine).
+        healthy: Whether the master counts towards the failure tolerance.
+        version: None if it is unreachable.
+    """
+
+    id: str
+    state: str
+    healthy: bool
+    version: str | None
+    http: str
+
+
+@dataclass(frozen=True, slots=True)
+class CertificateExpiry:
+    name: str
+    expires_at_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Diagnosis:
+    """The health of a cluster.
+
+    Attributes:
+        healthy: Whether there are no problems.
+        quorum: Whether a master leads, which requires a majority.
+        failure_tolerance: How many more masters may fail without losing quorum.
+        versions: The number of reachable masters and connected agents with each version.
+        next_certificate: The certificate of a master or the authority that expires first, or None
+            if the cluster has none.
+        summary: None if no master has a current registry.
+    """
+
+    cluster: str
+    healthy: bool
+    quorum: bool
+    failure_tolerance: int
+    leader: str | None
+    masters: list[MasterRow]
+    versions: dict[str, int]
+    next_certificate: CertificateExpiry | None
+    summary: ClusterSummary | None
+    problems: list[Problem]
+
+
+def best_informed(reports: Mapping[str, MasterStatus]) -> MasterStatus:
+    """Return the report of the leader, or else of the master with the newest state."""
+    return max(
+        reports.values(),
+        key=lambda each: (each.configuration, each.is_leader, each.term, each.applied_index),
+    )
+
+
+def diagnose(
+    reports: Mapping[str, MasterStatus], summary: ClusterSummary | None, now_ms: int
+) -> Diagnosis:
+    """Judge a cluster.
+
+    Args:
+        reports: The reports of all masters that responded, by id; at least one.
+        now_ms: The wall clock time of this machine when they responded.
+    """
+    best = best_informed(reports)
+    members = {each.id: each for each in best.members}
+    reports = {name: report for name, report in reports.items() if name in members}
+    errors = {
+        name: member.error or _validate_master(reports.get(name), is_vouched=member.error == "")
+        for name, member in members.items()
+    }
+    masters = [
+        MasterRow(
+            name,
+            _state_of(report := reports.get(name)),
+            not errors[name],
+            None if report is None else report.version,
+            member.http,
+        )
+        for name, member in members.items()
+    ]
+    versions = Counter(each.version for each in reports.values())
+    versions.update({} if summary is None else summary.agents.versions)
+    certificate = min(_certificates(reports), key=lambda each: each.expires_at_ms, default=None)
+    problems = [
+        *_quorum_problems(best, reports),
+        *_master_problems(masters, errors, reports, has_leader=best.leader is not None),
+        *_clock_problems(reports, now_ms),
+        *_certificate_problems(certificate, now_ms),
+        *_version_problems(versions),
+        *(() if summary is None else _backup_problems(summary.backup, now_ms)),
+        *(() if summary is None else _agent_problems(summary)),
+        *(() if summary is None else _job_problems(summary)),
+    ]
+    if summary is None and not problems:
+        problems.append(Problem("no master reported the agents and jobs", "trimast status"))
+    healthy_masters = sum(each.healthy for each in masters)
+    return Diagnosis(
+        cluster=best.cluster,
+        healthy=not problems,
+        quorum=best.leader is not None,
+        failure_tolerance=failure_tolerance(healthy_masters, len(masters)) if best.leader else 0,
+        leader=best.leader,
+        masters=masters,
+        versions=dict(versions),
+        next_certificate=certificate,
+        summary=summary,
+        problems=problems,
+    )
+
+
+def _validate_master(report: MasterStatus | None, *, is_vouched: bool) -> str:
+    """Return why a master is unhealthy, or "".
+
+    Args:
+        is_vouched: Whether the leader considers it healthy.
+    """
+    if report is None:
+        return "" if is_vouched else "it does not respond"
+    return "its disk is nearly full" if report.is_short_of_space else report.error
+
+
+def _state_of(report: MasterStatus | None) -> str:
+    if report is None:
+        return "unreachable"
+    return "leading" if report.is_leader else "following" if report.leader else "no leader"
+
+
+def _quorum_problems(best: MasterStatus, reports: Mapping[str, MasterStatus]) -> Iterator[Problem]:
+    if best.leader is not None:
+        return
+    needed = majority_of(len(best.members))
+    voters = sorted(name for name, each in reports.items() if each.is_voter)
+    emptied = sorted(reports.keys() - voters)
+    problem = (
+        f"no master leads: {len(voters)} of {len(best.members)} can vote, and quorum is {needed}"
+    )
+    recovery = f"stop all masters, and run on {best.id}: trimast recover plan DATA_DIR"
+    if not best.configuration:
+        yield Problem(
+            "no master that responds has any data",
+            "start the other masters; if all disks are lost: trimast init --restore FILE",
+        )
+    elif len(best.members) - len(emptied) < needed:
+        yield Problem(f"{problem}; {', '.join(emptied)} lost their data", recovery)
+    elif len(voters) < needed:
+        yield Problem(problem, f"start the missing masters; if they are lost for good, {recovery}")
+    else:
+        yield Problem(
+            "no master leads, although a majority runs",
+            "check that the masters reach each other's Raft port, and have free disk space",
+        )
+
+
+def _master_problems(
+    masters: list[MasterRow],
+    errors: Mapping[str, str],
+    reports: Mapping[str, MasterStatus],
+    *,
+    has_leader: bool,
+) -> Iterator[Problem]:
+    for master in masters:
+        report, error = reports.get(master.id), errors[master.id]
+        name = f"master {master.id} ({master.http})"
+        if report is None and not error:
+            yield Problem(
+                f"{name} works, but this machine cannot reach it",
+                f"check the network: trimast health {master.http}",
+            )
+        elif report is None:
+            remedy = "on its machine: trimast start"
+            if has_leader:
+                remedy += f"; if that is lost, on a new one: trimast join --replace {master.id}"
+            yield Problem(f"{name} is down: {error}", remedy)
+        elif report.is_short_of_space:
+            yield Problem(
+                f"the disk of {name} is nearly full", "free space outside its data directory"
+            )
+        elif error and has_leader:
+            yield Problem(
+                f"{name} is not ready: {error}",
+                "wait, and stop no other master; if it lasts, read its log: trimast debug",
+            )
+
+
+def _clock_problems(reports: Mapping[str, MasterStatus], now_ms: int) -> Iterator[Problem]:
+    wrong = {
+        name: abs(report.clock_ms - now_ms)
+        for name, report in reports.items()
+        if abs(report.clock_ms - now_ms) > CLOCK_ERROR_MAX_MS
+    }
+    if wrong:
+        yield Problem(
+            f"the clock of {', '.join(sorted(wrong))} differs from this machine's by "
+            f"{format_duration(max(wrong.values()))}",
+            "on the machine that is wrong: timedatectl set-ntp true",
+        )
+
+
+def _certificates(reports: Mapping[str, MasterStatus]) -> Iterator[CertificateExpiry]:
+    """Yield the authority first, since no other certificate can outlive it."""
+    for kind in ("authority", "own"):
+        for name, report in reports.items():
+            if kind in report.certificates:
+                owner = "the authority" if kind == "authority" else f"master {name}"
+                yield CertificateExpiry(owner, report.certificates[kind])
+
+
+def _certificate_problems(first: CertificateExpiry | None, now_ms: int) -> Iterator[Problem]:
+    if first is not None and first.expires_at_ms - now_ms < CERTIFICATE_LEFT_MIN_MS:
+        yield Problem(
+            f"the certificate of {first.name} {describe_expiry(first, now_ms)}",
+            "trimast tls rotate"
+            if first.name == "the authority"
+            else "look for certificate_not_renewed in its log: trimast debug",
+        )
+
+
+def describe_expiry(certificate: CertificateExpiry, now_ms: int) -> str:
+    left_ms = certificate.expires_at_ms - now_ms
+    return f"expires in {format_duration(left_ms)}" if left_ms > 0 else "has expired"
+
+
+def _version_problems(versions: Mapping[str, int]) -> Iterator[Problem]:
+    if len(versions) > 1:
+        yield Problem(
+            f"the cluster runs {len(versions)} versions",
+            "finish the upgrade or roll it back; this lists the agents' versions: trimast agents",
+        )
+
+
+def _backup_problems(backup: BackupSummary, now_ms: int) -> Iterator[Problem]:
+    if backup.is_restore_held:
+        yield Problem(
+            "the cluster was restored from a backup, and its work is on hold",
+            "review it: trimast hold list; then: trimast hold release",
+        )
+    if backup.error:
+        yield Problem(
+            f"the last scheduled backup failed: {backup.error}",
+            "the leader retries every minute; until it succeeds: trimast backup FILE",
+        )
+    elif backup.made_at_ms is not None and now_ms - backup.made_at_ms > BACKUP_AGE_MAX_MS:
+        age = format_duration(now_ms - backup.made_at_ms)
+        yield Problem(f"the last backup is {age} old", "trimast backup FILE")
+
+
+def _agent_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    agents = summary.agents
+    for agent in agents.missing[:NAMED_MAX]:
+        yield Problem(
+            f"agent {agent.id} ({agent.hostname}) is {agent.state}",
+            f"on its machine: trimast start; if that is lost: trimast agent remove {agent.id}",
+        )
+    more = sum(agents.states.get(each, 0) for each in ("disconnected", "unreachable")) - NAMED_MAX
+    if more > 0:
+        yield Problem(f"{more + NAMED_MAX} agents in total are not connected", "trimast agents")
+
+
+def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    jobs = summary.jobs
+    for job in jobs.failing[:NAMED_MAX]:
+        is_cron = job.kind is FailureKind.CRON
+        yield Problem(
+            f"{'cron job' if is_cron else 'service'} {job.name}: {job.reason}",
+            f"find the cause: trimast job logs --stderr {job.failed_job}; then submit the job "
+            f"again, or: trimast job cancel {job.name}",
+        )
+    if (total := sum(jobs.failing_counts.values())) > NAMED_MAX:
+        yield Problem(f"{total} jobs in total are failing", "trimast jobs")
+    if jobs.longest_waiting is not None and jobs.longest_waiting.waited_ms > JOB_WAIT_MAX_MS:
+        name, waited_ms = jobs.longest_waiting.name, jobs.longest_waiting.waited_ms
+        yield Problem(
+            f"job {name} has been waiting for {format_duration(waited_ms)}",
+            f"trimast explain job {name}",
+        )
