@@ -67,10 +67,7 @@ DASHBOARDS: Final[Mapping[str, tuple[Panel, ...]]] = {
         Panel(
             "Masters that may still fail",
             "none",
-            {
-                "": "floor((max(trimast_log_members) - 1) / 2) - (max(trimast_log_members) - "
-                'sum(up{role="master"}))'
-            },
+            {"": "min(trimast_master_failure_tolerance)"},
             "At 0, the next loss stops all changes. Running tasks continue.",
             kind="stat",
             width=6,

@@ -13,6 +13,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "No master of c leads: nothing is launched. Running tasks continue."
+              runbook_url: "docs/runbook.md#trimastnoleader"
   - interval: 5s
     input_series:
       - {series: 'up{job="trimast", role="master", cluster="c", instance="m1"}', values: "1x10 0x20"}
@@ -24,6 +25,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "No master of c leads: nothing is launched. Running tasks continue."
+              runbook_url: "docs/runbook.md#trimastnoleader"
   - interval: 5s
     input_series:
       - {series: 'trimast_master_leading{cluster="c", instance="m1"}', values: "1x40"}
@@ -36,43 +38,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "2 masters of c claim to be the leader."
-  - interval: 1m
-    input_series:
-      - {series: 'up{job="trimast", role="master", cluster="c", instance="m1"}', values: "1x20"}
-      - {series: 'up{job="trimast", role="master", cluster="c", instance="m2"}', values: "1x20"}
-      - {series: 'up{job="trimast", role="master", cluster="c", instance="m3"}', values: "1x5 0x15"}
-      - {series: 'trimast_log_members{cluster="c", instance="m1"}', values: "3x20"}
-    alert_rule_test:
-      - {eval_time: 5m, alertname: TrimastQuorumAtRisk}
-      - eval_time: 15m
-        alertname: TrimastQuorumAtRisk
-        exp_alerts:
-          - exp_labels: {severity: page, cluster: c}
-            exp_annotations:
-              summary: "c has 2 masters left: quorum is lost, or one more failure loses it."
-  - interval: 1m
-    input_series:
-      - {series: 'up{job="trimast", role="master", cluster="c", instance="m1"}', values: "1x5 0x15"}
-      - {series: 'up{job="trimast", role="master", cluster="c", instance="m2"}', values: "1x5 0x15"}
-      - {series: 'trimast_log_members{cluster="c", instance="m1"}', values: "2x5 stale"}
-    alert_rule_test:
-      - eval_time: 15m
-        alertname: TrimastQuorumAtRisk
-        exp_alerts:
-          - exp_labels: {severity: page, cluster: c}
-            exp_annotations:
-              summary: "c has 0 masters left: quorum is lost, or one more failure loses it."
-  - interval: 15s
-    input_series:
-      - {series: 'up{job="trimast", role="master", instance="m1"}', values: "1x4 0x20"}
-    alert_rule_test:
-      - {eval_time: 1m, alertname: TrimastMasterDown}
-      - eval_time: 3m
-        alertname: TrimastMasterDown
-        exp_alerts:
-          - exp_labels: {severity: ticket, job: trimast, role: master, instance: m1}
-            exp_annotations:
-              summary: "Master m1 is down."
+              runbook_url: "docs/runbook.md#trimasttwoleaders"
   - interval: 1m
     input_series:
       # Both healthy masters notice that m3 differs. Later, it is repaired.
@@ -89,6 +55,7 @@ tests:
           - exp_labels: {severity: page, cluster: c, master: m3}
             exp_annotations:
               summary: "Master m3 of c has diverged from the majority."
+              runbook_url: "docs/runbook.md#trimaststatediverged"
       - {eval_time: 30m, alertname: TrimastStateDiverged}
       - {eval_time: 15m, alertname: TrimastStateDisputed}
       - {eval_time: 30m, alertname: TrimastStateDisputed}
@@ -104,22 +71,26 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "Two masters of c have different states, and no majority can break the tie."
+              runbook_url: "docs/runbook.md#trimaststatedisputed"
   - interval: 1m
     input_series:
-      - {series: 'trimast_master_internal_errors_total{cluster="c", instance="m1", where="leading"}', values: "0x10 1x20"}
-      - {series: 'trimast_master_internal_errors_total{cluster="c", instance="m1", where="applying"}', values: "0x30"}
+      - {series: 'trimast_master_internal_errors_total{cluster="c", instance="h1", where="leading"}', values: "0x10 1x20"}
+      - {series: 'trimast_master_internal_errors_total{cluster="c", instance="h1", where="applying"}', values: "0x30"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x60"}
     alert_rule_test:
       - {eval_time: 10m, alertname: TrimastInternalErrors}
       - eval_time: 15m
         alertname: TrimastInternalErrors
         exp_alerts:
-          - exp_labels: {severity: ticket, cluster: c, instance: m1}
+          - exp_labels: {severity: ticket, cluster: c, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 hit an internal error 1 times in ten minutes."
+              runbook_url: "docs/runbook.md#trimastinternalerrors"
   - interval: 1m
     input_series:
-      - {series: 'trimast_log_leader_changes_total{cluster="c", instance="m1"}', values: "0x30 0+1x30"}
-      - {series: 'trimast_log_configuration{cluster="c", instance="m1"}', values: "1x60"}
+      - {series: 'trimast_master_leader_changes_total{cluster="c", instance="m1", cause="failure"}', values: "0x30 0+1x30"}
+      - {series: 'trimast_master_leader_changes_total{cluster="c", instance="m1", cause="drill"}', values: "0+1x60"}
+      - {series: 'trimast_master_leader_changes_total{cluster="c", instance="m1", cause="transfer"}', values: "0+1x60"}
     alert_rule_test:
       - {eval_time: 30m, alertname: TrimastLeadershipFlaps}
       - eval_time: 1h
@@ -127,85 +98,82 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
-              summary: "The leader of c changed 29 times in half an hour."
+              summary: "The leader of c failed 29 times in half an hour."
+              runbook_url: "docs/runbook.md#trimastleadershipflaps"
   # A master was replaced: it is removed, another one waits, is added, and gets its vote.
   - interval: 1m
     input_series:
-      - {series: 'trimast_log_leader_changes_total{cluster="c", instance="m1"}', values: "0x10 1 2 3 4 5 6x30"}
-      - {series: 'trimast_log_configuration{cluster="c", instance="m1"}', values: "1x10 2 3 4 4 4 4x30"}
       - {series: 'trimast_raft_link_frames_rejected_total{cluster="c", instance="m1", cause="not_a_member"}', values: "0+9x45"}
       - {series: 'trimast_raft_link_frames_rejected_total{cluster="c", instance="m1", cause="refused_by_peer"}', values: "0+9x45"}
     alert_rule_test:
-      - {eval_time: 25m, alertname: TrimastLeadershipFlaps}
       - {eval_time: 25m, alertname: TrimastUnknownPeers}
   - interval: 1m
     input_series:
-      - {series: 'trimast_log_entries_behind{instance="m1"}', values: "0x5 2000x20"}
+      - {series: 'trimast_log_entries_behind{instance="h1"}', values: "0x5 2000x20"}
+      - {series: 'trimast_master_info{instance="h1", master="m1"}', values: "1x60"}
     alert_rule_test:
       - {eval_time: 8m, alertname: TrimastFollowerBehind}
       - eval_time: 15m
         alertname: TrimastFollowerBehind
         exp_alerts:
-          - exp_labels: {severity: ticket, instance: m1}
+          - exp_labels: {severity: ticket, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 is 2000 log entries behind."
+              runbook_url: "docs/runbook.md#trimastfollowerbehind"
   - interval: 1m
     input_series:
-      - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="m1", le="0.1"}', values: "0x30"}
-      - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="m1", le="0.5"}', values: "0+60x30"}
-      - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="m1", le="+Inf"}', values: "0+60x30"}
+      - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="h1", le="0.1"}', values: "0x30"}
+      - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="h1", le="0.5"}', values: "0+60x30"}
+      - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="h1", le="+Inf"}', values: "0+60x30"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x60"}
     alert_rule_test:
       - {eval_time: 3m, alertname: TrimastSlowDisk}
       - eval_time: 15m
         alertname: TrimastSlowDisk
         exp_alerts:
-          - exp_labels: {severity: ticket, cluster: c, instance: m1}
+          - exp_labels: {severity: ticket, cluster: c, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 waits 496ms for its disk."
+              runbook_url: "docs/runbook.md#trimastslowdisk"
   - interval: 15s
     input_series:
-      - {series: 'trimast_log_disk_free_bytes{instance="m1"}', values: "1073741824x4 104857600x20"}
+      - {series: 'trimast_log_disk_free_bytes{instance="h1"}', values: "1073741824x4 104857600x20"}
+      - {series: 'trimast_master_info{instance="h1", master="m1"}', values: "1x60"}
     alert_rule_test:
       - {eval_time: 1m, alertname: TrimastMasterDiskNearlyFull}
       - eval_time: 3m
         alertname: TrimastMasterDiskNearlyFull
         exp_alerts:
-          - exp_labels: {severity: ticket, instance: m1}
+          - exp_labels: {severity: ticket, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 has 100MiB of disk left."
+              runbook_url: "docs/runbook.md#trimastmasterdisknearlyfull"
   - interval: 1m
     input_series:
-      - {series: 'trimast_log_snapshots_failed_total{instance="m1"}', values: "0x10 1x10"}
+      - {series: 'trimast_log_snapshots_failed_total{instance="h1"}', values: "0x10 1x10"}
+      - {series: 'trimast_master_info{instance="h1", master="m1"}', values: "1x60"}
     alert_rule_test:
       - {eval_time: 10m, alertname: TrimastSnapshotsFail}
       - eval_time: 12m
         alertname: TrimastSnapshotsFail
         exp_alerts:
-          - exp_labels: {severity: ticket, instance: m1}
+          - exp_labels: {severity: ticket, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 cannot write snapshots, and its log grows."
+              runbook_url: "docs/runbook.md#trimastsnapshotsfail"
   - interval: 1m
     input_series:
-      - {series: 'trimast_raft_link_certificate_expiry_timestamp_seconds{instance="m1"}', values: "1209900x30"}
-    alert_rule_test:
-      - {eval_time: 4m, alertname: TrimastCertificateExpires}
-      - eval_time: 6m
-        alertname: TrimastCertificateExpires
-        exp_alerts:
-          - exp_labels: {severity: ticket, instance: m1}
-            exp_annotations:
-              summary: "The certificate of master m1 expires in 13d 23h 59m 0s."
-  - interval: 1m
-    input_series:
-      - {series: 'trimast_raft_link_frames_rejected_total{cluster="c", instance="m1", cause="handshake"}', values: "0x10 0+2x20"}
+      - {series: 'trimast_raft_link_frames_rejected_total{cluster="c", instance="h1", cause="handshake"}', values: "0x10 0+2x20"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x60"}
     alert_rule_test:
       - {eval_time: 10m, alertname: TrimastUnknownPeers}
       - eval_time: 25m
         alertname: TrimastUnknownPeers
         exp_alerts:
-          - exp_labels: {severity: ticket, cluster: c, instance: m1}
+          - exp_labels: {severity: ticket, cluster: c, instance: h1, master: m1}
             exp_annotations:
               summary: "A process that is not a master of this cluster connects to the Raft port of m1."
+              runbook_url: "docs/runbook.md#trimastunknownpeers"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_last_backup_timestamp_seconds{cluster="c", instance="m1"}', values: "-171000x60"}
@@ -218,10 +186,12 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "c has had no backup for more than two days."
+              runbook_url: "docs/runbook.md#trimastbackuptooold"
   - interval: 15s
     input_series:
       - {series: 'trimast_master_agents{cluster="c", state="unreachable", instance="m2"}', values: "0x4 2x20"}
       - {series: 'trimast_master_agents{cluster="c", state="retired", instance="m2"}', values: "9x24"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="m2"}', values: "1x24"}
     alert_rule_test:
       - {eval_time: 1m, alertname: TrimastAgentUnreachable}
       - eval_time: 3m
@@ -230,10 +200,12 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "2 agents of c are unreachable, and so are their tasks."
+              runbook_url: "docs/runbook.md#trimastagentunreachable"
   - interval: 15s
     input_series:
       - {series: 'trimast_master_agents{cluster="c", state="unreachable", instance="m2"}', values: "1x4 5x20"}
       - {series: 'trimast_master_agents{cluster="c", state="active", instance="m2"}', values: "19x4 15x20"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="m2"}', values: "1x24"}
     alert_rule_test:
       - {eval_time: 1m, alertname: TrimastManyAgentsGone}
       - eval_time: 3m
@@ -242,9 +214,11 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "25% of the agents of c are unreachable."
+              runbook_url: "docs/runbook.md#trimastmanyagentsgone"
   - interval: 15s
     input_series:
       - {series: 'trimast_agent_link_up{instance="a1"}', values: "1x4 0x20"}
+      - {series: 'trimast_master_leading{instance="m1"}', values: "1x24"}
     alert_rule_test:
       - {eval_time: 1m, alertname: TrimastAgentCutOff}
       - eval_time: 3m
@@ -253,6 +227,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a1}
             exp_annotations:
               summary: "Agent a1 runs, but is not registered with a leader."
+              runbook_url: "docs/runbook.md#trimastagentcutoff"
   - interval: 15s
     input_series:
       - {series: 'trimast_agent_launcher_up{instance="a1"}', values: "1x4 0x20"}
@@ -264,6 +239,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a1}
             exp_annotations:
               summary: "Agent a1 has no launcher, and starts no tasks."
+              runbook_url: "docs/runbook.md#trimastlauncherdown"
   - interval: 1m
     input_series:
       - {series: 'trimast_agent_reports_unacknowledged{instance="a1"}', values: "5x60"}
@@ -276,6 +252,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a1}
             exp_annotations:
               summary: "No master acknowledges the 5 task reports of agent a1."
+              runbook_url: "docs/runbook.md#trimastreportsstuck"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_tasks_ended_total{cluster="c", state="lost", instance="m1"}', values: "0x10 3x10"}
@@ -288,9 +265,11 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "c lost 3 tasks in ten minutes."
+              runbook_url: "docs/runbook.md#trimasttaskslost"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_job_wait_seconds{cluster="c", instance="m1"}', values: "0+60x80"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="m1"}', values: "1x80"}
     alert_rule_test:
       - {eval_time: 62m, alertname: TrimastJobsWaitTooLong}
       - eval_time: 70m
@@ -299,9 +278,11 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "A job of c has been waiting for 1h 10m 0s."
+              runbook_url: "docs/runbook.md#trimastjobswaittoolong"
   - interval: 1m
     input_series:
       - {series: 'trimast_agent_disk_free_bytes{role="agent", instance="a1"}', values: "10000000x60 10000000-100000x60"}
+      - {series: 'trimast_build_info{role="agent", instance="a1"}', values: "1x120"}
     alert_rule_test:
       - {eval_time: 1h, alertname: TrimastDiskFillsUp}
       - eval_time: 100m
@@ -310,19 +291,22 @@ tests:
           - exp_labels: {severity: ticket, role: agent, instance: a1}
             exp_annotations:
               summary: "The disk of agent a1 will be full in less than four hours."
+              runbook_url: "docs/runbook.md#trimastdiskfillsup"
   - interval: 1m
     input_series:
-      - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="m1", le="0.25"}', values: "0x30"}
-      - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="m1", le="0.5"}', values: "0+60x30"}
-      - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="m1", le="+Inf"}', values: "0+60x30"}
+      - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="h1", le="0.25"}', values: "0x30"}
+      - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="h1", le="0.5"}', values: "0+60x30"}
+      - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="h1", le="+Inf"}', values: "0+60x30"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x60"}
     alert_rule_test:
       - {eval_time: 3m, alertname: TrimastEventLoopLate}
       - eval_time: 15m
         alertname: TrimastEventLoopLate
         exp_alerts:
-          - exp_labels: {severity: ticket, cluster: c, role: master, instance: m1}
+          - exp_labels: {severity: ticket, cluster: c, role: master, instance: h1, master: m1}
             exp_annotations:
               summary: "The master m1 reacts 497.5ms late."
+              runbook_url: "docs/runbook.md#trimasteventlooplate"
   - interval: 1m
     input_series:
       - {series: 'trimast_build_info{cluster="c", instance="m1", version="1"}', values: "1x100"}
@@ -335,18 +319,21 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "c runs 2 versions."
+              runbook_url: "docs/runbook.md#trimastmixedversions"
   - interval: 1m
     input_series:
-      - {series: 'trimast_clock_seconds{cluster="c", role="master", instance="m1"}', values: "0+60x5 3960+60x20"}
+      - {series: 'trimast_clock_seconds{cluster="c", role="master", instance="h1"}', values: "0+60x5 3960+60x20"}
       - {series: 'trimast_clock_seconds{cluster="c", role="master", instance="m2"}', values: "2+60x25"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x60"}
     alert_rule_test:
       - {eval_time: 7m, alertname: TrimastClockWrong}
       - eval_time: 10m
         alertname: TrimastClockWrong
         exp_alerts:
-          - exp_labels: {severity: ticket, cluster: c, role: master, instance: m1}
+          - exp_labels: {severity: ticket, cluster: c, role: master, instance: h1, master: m1}
             exp_annotations:
               summary: "The clock of master m1 is wrong by 1h 0m 0s."
+              runbook_url: "docs/runbook.md#trimastclockwrong"
   - interval: 1m
     input_series:
       - {series: 'trimast_agent_gpu_broken{instance="a1", gpu="0"}', values: "0x10"}
@@ -359,3 +346,186 @@ tests:
           - exp_labels: {severity: ticket, instance: a1, gpu: "1"}
             exp_annotations:
               summary: "GPU 1 of agent a1 takes no tasks. `trimast agents` says why."
+              runbook_url: "docs/runbook.md#trimastgpubroken"
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_failure_tolerance{cluster="c", instance="h1"}', values: "1x5 0x15"}
+      - {series: 'trimast_log_members{cluster="c", instance="h1"}', values: "3x20"}
+      - {series: 'trimast_master_member_healthy{cluster="c", instance="h1", master="m3"}', values: "1x5 0x15"}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: TrimastMasterDown}
+      - {eval_time: 10m, alertname: TrimastQuorumAtRisk}
+      - eval_time: 8m
+        alertname: TrimastMasterDown
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, master: m3}
+            exp_annotations:
+              summary: "Master m3 of c is down, or does not keep up."
+              runbook_url: "docs/runbook.md#trimastmasterdown"
+      - eval_time: 12m
+        alertname: TrimastQuorumAtRisk
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: c}
+            exp_annotations:
+              summary: "If one more master of c fails, quorum is lost."
+              runbook_url: "docs/runbook.md#trimastquorumatrisk"
+  # A master was replaced, and Prometheus still has the old one as a target.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="trimast", role="master", cluster="c", instance="h1"}', values: "1x20"}
+      - {series: 'up{job="trimast", role="master", cluster="c", instance="h2"}', values: "1x20"}
+      - {series: 'up{job="trimast", role="master", cluster="c", instance="old"}', values: "0x20"}
+      - {series: 'trimast_master_member_healthy{cluster="c", instance="h1", master="m1"}', values: "1x20"}
+      - {series: 'trimast_master_member_healthy{cluster="c", instance="h1", master="m2"}', values: "1x20"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x20"}
+      - {series: 'trimast_master_info{cluster="c", instance="h2", master="m2"}', values: "1x20"}
+      - {series: 'trimast_master_failure_tolerance{cluster="c", instance="h1"}', values: "1x20"}
+      - {series: 'trimast_log_members{cluster="c", instance="h1"}', values: "3x20"}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: TrimastMasterDown}
+      - {eval_time: 15m, alertname: TrimastQuorumAtRisk}
+      - {eval_time: 15m, alertname: TrimastScrapesFail}
+      - {eval_time: 15m, alertname: TrimastNoTargets}
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_member_healthy{cluster="c", instance="h1", master="m1"}', values: "1x20"}
+      - {series: 'trimast_master_member_healthy{cluster="c", instance="h1", master="m2"}', values: "1x20"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x20"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TrimastScrapesFail}
+      - eval_time: 6m
+        alertname: TrimastScrapesFail
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, role: master}
+            exp_annotations:
+              summary: "Prometheus cannot scrape 1 masters of c that are running."
+              runbook_url: "docs/runbook.md#trimastscrapesfail"
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_agents_connected{cluster="c", instance="h1"}', values: "3x20"}
+      - {series: 'up{job="trimast", role="agent", cluster="c", instance="a1"}', values: "1x20"}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: TrimastScrapesFail
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, role: agent}
+            exp_annotations:
+              summary: "Prometheus cannot scrape 2 agents of c that are running."
+              runbook_url: "docs/runbook.md#trimastscrapesfail"
+  # A firewall hides the masters from Prometheus, but an agent is registered.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="trimast", role="master", cluster="c", instance="h1"}', values: "0x20"}
+      - {series: 'up{job="trimast", role="master", cluster="c", instance="h2"}', values: "0x20"}
+      - {series: 'trimast_agent_link_up{cluster="c", instance="a1"}', values: "1x20"}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: TrimastNoLeader}
+      - eval_time: 6m
+        alertname: TrimastScrapesFail
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, role: master}
+            exp_annotations:
+              summary: "Prometheus cannot scrape 2 masters of c that are running."
+              runbook_url: "docs/runbook.md#trimastscrapesfail"
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="trimast", role="master", cluster="c", instance="h1"}', values: "1x5 stale"}
+      - {series: 'up{job="trimast", role="master", cluster="other", instance="h1"}', values: "1x20"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: TrimastNoTargets}
+      - eval_time: 9m
+        alertname: TrimastNoTargets
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: c}
+            exp_annotations:
+              summary: "Prometheus has discovered no master: all are down, or they refuse its certificate."
+              runbook_url: "docs/runbook.md#trimastnotargets"
+  # The loss of a single agent never pages.
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_agents{cluster="c", state="unreachable", instance="h1"}', values: "1x9"}
+      - {series: 'trimast_master_agents{cluster="c", state="active", instance="h1"}', values: "2x9"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="h1"}', values: "1x9"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: TrimastManyAgentsGone}
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_certificate_expiry_timestamp_seconds{cluster="c", role="master", instance="h1", certificate="own"}', values: "1209900x30"}
+      - {series: 'trimast_certificate_expiry_timestamp_seconds{cluster="c", role="master", instance="h1", certificate="scraper"}', values: "1209900x30"}
+      - {series: 'trimast_certificate_expiry_timestamp_seconds{cluster="c", role="master", instance="h1", certificate="authority"}', values: "2592300x30"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x30"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TrimastCertificateExpires}
+      - {eval_time: 4m, alertname: TrimastAuthorityExpires}
+      - {eval_time: 4m, alertname: TrimastScrapeCertificateExpires}
+      - eval_time: 11m
+        alertname: TrimastCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, role: master, instance: h1, master: m1, certificate: own}
+            exp_annotations:
+              summary: "The certificate of master m1 expires in 13d 23h 54m 0s."
+              runbook_url: "docs/runbook.md#trimastcertificateexpires"
+      - eval_time: 6m
+        alertname: TrimastAuthorityExpires
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "The certificate authority of c expires in 29d 23h 59m 0s."
+              runbook_url: "docs/runbook.md#trimastauthorityexpires"
+      - eval_time: 6m
+        alertname: TrimastScrapeCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "The certificate with which Prometheus scrapes c expires in 13d 23h 59m 0s."
+              runbook_url: "docs/runbook.md#trimastscrapecertificateexpires"
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="web", owner="ann", kind="crash_loop"}', values: "1x20"}
+      - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="api", owner="ann", kind="update"}', values: "1x20"}
+      - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="report", owner="ann", kind="cron"}', values: "1x20"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="h1"}', values: "1x20"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: TrimastServiceCrashLoops}
+      - eval_time: 7m
+        alertname: TrimastServiceCrashLoops
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, name: web, owner: ann}
+            exp_annotations:
+              summary: "Service web of c keeps crashing."
+              runbook_url: "docs/runbook.md#trimastservicecrashloops"
+      - eval_time: 2m
+        alertname: TrimastServiceUpdateFailed
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, name: api, owner: ann}
+            exp_annotations:
+              summary: "The rolling update of service api of c has failed."
+              runbook_url: "docs/runbook.md#trimastserviceupdatefailed"
+      - eval_time: 2m
+        alertname: TrimastCronJobFails
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, name: report, owner: ann}
+            exp_annotations:
+              summary: "The last run of cron job report of c has failed."
+              runbook_url: "docs/runbook.md#trimastcronjobfails"
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_backup_failing{cluster="c", instance="h1"}', values: "1x20"}
+      - {series: 'trimast_master_restore_hold{cluster="c", instance="h1"}', values: "1x20"}
+      - {series: 'trimast_log_has_leader{cluster="c", instance="h1"}', values: "1x20"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TrimastBackupsFail}
+      - eval_time: 6m
+        alertname: TrimastBackupsFail
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "The scheduled backups of c fail."
+              runbook_url: "docs/runbook.md#trimastbackupsfail"
+      - eval_time: 6m
+        alertname: TrimastRestoreOnHold
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "c was restored from a backup, and its work is still on hold."
+              runbook_url: "docs/runbook.md#trimastrestoreonhold"

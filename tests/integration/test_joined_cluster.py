@@ -7,6 +7,7 @@ import re
 import shutil
 import socket
 import ssl
+import tarfile
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -401,3 +402,28 @@ def test_a_revoked_agent_does_not_return(cluster: JoinedCluster) -> None:
     start_detached("agent", ["--config", str(machine / "agent" / "settings.toml")], log)
     assert until(lambda: "was revoked" in log.read_text())
     assert json.loads(cluster.run("agents", "--json"))[0]["state"] != "active"
+
+
+def test_status_bundle_and_scrape_certificate(cluster: JoinedCluster, tmp_path: Path) -> None:
+    cluster.run("submit", "--name", "secretive", "--env", "PASSWORD=hunter2", "--", "true")
+    cluster.run("debug", "--output", str(tmp_path / "bundle.tar.gz"), "--agents", "1")
+    with tarfile.open(tmp_path / "bundle.tar.gz") as archive:
+        files = {each.name: archive.extractfile(each) for each in archive}
+        texts = {name: file.read().decode() for name, file in files.items() if file is not None}
+    status = json.loads(texts["bundle/status.json"])
+    assert (status["cluster"], status["failure_tolerance"]) == ("prod", 1)
+    assert "master_started" in texts["bundle/masters/m2/log.txt"]
+    assert "secretive" in texts["bundle/jobs.json"]
+    assert not [name for name, text in texts.items() if re.search("hunter2|PRIVATE KEY", text)]
+
+    settings = json.loads(cluster.run("prometheus", "--output-dir", str(tmp_path)))
+    viewer = OwnIdentity(tmp_path)
+    assert viewer.identity.name == "prometheus"
+    assert viewer.expiry_times()["own"] == viewer.expiry_times()["authority"]
+    context = viewer.client_context()
+    context.check_hostname = False
+    targets = set[str]()
+    for source in settings["scrape_configs"][0]["http_sd_configs"]:
+        with urllib.request.urlopen(source["url"], context=context) as response:
+            targets.update(json.load(response)[0]["targets"])
+    assert {f"{cluster.address(each)}:5050" for each in cluster.machines[:3]} < targets

@@ -1,63 +1,172 @@
-"""`trimast prometheus`: prints a Prometheus configuration that scrapes a cluster."""
+"""`trimast prometheus`: prints a Prometheus configuration that follows a cluster."""
 
 import json
+import os
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from trimast.auth.identity_directory import CA_FILE, CERTIFICATE_FILE, KEY_FILE
-from trimast.cli.cluster.agents import agent_rows
-from trimast.cli.cluster.masters import master_rows
+from protos.trimast.v1 import access_pb2
+from trimast.auth.authority import key_to_pem
+from trimast.auth.codec import client_grant_from_proto, client_grant_to_proto
+from trimast.auth.enrollment import CannotEnroll, EnrollmentRefused, join, load_or_create_key, renew
+from trimast.auth.identity_directory import (
+    CA_FILE,
+    CERTIFICATE_FILE,
+    KEY_FILE,
+    write_identity,
+    write_private,
+)
+from trimast.auth.known_clusters import clusters_directory
+from trimast.auth.own_identity import OwnIdentity
+from trimast.cli.auth.requests import change_access, new_token, show_access
+from trimast.cli.cluster.status import examine
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import run_async
-from trimast.model.identity import IdentityKind, host_name_of
+from trimast.cli.errors import Failed, run_async
+from trimast.model.access import Grant, Level
+from trimast.model.identity import MEMBER_HOST, IdentityKind
+from trimast.model.join_token import JoinToken
+from trimast.model.status import TARGETS_PATH
 
 RULES: Final = Path(__file__).with_name("alerts.yml").resolve()
 """The alerting rules of `deploy/prometheus/`, which every installation includes."""
-_JOB: Final = "trimast"
-"""The label `job` that the alerts select."""
+RUNBOOK: Final = "docs/runbook.md"
+"""The location of the runbook in the `runbook_url` of each rule."""
 
 
 @click.command()
 @masters_options
-def prometheus(master: str | None, directory: Path | None, timeout_s: float) -> None:
-    """Print a Prometheus configuration that scrapes all masters and agents.
+@click.option(
+    "--output-dir",
+    type=click.Path(path_type=Path, file_okay=False, resolve_path=True),
+    help="Directory for the alerting rules and the certificate. The files get its owner.  "
+    "[default: beside your logins]",
+)
+@click.option(
+    "--alertmanager",
+    "alertmanagers",
+    multiple=True,
+    metavar="HOST:PORT",
+    help="Send alerts to this Alertmanager. May be repeated.",
+)
+@click.option(
+    "--runbook-url",
+    default=RUNBOOK,
+    show_default=True,
+    metavar="URL",
+    help="Where your team reads the runbook. Each alert links to its section.",
+)
+@click.option(
+    "--user",
+    default="prometheus",
+    show_default=True,
+    help="Name of the viewer that is created for Prometheus if you are an administrator.",
+)
+def prometheus(
+    master: str | None,
+    directory: Path | None,
+    timeout_s: float,
+    output_dir: Path | None,
+    alertmanagers: tuple[str, ...],
+    runbook_url: str,
+    user: str,
+) -> None:
+    """Print a Prometheus configuration that discovers and scrapes all masters and agents.
 
-    Run this on the Prometheus host, logged in as a dedicated user with the viewer level. Run it
-    again after machines have joined.
+    Run this on the Prometheus host, as a viewer or an administrator. Prometheus gets a viewer's
+    certificate, which is valid for as long as the cluster's certificate authority.
     """
     masters = resolve_masters(master, directory, timeout_s)
-    print(json.dumps(run_async(lambda: _configuration(masters)), indent=2))
+    diagnosis = run_async(lambda: examine(masters))
+    addresses = [each.http for each in diagnosis.masters]
+    output = output_dir or (clusters_directory() / ".prometheus" / diagnosis.cluster).absolute()
+    own = masters.own_identity()
+    output.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if own is not None:
+        try:
+            run_async(lambda: _write_certificate(masters, own, addresses, output, user))
+        except CannotEnroll as error:
+            raise Failed(f"cannot get a certificate for Prometheus: {error}") from error
+    rules = RULES.read_text(encoding="utf-8").replace(
+        f'runbook_url: "{RUNBOOK}', f"runbook_url: {json.dumps(runbook_url)[:-1]}"
+    )
+    write_private(output / RULES.name, rules.encode())
+    _give_to_owner(output)
+    settings = configuration(addresses, output, alertmanagers, has_certificate=own is not None)
+    print(json.dumps(settings, indent=2))
 
 
-async def _configuration(masters: Masters) -> dict[str, Any]:
-    """Build the configuration, with the short intervals that alerts and dashboards expect."""
-    found = {
-        IdentityKind.MASTER: [row["http"] for row in await master_rows(masters)],
-        IdentityKind.AGENT: [row["http"] for row in await agent_rows(masters)],
-    }
+def configuration(
+    masters: list[str], directory: Path, alertmanagers: tuple[str, ...], *, has_certificate: bool
+) -> dict[str, Any]:
+    """Build the configuration, with the short intervals that alerts and dashboards expect.
+
+    Args:
+        masters: HTTP addresses. Prometheus asks each one for the targets, so any of them may fail.
+    """
+    scheme, tls = "http", {}
+    if has_certificate:
+        files = {"ca_file": CA_FILE, "cert_file": CERTIFICATE_FILE, "key_file": KEY_FILE}
+        paths = {key: str(directory / name) for key, name in files.items()}
+        scheme, tls = "https", {"tls_config": {**paths, "server_name": MEMBER_HOST}}
+    discovery = [
+        {"url": f"{scheme}://{address}{TARGETS_PATH}?role={role}", "refresh_interval": "10s", **tls}
+        for role in (IdentityKind.MASTER, IdentityKind.AGENT)
+        for address in masters
+    ]
+    receivers = {"alertmanagers": [{"static_configs": [{"targets": alertmanagers}]}]}
     return {
         "global": {"scrape_interval": "5s", "evaluation_interval": "5s"},
-        "rule_files": [str(RULES)],
-        "scrape_configs": [_job(masters, kind, found[kind]) for kind in found],
+        "rule_files": [str(directory / RULES.name)],
+        **({"alerting": receivers} if alertmanagers else {}),
+        "scrape_configs": [
+            {"job_name": "trimast", "scheme": scheme, **tls, "http_sd_configs": discovery}
+        ],
     }
 
 
-def _job(masters: Masters, kind: IdentityKind, addresses: list[str]) -> dict[str, Any]:
-    identity = masters.own_identity()
-    cluster = "trimast" if identity is None else identity.identity.cluster
-    labels = {"job": _JOB, "role": kind, "cluster": cluster}
-    job: dict[str, Any] = {
-        "job_name": f"{_JOB}-{kind}s",
-        "static_configs": [{"targets": sorted(filter(None, addresses)), "labels": labels}],
-    }
-    if identity is not None:
-        job["scheme"] = "https"
-        job["tls_config"] = {
-            "ca_file": str(identity.directory / CA_FILE),
-            "cert_file": str(identity.directory / CERTIFICATE_FILE),
-            "key_file": str(identity.directory / KEY_FILE),
-            "server_name": host_name_of(kind),
-        }
-    return job
+async def _write_certificate(
+    masters: Masters, own: OwnIdentity, addresses: list[str], directory: Path, user: str
+) -> None:
+    """Write the certificate of a viewer: the caller's, or that of `user`. Raises CannotEnroll."""
+    key, enrolled = own.private_key, None
+    if own.identity.kind is IdentityKind.USER:
+        enrolled = await renew(key, own.authorities_pem, addresses)
+    if enrolled is None or enrolled.level == Level.ADMIN:  # A master's owner is an administrator.
+        key = load_or_create_key(directory)
+        try:
+            enrolled = await renew(key, own.authorities_pem, addresses)
+        except EnrollmentRefused:  # The key is new, or was revoked.
+            enrolled = await join(await _create_viewer(masters, user), key)
+    if enrolled.level != Level.VIEWER:
+        raise Failed(
+            f"Prometheus needs a login of its own, with the level viewer. An "
+            f"administrator creates its token: trimast token user {user} --level viewer"
+        )
+    write_identity(
+        directory,
+        authorities_pem=enrolled.authorities_pem,
+        certificate_pem=enrolled.certificate_pem,
+        key_pem=key_to_pem(key),
+    )
+
+
+async def _create_viewer(masters: Masters, user: str) -> JoinToken:
+    """Return a login token for a viewer, unless a user with more permissions has the name."""
+    grant = dict(map(client_grant_from_proto, (await show_access(masters)).grants)).get(user)
+    if grant is not None and grant.level is not Level.VIEWER:
+        raise Failed(f"{user} has the level {grant.level}; choose another name with --user")
+    token = await new_token(masters, IdentityKind.USER, name=user)
+    viewer = client_grant_to_proto(user, Grant(Level.VIEWER))
+    await change_access(masters, access_pb2.AccessCommand(grant=viewer))
+    return token
+
+
+def _give_to_owner(directory: Path) -> None:
+    """Let the owner of the directory read its files, which root has just replaced."""
+    owner = directory.stat()
+    if os.geteuid() == 0 and owner.st_uid:
+        for name in (CA_FILE, CERTIFICATE_FILE, KEY_FILE, RULES.name):
+            if (directory / name).exists():
+                os.chown(directory / name, owner.st_uid, owner.st_gid, follow_symlinks=False)

@@ -234,7 +234,8 @@ def _print(shown: jobs_pb2.ShowJobReply) -> None:
     for instance in shown.instances:
         ports = f"  ports {' '.join(map(str, instance.ports))}" if instance.ports else ""
         gpus = f"  gpus {instance.gpus}" if instance.gpus else ""
-        reason = f": {printable(instance.message)}" if instance.state == "unhealthy" else ""
+        has_reason = instance.message and instance.state in {"unhealthy", "waiting"}
+        reason = f": {printable(instance.message)}" if has_reason else ""
         where = f"{instance.agent_id}{ports}{gpus}"
         print(f"  {instance.task_id}  {instance.state}{reason}  {where}")
     for failure in shown.failures:
