@@ -271,7 +271,7 @@ async def run_master(config: MasterConfig) -> None:
         operator_requests,
         leader_changes,
         supervision,
-        replicated_log.peers,
+        health,
     ).mount(app)
     BackupRoutes(
         registry_log.state, leader_check, operator_requests, access.unknown_identities

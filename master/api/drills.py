@@ -1,7 +1,7 @@
 """Serves `/drill`, through which an operator kills or freezes the leader."""
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -12,12 +12,12 @@ from aiohttp import web
 from master.api.job_routes import redirect_to_leader
 from master.leader.events import CommandRequested
 from master.registry.failovers import BeginDrill
+from master.server.health import MasterHealth
 from master.server.leader_changes import LeaderChanges
 from master.server.leader_check import LeaderCheck
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import LeadershipLost, OperatorRequests
 from master.server.supervision import Supervision
-from replication.node.raft_log import PeerStatus
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.drill import DRILL_PATH, FREEZE_MAX_S, FREEZE_MIN_S, RECOVERY_MAX_S
@@ -32,35 +32,21 @@ log = structlog.get_logger()
 
 MASTERS_MIN: Final = 3
 PROBE_TIMEOUT_S: Final = 2.0
-LAG_ENTRIES_MAX: Final = 1_000
 STRIKE_DELAY_S: Final = 0.02
 """The time allowed for sending the response."""
 
 
-@dataclass(frozen=True, slots=True)
-class FollowerHealth:
-    """A follower as the leader sees it.
+def validate_quorum(errors: Mapping[str, str | None], *, is_changing: bool) -> str | None:
+    """Return why the loss of the leader could cost the quorum, or None.
 
-    Attributes:
-        lag_entries: None if it has no Raft connection.
-        error: Why it is not ready, or None.
+    Args:
+        errors: Why each follower is unhealthy, or None if it is healthy.
     """
-
-    lag_entries: int | None
-    error: str | None
-
-
-def validate_quorum(followers: Mapping[str, FollowerHealth], *, is_changing: bool) -> str | None:
-    """Return why the loss of the leader could cost the quorum, or None."""
-    if len(followers) + 1 < MASTERS_MIN:
-        return f"a drill needs at least {MASTERS_MIN} masters; there are {len(followers) + 1}"
-    for name, follower in followers.items():
-        if follower.lag_entries is None:
-            return f"{name} is not connected to the leader; see: trimast masters"
-        if follower.lag_entries > LAG_ENTRIES_MAX:
-            return f"{name} is {follower.lag_entries} log entries behind"
-        if follower.error is not None:
-            return f"{name} is not ready: {follower.error}"
+    if len(errors) + 1 < MASTERS_MIN:
+        return f"a drill needs at least {MASTERS_MIN} masters; there are {len(errors) + 1}"
+    for name, error in errors.items():
+        if error is not None:
+            return f"{name} is not ready: {error}; see: trimast status"
     return "the set of masters is changing; see: trimast master list" if is_changing else None
 
 
@@ -73,7 +59,7 @@ class DrillRoutes:
     operator_requests: OperatorRequests
     changes: LeaderChanges
     supervision: Supervision
-    peers: Callable[[], Sequence[PeerStatus]]
+    health: MasterHealth
     _is_busy: bool = False
 
     def mount(self, app: web.Application) -> None:
@@ -160,18 +146,15 @@ class DrillRoutes:
 
     async def _validate_masters(self) -> str | None:
         directory, replicated_log = self.leader_check.directory, self.leader_check.replicated_log
-        masters = {
-            name: each for name, each in directory.masters.items() if name != directory.own_id
-        }
+        followers = [each for each in self.health.members() if each.id != directory.own_id]
+        # Only a follower itself knows whether it has the files of jobs.
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(PROBE_TIMEOUT_S)) as session:
-            peers = [directory.master_at(each.http) for each in masters.values()]
+            peers = [directory.master_at(each.http) for each in followers]
             results = await asyncio.gather(*(_probe(session, peer) for peer in peers))
-        errors = dict(zip(masters, results, strict=True))
-        lags = {peer.replica_id: peer.lag_entries for peer in self.peers() if peer.connected}
-        followers = {
-            str(name): FollowerHealth(lags.get(name), error) for name, error in errors.items()
+        errors = {
+            each.id: each.error or result for each, result in zip(followers, results, strict=True)
         }
-        return validate_quorum(followers, is_changing=bool(replicated_log.membership().learners))
+        return validate_quorum(errors, is_changing=bool(replicated_log.membership().learners))
 
     def _describe(
         self, leader: ActiveLeader, obstacle: str | None, risk: str | None

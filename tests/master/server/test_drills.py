@@ -1,33 +1,39 @@
+from dataclasses import replace
+
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.api.drills import FollowerHealth, validate_quorum
+from master.api.drills import validate_quorum
 from master.registry.command import Entry
 from master.registry.failovers import BeginDrill, Reconnections, RecordFailover
+from master.server.health import validate_follower
 from master.server.leader_changes import LeaderChanges
 from master.server.supervision import Supervision, is_restarted_by
+from replication.node.raft_log import PeerStatus
 from trimast.model.ids import JobName, MasterId
 
-READY = FollowerHealth(0, None)
+PEER = PeerStatus("m2", "host", 5053, connected=True, contact_ago_ms=50, lag_entries=0)
 M1, M2 = MasterId("m1"), MasterId("m2")
 
 
 @pytest.mark.parametrize(
     ("follower", "message"),
     [
-        (FollowerHealth(None, None), "m3 is not connected"),
-        (FollowerHealth(5_000, None), "m3 is 5000 log entries behind"),
-        (FollowerHealth(0, "it lacks files"), "m3 is not ready: it lacks files"),
+        (replace(PEER, connected=False), "it is not connected"),
+        (replace(PEER, contact_ago_ms=9_000), "it does not respond"),
+        (replace(PEER, lag_entries=5_000), "it is 5000 log entries behind"),
+        (replace(PEER, replica_id="emptied"), "it is copying the log"),
     ],
 )
-def test_one_unhealthy_master_prevents_a_drill(follower: FollowerHealth, message: str) -> None:
-    assert message in str(validate_quorum({"m2": READY, "m3": follower}, is_changing=False))
+def test_one_unhealthy_master_prevents_a_drill(follower: PeerStatus, message: str) -> None:
+    errors = {"m2": validate_follower(PEER, ()), "m3": validate_follower(follower, ["emptied"])}
+    assert f"m3 is not ready: {message}" in str(validate_quorum(errors, is_changing=False))
 
 
 def test_a_drill_needs_three_masters_and_a_stable_membership() -> None:
-    assert "at least 3" in str(validate_quorum({"m2": READY}, is_changing=False))
-    assert "changing" in str(validate_quorum({"m2": READY, "m3": READY}, is_changing=True))
-    assert validate_quorum({"m2": READY, "m3": READY}, is_changing=False) is None
+    assert "at least 3" in str(validate_quorum({"m2": None}, is_changing=False))
+    assert "changing" in str(validate_quorum({"m2": None, "m3": None}, is_changing=True))
+    assert validate_quorum({"m2": None, "m3": None}, is_changing=False) is None
 
 
 def test_a_master_without_a_supervisor_is_not_killed(monkeypatch: pytest.MonkeyPatch) -> None:
