@@ -19,7 +19,7 @@ from trimast.auth.identity_directory import CERTIFICATE_FILE
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.recovery_key import KEY_PATTERN
 from trimast.cli.machines import directories
-from trimast.cli.machines.startup import start
+from trimast.cli.machines.startup import is_running
 from trimast.cli.machines.token_input import STANDARD_INPUT
 from trimast.local.processes import keepers_under, launchers_under, stop
 
@@ -121,7 +121,8 @@ class JoinedCluster:
     def restart(self, machine: Path, kind: str = "master") -> None:
         """Kill a process, and start it again with the same settings and identity."""
         self.kill(machine, kind)
-        start(directories.machine(machine, kind))
+        until(lambda: not is_running(directories.machine(machine, kind)))
+        self.run("start", kind, "--dir", str(machine))
 
     def let_expire(self, identity: Path) -> None:
         """Replace the certificate by one for the same key that has expired a year ago."""

@@ -50,6 +50,8 @@ def _print_version(context: click.Context, _option: click.Parameter, is_requeste
                 "machines.join:join",
                 "Add this machine to a cluster as a master or an agent.",
             ),
+            "start": ("machines.control:start", "Start the master or agent of this machine."),
+            "stop": ("machines.control:stop", "Stop the master or agent of this machine."),
             "login": ("machines.login:login", "Log in to a cluster from this machine."),
         },
         WORK: {

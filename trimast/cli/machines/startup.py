@@ -4,12 +4,12 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import Any, Final
 
 from trimast.auth.identity_directory import write_private
+from trimast.auth.known_clusters import default_machine_directory
 from trimast.cli.errors import Failed
 from trimast.cli.machines.directories import Machine
 from trimast.local import processes
@@ -70,7 +70,6 @@ def stop(machine: Machine) -> None:
         subprocess.run(["systemctl", "stop", unit], check=True)
     if (process := _find_process(machine)) is not None:
         processes.stop([process], STOP_TIMEOUT_S)
-    machine.ready_file.unlink(missing_ok=True)
 
 
 def last_id(machine: Machine) -> str:
@@ -104,7 +103,9 @@ def _find_process(machine: Machine) -> processes.ProcessIdentity | None:
 
 def start_command(machine: Machine) -> str:
     """Return the command that starts the process manually."""
-    return f"{Path(sys.argv[0]).name} {machine.kind} --config {machine.settings}"
+    root = machine.directory.parent
+    option = "" if root == default_machine_directory() else f" --dir {root}"
+    return f"trimast start {machine.kind}{option}"
 
 
 def _has_unit(unit: str) -> bool:

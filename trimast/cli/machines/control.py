@@ -1,0 +1,57 @@
+"""`trimast start` and `trimast stop`: control the master and the agent of this machine."""
+
+from pathlib import Path
+from typing import Final
+
+import click
+
+from trimast.cli.errors import InvalidUsage
+from trimast.cli.machines import startup
+from trimast.cli.machines.directories import Machine, directory_option, machine
+
+KINDS: Final = ("master", "agent")
+
+_kind_argument = click.argument("kind", type=click.Choice(KINDS), required=False)
+
+
+@click.command()
+@_kind_argument
+@directory_option
+def start(kind: str | None, directory: Path | None) -> None:
+    """Start the master and the agent that `trimast init` or `trimast join` has set up here.
+
+    This uses systemd if the units are installed. `trimast status` shows when the processes are back
+    in service.
+    """
+    for each in _find_machines(kind, directory):
+        if startup.is_running(each):
+            click.echo(f"the {each.kind} is running already")
+        else:
+            startup.start(each, until="pid")
+            click.echo(f"started the {each.kind}")
+
+
+@click.command()
+@_kind_argument
+@directory_option
+def stop(kind: str | None, directory: Path | None) -> None:
+    """Stop the master and the agent of this machine. Tasks keep running.
+
+    A leader transfers its leadership first. To move the tasks away, see `trimast agent drain`.
+    """
+    for each in reversed(_find_machines(kind, directory)):
+        was_running = startup.is_running(each)
+        startup.stop(each)
+        click.echo(f"stopped the {each.kind}" if was_running else f"the {each.kind} is not running")
+
+
+def _find_machines(kind: str | None, directory: Path | None) -> list[Machine]:
+    wanted = [machine(directory, each) for each in KINDS if kind in (None, each)]
+    found = [each for each in wanted if each.settings.exists()]
+    if not found:
+        raise InvalidUsage(
+            f"no {kind or 'master or agent'} is set up in {wanted[0].directory.parent}. Run this "
+            "as the user of `trimast init` or `trimast join`, with the same --dir. For a local "
+            "cluster, see `trimast up` and `trimast down`"
+        )
+    return found
