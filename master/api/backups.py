@@ -30,6 +30,7 @@ from protos.trimast.v1 import cluster_pb2
 from replication.membership import Configuration
 from replication.recovery.backup_file import BackupHeader, BackupRefused, write_backup
 from trimast.model.ids import MasterId
+from trimast.model.strings import printable
 from trimast.process.clock import monotonic_ms, wall_ms
 
 log = structlog.get_logger()
@@ -181,9 +182,11 @@ class BackupScheduler:
         try:
             header, _, writer = await self._source.begin()
             path = await asyncio.to_thread(self._write, header, writer)
-        except (BackupRefused, OSError) as error:
-            log.error("backup_failed", directory=str(self._directory), error=str(error))
-            self._source.record(RecordBackupFailure(own_id, str(error)))
+        except Exception as error:  # A bug here must not stop one leader after another.
+            is_expected = isinstance(error, BackupRefused | OSError)
+            reason = printable(str(error) if is_expected else repr(error))
+            log.error("backup_failed", error=reason, exc_info=not is_expected)
+            self._source.record(RecordBackupFailure(own_id, reason))
             return
         log.info("backup_written", path=str(path), index=header.index)
         self._source.record(RecordBackup(own_id, writer.recipient, str(path)))

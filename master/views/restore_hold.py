@@ -101,8 +101,11 @@ def _job_row(state: LeaderState, job: JobRecord, newer: int, missing: int) -> Ho
     if missing:
         starts = info.count  # A gang restarts completely.
     instances = f"{starts} of {pluralize(info.count, 'instance')}"
-    if info.is_service and (starts or newer or job.is_updating):
-        detail = f"returns to version {job.version}, which the backup has; {instances} will start"
+    if job.is_updating:
+        detail = f"continues its rolling update to version {job.version}; {instances} will start"
+        return HoldRow(HoldAction.RESUME, kind, name, detail)
+    if info.is_service and (starts or newer):
+        detail = f"{instances} will start with version {job.version}; any later update is lost"
         return HoldRow(HoldAction.ROLL_BACK, kind, name, detail)
     if starts:
         detail = f"{instances} will start, and may have run since the backup"

@@ -63,6 +63,10 @@ def ask(shared_cluster: ClusterFile) -> Ask:
 def test_answers_have_the_described_form(ask: Ask) -> None:
     ask("GET", "/health")
     ask("GET", "/ready")
+    ask("GET", "/backups")
+    assert "age1" in ask("PUT", "/backups/key?recipient=x", "/backups/key")["error"]
+    assert not ask("GET", "/hold")["is_held"]
+    ask("DELETE", "/hold")
     ask("GET", "/drill")
     assert "confirm" in ask("POST", "/drill")["error"]
     ask("GET", "/v1/status/master")
