@@ -17,6 +17,7 @@ x-settings: &settings
 x-master-settings: &master-settings
   <<: *settings
   TRIMAST_HOST: 0.0.0.0
+  TRIMAST_BACKUP_DIR: /var/lib/trimast/backups
   TRIMAST_SUPERVISOR: external
   TRIMAST_PEERS: m1=m1:5053/m1:5052/m1:5050,m2=m2:5053/m2:5052/m2:5050,m3=m3:5053/m3:5052/m3:5050
 

@@ -42,6 +42,7 @@ spec:
             - {name: TRIMAST_CLUSTER, value: trimast}
             - {name: TRIMAST_SUPERVISOR, value: external}
             - {name: TRIMAST_HOST, value: 0.0.0.0}
+            - {name: TRIMAST_BACKUP_DIR, value: /var/lib/trimast/backups}
             # Its certificate; the first one is in the secret.
             - {name: TRIMAST_IDENTITY, value: /var/lib/trimast/identity}
             - {name: TRIMAST_JOIN, value: /etc/trimast/masters/$(TRIMAST_ID)}
