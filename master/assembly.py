@@ -146,7 +146,6 @@ async def run_master(config: MasterConfig) -> None:
         observer=metrics,
     )
     access.revoked = replicated_log.close_revoked_sessions
-    access.knows_all_masters = lambda: leadership.leader is not None
     directory = PeerDirectory(
         own_id,
         named_masters(config),

@@ -74,7 +74,6 @@ class MasterAccess:
         client_calls: The number of open calls of each user.
         users: The local users who may connect.
         revoked: Called when an identity is revoked.
-        knows_all_masters: Returns whether this master's registry is current, as a leader's is.
         unknown_identities: The latest identities that were refused although the authority has
             signed their certificates, oldest first.
 
@@ -103,7 +102,6 @@ class MasterAccess:
         self.access_log = AccessLog(config.data_dir)
         self.client_calls = ClientCalls(config.user_calls_max)
         self.revoked: Callable[[], None] = lambda: None
-        self.knows_all_masters: Callable[[], bool] = lambda: False
         self.unknown_identities: Final[dict[IdentityKey, None]] = {}
         self._access = access
         self._seal: Seal | None = None
@@ -196,14 +194,17 @@ class MasterAccess:
     def is_revoked_master(self, certificate: bytes) -> bool:
         """Return whether a master's DER-encoded certificate has been revoked.
 
-        A restore cannot revoke the masters that joined after the backup, so the leader also refuses
-        keys that it does not know.
+        A restore cannot revoke the masters that joined after the backup, and may give their ids out
+        again. So a certificate is also refused if its id belongs to another key.
         """
-        from trimast.auth.certificates import key_digest_in
+        from cryptography import x509
 
-        access, key = self._access(), key_digest_in(certificate)
-        is_unknown = access.has_authority and key not in access.names_of_keys
-        return key in access.revoked_masters or (is_unknown and self.knows_all_masters())
+        from trimast.auth.certificates import facts_of, key_digest
+
+        parsed, access = x509.load_der_x509_certificate(certificate), self._access()
+        key, identity = key_digest(parsed.public_key()), facts_of(parsed).identity
+        holder = identity and access.identities.get((identity.kind, identity.name))
+        return key in access.revoked_masters or (holder is not None and key not in holder.keys)
 
     async def start_grpc(self, server: grpc.aio.Server) -> int:
         """Start the server with this master's certificate, and return its port.

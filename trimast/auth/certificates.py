@@ -82,11 +82,6 @@ def key_digest(key: CertificatePublicKeyTypes) -> bytes:
     return hashlib.sha256(encoded).digest()
 
 
-def key_digest_in(certificate: bytes) -> bytes:
-    """Return the key digest of a DER certificate."""
-    return key_digest(x509.load_der_x509_certificate(certificate).public_key())
-
-
 def uris_of(certificate: x509.Certificate) -> list[str]:
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)

@@ -1,0 +1,130 @@
+"""A cluster with certificates loses all masters, and is restored at another address."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
+from trimast.cli.machines import directories
+from trimast.cli.machines.startup import start
+from trimast.local.processes import identify_process
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
+    cluster = JoinedCluster(tmp_path)
+    yield cluster
+    cluster.close()
+
+
+def started_pids(ledger: Path) -> list[int]:
+    return [int(line) for line in ledger.read_text().split()] if ledger.exists() else []
+
+
+def submit_sleeper(cluster: JoinedCluster, name: str, *options: str) -> int:
+    """Submit a job that notes each of its starts, and return the pid of the first."""
+    ledger = cluster.directory / name
+    command = ("sh", "-c", f"trap 'exit 0' USR1; echo $$ >> {ledger}; sleep 600 & wait")
+    cluster.run("submit", "--name", name, "--cpus", "0.1", *options, "--", *command)
+    assert until(lambda: bool(started_pids(ledger)))
+    return started_pids(ledger)[0]
+
+
+def held(cluster: JoinedCluster) -> set[tuple[str, str]]:
+    rows = json.loads(cluster.run("hold", "list", "--json", user="new"))["rows"]
+    return {(row["action"], row["name"]) for row in rows}
+
+
+def test_a_cluster_is_restored_at_another_address(cluster: JoinedCluster) -> None:
+    root = cluster.directory
+    printed = cluster.set_up("init", "--cluster", "prod")
+    (root / "key").write_text(RECOVERY_KEY.findall(printed)[0] + "\n")
+    key = ("--key-file", str(root / "key"))
+    for_masters, for_agents = TOKEN.findall(printed)
+    cluster.set_up("join", for_agents)
+    lost, old_agent = cluster.machines
+    for user in ("alice", "mallory"):
+        cluster.log_in(user, "developer")
+    cluster.run("revoke", "user", "mallory")
+    kept = submit_sleeper(cluster, "kept", "--service")
+    finished = submit_sleeper(cluster, "finished", "--lost-after", "never")
+    (root / "input").write_text("from a file")
+    waiting = ("--name", "waiting", "--after", "finished", "--file", str(root / "input"))
+    cluster.run("submit", *waiting, "--cpus", "0.1", "--", "cp", "input", str(root / "output"))
+    assert until(lambda: any((lost / "master/backups").glob("prod-*.backup")))
+    backup = root / "prod.backup"
+    cluster.run("backup", "--out", str(backup))
+    assert "intact" in cluster.run("backup", "--check", str(backup), *key)
+    if age := shutil.which("age"):
+        subprocess.run([age, "-d", "-i", root / "key", "-o", root / "plain", backup], check=True)
+        assert "intact" in cluster.run("backup", "--check", str(root / "plain"))
+
+    # The backup knows none of this.
+    cluster.run("job", "cancel", "finished")
+    assert until(lambda: identify_process(finished) is None)
+    cluster.set_up("join", for_agents)
+    cluster.set_up("join", for_masters)
+    new_agent, unknown_master = cluster.machines[2:]
+    cluster.log_in("bob", "developer")
+    submit_sleeper(cluster, "newer", "--count", "2", "--max-per-agent", "1")
+    assert until(lambda: len(started_pids(root / "newer")) == 2)
+    newer = started_pids(root / "newer")
+    for machine in (lost, unknown_master):
+        cluster.kill(machine)
+
+    began_s = time.monotonic()
+    cluster.machines.append(first := root / "restored")
+    where = ("--dir", str(first), "--address", cluster.address(first))
+    printed = cluster.run("init", "--restore", str(backup), *key, *where, user="new")
+    for_masters, for_agents = TOKEN.findall(printed)
+    for agent in (old_agent, new_agent):
+        here = ("--dir", str(agent), "--address", cluster.address(agent))
+        cluster.run("join", for_agents, *here, user="new")
+    assert "again" in cluster.run("run", "--cpus", "0.1", "--", "echo", "again", user="new")
+    assert time.monotonic() - began_s < 60
+
+    at_first = ("login", "--address", cluster.address(first))
+    cluster.run(*at_first, user="alice")
+    assert "kept" in cluster.run("jobs", user="alice")
+    for user in ("mallory", "bob"):
+        assert "ask an administrator for a token" in cluster.run(*at_first, user=user, code=1)
+
+    for number in (1, 2):
+        cluster.machines.append(machine := root / f"master-{number}")
+        here = ("--dir", str(machine), "--address", cluster.address(machine))
+        cluster.run("join", for_masters, *here, user="new")
+    for machine in (lost, unknown_master):
+        start(directories.machine(machine, "master"))  # Against all advice.
+    assert len(json.loads(cluster.run("masters", "--json", user="new"))) == 3
+    cluster.kill(first)
+    expected = {
+        ("kill", "newer.0.0"),
+        ("kill", "newer.1.0"),
+        ("rerun", "finished"),
+        ("rerun", "waiting"),
+        ("resume", "kept"),
+    }
+    assert until(lambda: held(cluster) == expected), held(cluster)
+    assert "trimast hold list" in cluster.run("explain", "job", "finished", user="new")
+    assert "--yes" in cluster.run("hold", "release", user="new", code=2)
+    assert all(map(identify_process, newer))
+    assert started_pids(root / "finished") == [finished]
+
+    cluster.run("hold", "release", "--yes", user="new")
+    assert until(lambda: not any(map(identify_process, newer)))
+    assert until(lambda: len(started_pids(root / "finished")) == 2)
+    assert started_pids(root / "kept") == [kept]
+    assert identify_process(kept) is not None
+    # No agent has ever had the file of this job.
+    os.kill(started_pids(root / "finished")[1], signal.SIGUSR1)
+    cluster.run("job", "wait", "waiting", user="new")
+    assert (root / "output").read_text() == "from a file"
