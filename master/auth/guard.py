@@ -203,7 +203,7 @@ class MasterAccess:
 
         parsed, access = x509.load_der_x509_certificate(certificate), self._access()
         key, identity = key_digest(parsed.public_key()), facts_of(parsed).identity
-        holder = identity and access.identities.get((identity.kind, identity.name))
+        holder = access.identities.get((identity.kind, identity.name)) if identity else None
         return key in access.revoked_masters or (holder is not None and key not in holder.keys)
 
     async def start_grpc(self, server: grpc.aio.Server) -> int:

@@ -9,8 +9,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
 
+from master.auth.guard import MasterAccess
+from master.config import MasterConfig
 from master.recovery.archive import ArchiveWriter
 from master.recovery.data_directories import inspect_directory, registry_after
 from master.recovery.encryption import encrypt_parts
@@ -26,7 +31,7 @@ from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
 from trimast.model.command import STORED_FILE_URI, Uri
-from trimast.model.identity import IdentityKind
+from trimast.model.identity import Identity, IdentityKind
 
 KEY = new_recovery_key()
 SEAL = Seal(bytes(32))
@@ -105,6 +110,23 @@ def test_a_restore_has_the_authority_and_the_files_but_not_the_lost_masters(site
     assert (new / "data/content" / SHA256).read_bytes() == CONTENT
     assert state.restore.is_held
     assert state.backups == BackupRecord(KEY.recipient)
+
+
+def test_a_master_that_joined_after_the_backup_cannot_pass_for_its_successor(site: Site) -> None:
+    site.back_up()
+    name = json.loads(site.restore().out)["master_id"]
+    state, now = site.restored(), datetime.now(UTC)
+    lost = Authority.create("prod", now=now, days=9).issue(
+        Identity("prod", IdentityKind.MASTER, name), now=now, days=1
+    )
+    access = MasterAccess(
+        MasterConfig(data_dir=site.root), lambda: state.access, CollectorRegistry()
+    )
+    certificates = (lost.certificate_pem, (site.root / "new/identity/cert.pem").read_bytes())
+    encoded = (
+        x509.load_pem_x509_certificate(pem).public_bytes(Encoding.DER) for pem in certificates
+    )
+    assert [access.is_revoked_master(each) for each in encoded] == [True, False]
 
 
 @pytest.mark.parametrize("user", ["mallory", "viewer"])

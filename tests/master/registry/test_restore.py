@@ -20,6 +20,7 @@ from tests.master.led_cluster import (
     a_welcome,
     orders_in,
 )
+from trimast.mesos.zookeeper.nodes import GROUP, nodes_for
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
     AgentRejected,
@@ -113,3 +114,8 @@ def test_ended_tasks_are_unchanged() -> None:
         a_backup(), tasks=[TaskRecord(FRAMEWORK, a_task(), 4, 7, TaskState.FINISHED, sequence=3)]
     )
     assert begin_restored_cluster(ended, NOW_MS).tasks == ended.tasks
+
+
+def test_the_epoch_of_a_restored_cluster_fits_a_zookeeper_sequence_number() -> None:
+    [name] = nodes_for(begin_restored_cluster(a_backup(), NOW_MS).epoch, b"").children(GROUP)
+    assert int(name.removeprefix("json.info_")) < 2**31

@@ -32,4 +32,5 @@ class Nodes:
 
 def nodes_for(epoch: int, leader: bytes) -> Nodes:
     """Return the tree for a leader, given its MasterInfo as JSON."""
-    return Nodes(epoch, {**Nodes().data, f"{GROUP}/json.info_{epoch:010d}": leader})
+    sequence = epoch % 2**31  # ZooKeeper's sequence numbers have 32 bits; epochs may have more.
+    return Nodes(epoch, {**Nodes().data, f"{GROUP}/json.info_{sequence:010d}": leader})
