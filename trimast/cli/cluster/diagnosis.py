@@ -273,11 +273,11 @@ def _backup_problems(backup: BackupSummary, now_ms: int) -> Iterator[Problem]:
     if backup.error:
         yield Problem(
             f"the last scheduled backup failed: {backup.error}",
-            "the leader retries every minute; until it succeeds: trimast backup FILE",
+            "the leader retries every minute; until it succeeds: trimast backup --out FILE",
         )
     elif backup.made_at_ms is not None and now_ms - backup.made_at_ms > BACKUP_AGE_MAX_MS:
         age = format_duration(now_ms - backup.made_at_ms)
-        yield Problem(f"the last backup is {age} old", "trimast backup FILE")
+        yield Problem(f"the last backup is {age} old", "trimast backup --out FILE")
 
 
 def _agent_problems(summary: ClusterSummary) -> Iterator[Problem]:

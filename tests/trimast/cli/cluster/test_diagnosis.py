@@ -153,8 +153,8 @@ def test_a_cluster_is_not_healthy_while_its_work_is_unknown() -> None:
 @pytest.mark.parametrize(
     ("fields", "command"),
     [
-        ({"made_at_ms": -3 * DAY_MS}, "trimast backup FILE"),
-        ({"error": "the disk is full"}, "trimast backup FILE"),
+        ({"made_at_ms": -3 * DAY_MS}, "trimast backup --out FILE"),
+        ({"error": "the disk is full"}, "trimast backup --out FILE"),
         ({"is_restore_held": True}, "trimast hold release"),
     ],
 )
