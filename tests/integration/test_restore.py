@@ -16,7 +16,7 @@ from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
 from trimast.local.processes import identify_process
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
 @pytest.fixture
