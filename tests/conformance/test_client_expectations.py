@@ -163,27 +163,29 @@ def test_a_client_with_one_address_survives_a_failover(start_cluster: StartClust
     asyncio.run(story())
 
 
-def test_no_master_fails_a_call_that_the_next_subscription_makes_up_for(
-    start_cluster: StartCluster,
-) -> None:
+def test_no_master_accepts_a_call_of_a_lost_stream(start_cluster: StartCluster) -> None:
     """Neither the last leader, nor the next one, nor a master that knows none."""
     cluster = start_cluster(masters=3, agents=0)
 
-    async def statuses(framework: Framework) -> tuple[int, bool]:
-        declined = await framework.call("DECLINE", decline={"offer_ids": []})
+    async def check_fails(framework: Framework) -> None:
         killed = await framework.call("KILL", kill={"task_id": {"value": "t"}})
-        return declined.status, killed.status >= 400
+        assert killed.status >= 400
+        # An error status for such a call would terminate pymesos.
+        with pytest.raises((asyncio.IncompleteReadError, ConnectionError)):
+            await framework.call("REVIVE")
 
     async def story() -> None:
         async with Client() as client:
             each = [await subscribe(client, m.http, failover_timeout=600) for m in cluster.masters]
+            last = await subscribe(client, cluster.masters[0].http, failover_timeout=600)
             assert (await asyncio.to_thread(trimast, cluster, "transfer-leader")).returncode == 0
-            assert [await statuses(framework) for framework in each] == [(202, True)] * 3
+            for framework in each:
+                await check_fails(framework)
             for master in cluster.masters[1:]:
                 await asyncio.to_thread(kill_member, cluster, master.id)
-            while (await each[0].calls.ask("/redirect", method="GET")).status != 503:
-                assert (await each[0].call("REVIVE")).status == 202
-            assert await statuses(each[0]) == (202, True)
+            while (await last.calls.ask("/redirect", method="GET")).status != 503:
+                pass
+            await check_fails(last)
 
     asyncio.run(story())
 

@@ -5,6 +5,7 @@ import json
 import signal
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
@@ -72,6 +73,11 @@ class LeaderFault:
         return f"{action} the leader of the cluster {cluster} ({where})"
 
     async def cause(self, canary: str) -> Recovery:
+        # Under load, a master may be unready for a moment, such as while it copies a file.
+        with suppress(TimeoutError, _NoResponse):
+            async with asyncio.timeout(self._masters.timeout_s):
+                while (await self._request("GET", canary))["quorum_risk"]:  # noqa: ASYNC110
+                    await asyncio.sleep(POLL_S)
         try:
             before = await self._request("POST", canary, confirm=self._state["cluster"])
         except _NoResponse as error:
