@@ -106,8 +106,10 @@ class Handshake:
         found = dict(self._config.peers)
         found.update((name, address) for name, address in addresses.items() if address is not None)
         found.update(learners)
+        # A new member may have taken over the address of the one that it replaces.
+        current = {name: found.get(name) for name in (*configuration.members, *learners)}
         found.pop(self._membership.replica_id, None)
-        return found
+        return {n: a for n, a in found.items() if n in current or a not in current.values()}
 
     def _own_address(self) -> PeerAddress:
         listens = PeerAddress(self._config.listen_host, self._config.listen_port)

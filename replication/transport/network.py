@@ -241,7 +241,8 @@ class Network:
                 self._opened(session, session.dialed, info_from_proto(frame.welcome.info))
             case "refusal" if session.dialed is not None:
                 cause = pb.RaftRefusal.Cause.Name(frame.refusal.cause)
-                self._log_refusal(session.dialed, f"{cause}: {frame.refusal.detail}")
+                if frame.refusal.cause != pb.RaftRefusal.NOT_ADDED:
+                    self._log_refusal(session.dialed, f"{cause}: {frame.refusal.detail}")
                 session.abort()
             case "refusal" if session.peer_identity is not None:
                 self._reject(session, "refused_by_peer", detail=repr(frame.refusal.detail))
@@ -259,6 +260,14 @@ class Network:
         if certified is not None:
             self._learn_address(certified.name, info)
         refused = self._validate_hello(hello)
+        if refused is not None and certified is not None and self._is_waiting(hello, info):
+            session.send(
+                pb.RaftFrame(
+                    refusal=pb.RaftRefusal(cause=pb.RaftRefusal.NOT_ADDED)
+                ).SerializeToString()
+            )
+            session.close()
+            return
         if refused is not None:
             is_ours = refused.cause in _MEMBER_REFUSALS
             self._refuse(session, refused, "not_a_member" if is_ours else "peer_refused")
@@ -269,6 +278,11 @@ class Network:
         )
         session.send(pb.RaftFrame(welcome=welcome).SerializeToString())
         self._opened(session, hello.replica_id, info)
+
+    def _is_waiting(self, hello: pb.RaftHello, info: ReplicaInfo) -> bool:
+        """Return whether this is a new master that has not been added yet, which is no error."""
+        is_unknown = hello.replica_id not in self._contacts
+        return is_unknown and info.address is not None and info.configuration == 0
 
     def _is_announcing(self, session: Session) -> bool:
         return session.dialed is not None and session.dialed < self._config.replica_id

@@ -35,6 +35,15 @@ def test_a_failed_init_can_be_repeated_with_an_address_behind_nat(cluster: Joine
     assert (row["id"], row["state"], row["grpc"]) == ("east", "leading", "203.0.113.7:5052")
 
 
+def test_a_single_master_moves(cluster: JoinedCluster) -> None:
+    for_masters, _ = TOKEN.findall(cluster.set_up("init"))
+    cluster.kill(machine := cluster.machines[0])
+    cluster.run("join", for_masters, "--dir", str(machine), "--address", "127.77.48.99")
+    assert [row["grpc"] for row in json.loads(cluster.run("masters", "--json"))] == [
+        "127.77.48.99:5052"
+    ]
+
+
 def test_a_master_that_the_quorum_needs_returns_at_another_address(cluster: JoinedCluster) -> None:
     for_masters, _ = TOKEN.findall(cluster.set_up("init"))
     for _ in range(2):

@@ -45,11 +45,11 @@ class UnknownAuthority(CannotEnroll):
     """The masters that respond have certificates of an authority that is not trusted here."""
 
 
-class _NoLeader(CannotEnroll):
+class LeaderUnknown(CannotEnroll):
     """A master responds, but knows no leader."""
 
 
-_ERRORS: Final[Mapping[int, type[CannotEnroll]]] = {403: KeyRefused, 503: _NoLeader}
+_ERRORS: Final[Mapping[int, type[CannotEnroll]]] = {403: KeyRefused, 503: LeaderUnknown}
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +126,7 @@ async def _request_with_token(token: JoinToken, path: str, body: Mapping[str, An
         return context_trusting(await _fetch_authority(address, token))
 
     for _ in range(ELECTION_RETRIES):
-        with suppress(_NoLeader):
+        with suppress(LeaderUnknown):
             return await _request_from_any(token.addresses, connect, path, body)
         await asyncio.sleep(RETRY_S)
     return await _request_from_any(token.addresses, connect, path, body)
@@ -175,7 +175,7 @@ async def _request_from_any(
                 raise
             except (CannotEnroll, aiohttp.ClientError, OSError, TimeoutError) as error:
                 failures[address] = error
-                grace_s = RETRY_S if isinstance(error, _NoLeader) else grace_s
+                grace_s = RETRY_S if isinstance(error, LeaderUnknown) else grace_s
     finally:
         for task in pending:
             task.cancel()
@@ -231,7 +231,7 @@ async def _request_certificate(
         try:
             status, text, _ = await _post(leader, path, body, context)
         except aiohttp.ClientConnectionError as error:
-            raise _NoLeader(f"the leader at {leader} cannot be reached: {error}") from None
+            raise LeaderUnknown(f"the leader at {leader} cannot be reached: {error}") from None
     try:
         document = json.loads(text)
         if status != 200:
@@ -269,8 +269,8 @@ async def _post(
 
 def _failed(failures: Mapping[str, Exception]) -> CannotEnroll:
     kind = CannotEnroll
-    if any(isinstance(error, _NoLeader) for error in failures.values()):
-        kind = _NoLeader
+    if any(isinstance(error, LeaderUnknown) for error in failures.values()):
+        kind = LeaderUnknown
     elif any(map(_is_untrusted, failures.values())):
         kind = UnknownAuthority
     texts = {address: str(error) or type(error).__name__ for address, error in failures.items()}

@@ -46,8 +46,8 @@ class KnownCluster:
 
     Attributes:
         directory: The identity directory: a login, or that of a master on this machine.
-        local_grpc: The address on which a master of this machine listens, or "". Behind NAT, its
-            own machine may not reach it at the advertised address.
+        local_grpc: The address on which a master of this machine listens, or "". A login may not
+            know it: the master may have moved, or advertise an address behind NAT.
     """
 
     name: str
@@ -89,7 +89,7 @@ def master_in(directory: Path) -> KnownCluster | None:
         return None
     try:
         settings = read_settings(directory / "settings.toml", "master")
-        local_grpc = ""
+        local_grpc = masters_in(identity).get(settings.get("id", ""), {}).get("grpc", "")
         if settings.get("advertise"):
             local_grpc = join_host_port(
                 local_host(settings["host"]), settings.get("grpc_port", 5052)

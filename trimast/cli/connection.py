@@ -57,6 +57,11 @@ class Masters:
     name: str = ""
     directory: Path | None = None
 
+    @property
+    def is_patient(self) -> bool:
+        """Whether the user has raised the timeout, and so wants to wait for slow masters."""
+        return self.timeout_s > TIMEOUT_DEFAULT_S
+
     def agent_at(self, http: str) -> HttpPeer:
         return self._peer(http, IdentityKind.AGENT)
 

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 import click
 import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2_grpc
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.cli.connection import Masters
 from trimast.cli.unreachable_leader import LeaderUnreachable, find_hidden_leader
 from trimast.jobs.client import JobClient
@@ -18,6 +18,7 @@ from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 
 LEADER_SEARCH_S: Final = 2.0
 """Time to search for the leader before querying a follower. It is longer than an election."""
+POLL_TIMEOUT_S: Final = 2.0
 
 ReplyT = TypeVar("ReplyT")
 
@@ -102,6 +103,15 @@ def open_job_client(masters: Masters) -> JobClient:
         is_local=masters.is_local,
         identity=masters.own_identity(),
     )
+
+
+async def poll_masters(
+    finder: LeaderFinder, masters: Masters
+) -> dict[str, cluster_pb2.GetLeaderReply | None]:
+    """Return the reply of each master, or None, by address; see `LeaderFinder.poll`."""
+    if masters.is_patient:
+        return await finder.poll(masters.timeout_s, masters.timeout_s)
+    return await finder.poll(min(POLL_TIMEOUT_S, masters.timeout_s) or POLL_TIMEOUT_S)
 
 
 async def diagnose_no_leader(error: NoLeader, masters: Masters) -> Exception:

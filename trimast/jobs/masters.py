@@ -130,7 +130,7 @@ def _from_local(cluster: ClusterFile, directory: Path) -> FoundCluster:
 
 def _from_known(known: KnownCluster) -> FoundCluster:
     addresses = tuple(master["grpc"] for master in masters_in(known.directory).values())
-    if known.local_grpc:
+    if known.local_grpc not in {"", *addresses}:
         addresses += (known.local_grpc,)
     return FoundCluster(addresses or (ADDRESS_DEFAULT,), name=known.name, identity=known.directory)
 

@@ -276,23 +276,27 @@ class LeaderFinder:
             if renewal is not None:
                 renewal.cancel()
 
-    async def poll(self, timeout_s: float) -> dict[str, cluster_pb2.GetLeaderReply | None]:
+    async def poll(
+        self, timeout_s: float, stragglers_s: float = POLL_STRAGGLERS_S
+    ) -> dict[str, cluster_pb2.GetLeaderReply | None]:
         """Return the reply of each known master and of those that they name, or None, by address.
 
-        A master that takes much longer than the others counts as unreachable.
+        Args:
+            stragglers_s: A master counts as unreachable if it is this much slower than the others,
+                and takes twice as long.
 
         Raises:
             NoLeader: This user is refused, or the certificate has expired and cannot be renewed.
         """
         await self._use_renewed_certificate()
-        replies = await self._poll_once(timeout_s)
+        replies = await self._poll_once(timeout_s, stragglers_s)
         own = self.identity
         if own is not None and self._certificate_error is None and self._may_be_refused():
             version = own.version
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._renew(own), timeout_s)
             if own.version != version:
-                replies = await self._poll_once(timeout_s)
+                replies = await self._poll_once(timeout_s, stragglers_s)
         if not any(replies.values()) and (self._certificate_error or self.no_leader().is_refusal):
             raise self.no_leader()
         leaders = [reply for reply in replies.values() if reply is not None and reply.leading]
@@ -300,7 +304,9 @@ class LeaderFinder:
             await self._sync_identity(own, max(leaders, key=lambda reply: reply.epoch))
         return replies
 
-    async def _poll_once(self, timeout_s: float) -> dict[str, cluster_pb2.GetLeaderReply | None]:
+    async def _poll_once(
+        self, timeout_s: float, stragglers_s: float
+    ) -> dict[str, cluster_pb2.GetLeaderReply | None]:
         began_ms = monotonic_ms()
         asked = {a: asyncio.create_task(self._query(a, timeout_s)) for a in self._known}
         waiting, grace_s = set(asked.values()), None
@@ -312,7 +318,7 @@ class LeaderFinder:
                 if not done:
                     break
                 for reply in filter(None, (task.result() for task in done)):
-                    grace_s = max(POLL_STRAGGLERS_S, 2 * (monotonic_ms() - began_ms) / 1000)
+                    grace_s = max(stragglers_s, (monotonic_ms() - began_ms) / 1000)
                     for address in self._learn(reply):
                         asked[address] = asyncio.create_task(self._query(address, timeout_s))
                         waiting.add(asked[address])

@@ -258,6 +258,8 @@ class RaftRefusal(_message.Message):
         OTHER_PROTOCOL: RaftRefusal._Cause.ValueType  # 3
         WRONG_RECIPIENT: RaftRefusal._Cause.ValueType  # 4
         OLD_SESSION: RaftRefusal._Cause.ValueType  # 5
+        NOT_ADDED: RaftRefusal._Cause.ValueType  # 6
+        """A new master with a valid certificate waits to be added. This is not an error."""
 
     class Cause(_Cause, metaclass=_CauseEnumTypeWrapper): ...
     CAUSE_UNSPECIFIED: RaftRefusal.Cause.ValueType  # 0
@@ -266,6 +268,8 @@ class RaftRefusal(_message.Message):
     OTHER_PROTOCOL: RaftRefusal.Cause.ValueType  # 3
     WRONG_RECIPIENT: RaftRefusal.Cause.ValueType  # 4
     OLD_SESSION: RaftRefusal.Cause.ValueType  # 5
+    NOT_ADDED: RaftRefusal.Cause.ValueType  # 6
+    """A new master with a valid certificate waits to be added. This is not an error."""
 
     CAUSE_FIELD_NUMBER: _builtins.int
     DETAIL_FIELD_NUMBER: _builtins.int

@@ -159,6 +159,11 @@ def test_addresses_in_the_configuration_take_precedence_over_the_settings() -> N
     assert contacts == {"b": PeerAddress("elsewhere", 9), "c": PEERS["c"]}
 
 
+def test_a_former_member_is_no_contact_at_the_address_of_its_successor() -> None:
+    known = Configuration(2, {"d": Member("d1", PEERS["c"])}, {"c": Member("c1", PEERS["c"])})
+    assert meeting("a", known).contacts({}) == {"b": PEERS["b"], "d": PEERS["c"]}
+
+
 def test_a_learner_is_a_contact_at_its_new_address() -> None:
     moved = PeerAddress("elsewhere", 9)
     met = meeting("a", configuration(1, "ab"))

@@ -218,3 +218,15 @@ def test_a_refused_client_fails_at_once_and_an_agent_keeps_trying() -> None:
 def test_without_addresses_the_search_fails() -> None:
     with pytest.raises(ValueError, match="specify at least one master"):
         LeaderFinder([], random=Random(1))
+
+
+def test_a_poll_does_not_wait_for_a_frozen_master() -> None:
+    async def main() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            frozen = f"127.0.0.1:{listener.getsockname()[1]}"
+            async with master(master_id="m-2") as second, finder(frozen, second.address) as finding:
+                replies = await finding.poll(timeout_s=600, stragglers_s=0)
+                assert finding.no_leader().answers.keys() == {second.address}
+                assert replies[frozen] is None
+
+    asyncio.run(main())

@@ -18,7 +18,7 @@ from protos.trimast.v1 import access_pb2, access_pb2_grpc, cluster_pb2
 from trimast.cli.cluster.agents import agent_rows
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, run_async
-from trimast.cli.leader import connect_to_leader, leader_channel
+from trimast.cli.leader import connect_to_leader, leader_channel, poll_masters
 from trimast.cli.output import json_option
 from trimast.cli.task.agent_http import open_from_agent
 from trimast.model.strings import printable
@@ -193,7 +193,7 @@ async def query_masters(
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
         # The query may take long, so it is sent only to masters that are not frozen.
-        polled = await finder.poll(masters.timeout_s or 1)
+        polled = await poll_masters(finder, masters)
         channels = {reply.master_id: finder.channel(a) for a, reply in polled.items() if reply}
         replies = await asyncio.gather(*(_query_master(channels.get(m), query) for m in members))
     finally:

@@ -2,13 +2,14 @@
 
 from pathlib import Path
 from random import Random
-from typing import Final
 
 import click
 
 from protos.trimast.v1 import cluster_pb2
+from trimast.auth.identity_directory import masters_in
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import LeaderMissing, run_async
+from trimast.cli.leader import poll_masters
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.net.leader_finder import LeaderFinder
 
@@ -24,14 +25,16 @@ COLUMNS = (
     "grpc",
     "http",
 )
-RESPONSE_TIMEOUT_S: Final = 1.0
 
 
 @click.command()
 @masters_options
 @json_option
 def masters(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
-    """List all masters, including unreachable ones."""
+    """List all masters, including unreachable ones.
+
+    A master that is much slower than the others counts as unreachable, unless you raise --timeout.
+    """
     chosen = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: master_rows(chosen))
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
@@ -42,14 +45,18 @@ def masters(master: str | None, directory: Path | None, timeout_s: float, as_jso
 async def master_rows(masters: Masters) -> list[Row]:
     """Return rows sorted by id, unreachable masters last. An unknown id shows as the address."""
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
-    timeout_s = min(RESPONSE_TIMEOUT_S, masters.timeout_s) or RESPONSE_TIMEOUT_S
     try:
-        replies = await finder.poll(timeout_s)
+        replies = await poll_masters(finder, masters)
     finally:
         await finder.close()
     # The most recent knowledge comes last, and wins.
     answered = sorted(filter(None, replies.values()), key=lambda r: (r.leading, r.applied_index))
-    named = {m.grpc: m for reply in answered for m in reply.masters if m.grpc}
+    stored = {} if finder.identity is None else masters_in(finder.identity.directory)
+    named = {
+        each["grpc"]: cluster_pb2.MasterAddress(id=name, http=each.get("http", ""))
+        for name, each in stored.items()
+    }
+    named |= {m.grpc: m for reply in answered for m in reply.masters if m.grpc}
     current = {m.grpc for m in answered[-1].masters} if answered else set(replies)
     # Former addresses are left out. One master may have several, such as localhost and 127.0.0.1.
     listed = [a for a, reply in replies.items() if reply is not None or a in current]

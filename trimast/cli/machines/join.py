@@ -1,5 +1,6 @@
 """`trimast join`: makes this machine a master or an agent of a cluster."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -9,6 +10,7 @@ from trimast.auth.authority import key_to_pem
 from trimast.auth.enrollment import (
     CannotEnroll,
     Enrolled,
+    LeaderUnknown,
     is_key_known,
     is_named_by,
     load_or_create_key,
@@ -19,6 +21,7 @@ from trimast.auth.identity_directory import (
     CERTIFICATE_FILE,
     KEY_FILE,
     SEAL_FILE,
+    masters_in,
     read_authorities,
     write_identity,
     write_private,
@@ -88,6 +91,12 @@ def join(
     endpoint = _endpoint(here, token, address, bind)
     if not is_running(here):
         here.check_ports(endpoint)
+    if is_named_by(token, read_authorities(here.identity)):
+        # The masters in the token may have moved or been replaced since.
+        stored = (master["http"] for master in masters_in(here.identity).values())
+        token = replace(token, addresses=tuple(dict.fromkeys([*token.addresses, *stored])))
+        if token.kind is IdentityKind.MASTER and starts:
+            token = _start_for_quorum(here, token, endpoint)
     try:
         name, has_changed = _enroll(here, token, endpoint, chosen_id or "")
     except CannotEnroll as error:
@@ -122,6 +131,27 @@ def _endpoint(here: Machine, token: JoinToken, address: str | None, bind: str | 
     return choose_endpoint(address, bind, [host_in(each) for each in token.addresses])
 
 
+def _start_for_quorum(here: Machine, token: JoinToken, endpoint: Endpoint) -> JoinToken:
+    """Start a returning master first if there may be no leader without it.
+
+    Returns:
+        The token, with the address of this master if it was started.
+    """
+    old = _read_identity(here)
+    if old is None:
+        return token
+    try:
+        run_async(lambda: is_key_known(token, load_or_create_key(here.identity)))
+    except CannotEnroll as error:
+        if isinstance(error, LeaderUnknown) or set(masters_in(here.identity)) == {old.name}:
+            here.write_master_settings(old.cluster, old.name, endpoint)
+            stop(here)
+            start(here)
+            local = here.master_addresses(endpoint.local)["http"]
+            return replace(token, addresses=(local, *token.addresses))
+    return token
+
+
 def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> tuple[str, bool]:
     """Get a certificate that the cluster accepts, and write the settings.
 
@@ -147,8 +177,8 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
     identity = identity_in(enrolled.certificate_pem)
     is_new = old is None or is_refused
     # The data of a master that was revoked or removed must not be used again.
-    was_removed = identity.name not in enrolled.masters and (here.data / "configuration").exists()
-    if is_master and here.has_data() and (is_new or was_removed):
+    is_obsolete = is_new or (here.data / "configuration").exists()
+    if is_master and identity.name not in enrolled.masters and here.has_data() and is_obsolete:
         stop(here)
         here.set_aside(here.data)
     elif is_refused:
