@@ -33,6 +33,7 @@ def test_a_failed_init_can_be_repeated_with_an_address_behind_nat(cluster: Joine
     assert "@203.0.113.7:5050" in cluster.run(*init, "--bind", host)
     [row] = json.loads(cluster.run("masters", "--json"))
     assert (row["id"], row["state"], row["grpc"]) == ("east", "leading", "203.0.113.7:5052")
+    cluster.run("hold", "list")  # It uses the HTTP port.
 
 
 def test_a_single_master_moves(cluster: JoinedCluster) -> None:

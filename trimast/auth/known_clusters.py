@@ -1,8 +1,9 @@
 """The clusters for which this user has a certificate: from a login, or as a master's owner."""
 
 import os
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -20,7 +21,7 @@ from trimast.auth.identity_directory import (
     trusts_any_of,
     write_masters,
 )
-from trimast.model.addresses import host_in, join_host_port, local_host
+from trimast.model.addresses import host_in, join_host_port, local_host, split_host_port
 
 if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity
@@ -48,11 +49,13 @@ class KnownCluster:
         directory: The identity directory: a login, or that of a master on this machine.
         local_grpc: The address on which a master of this machine listens, or "". A login may not
             know it: the master may have moved, or advertise an address behind NAT.
+        local_http: The HTTP address on which that master listens, by the one that it advertises.
     """
 
     name: str
     directory: Path
     local_grpc: str = ""
+    local_http: Mapping[str, str] = field(default_factory=dict)
 
 
 def default_machine_directory() -> Path:
@@ -78,7 +81,9 @@ def known_clusters() -> list[KnownCluster]:
         if same is None:
             known.append(master)
         elif master.local_grpc:
-            known[same] = replace(known[same], local_grpc=master.local_grpc)
+            known[same] = replace(
+                known[same], local_grpc=master.local_grpc, local_http=master.local_http
+            )
     return known
 
 
@@ -89,12 +94,12 @@ def master_in(directory: Path) -> KnownCluster | None:
         return None
     try:
         settings = read_settings(directory / "settings.toml", "master")
-        local_grpc = masters_in(identity).get(settings.get("id", ""), {}).get("grpc", "")
-        if settings.get("advertise"):
-            local_grpc = join_host_port(
-                local_host(settings["host"]), settings.get("grpc_port", 5052)
-            )
-        return KnownCluster(settings["cluster"], identity, local_grpc)
+        own = masters_in(identity).get(settings.get("id", ""), {})
+        if not own or not settings.get("advertise"):
+            return KnownCluster(settings["cluster"], identity, own.get("grpc", ""))
+        host = local_host(settings["host"])
+        grpc, http = (join_host_port(host, split_host_port(own[p])[1]) for p in ("grpc", "http"))
+        return KnownCluster(settings["cluster"], identity, grpc, {own["http"]: http})
     except (OSError, ValueError, KeyError):
         return None
 

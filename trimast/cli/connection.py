@@ -46,7 +46,7 @@ class Masters:
         addresses: at least one gRPC address, as `host:port`.
         timeout_s: the timeout for finding the leader, and for each response.
         identity: the directory of the certificate; by default, it is found by the addresses.
-        is_local, http, name, directory: see `FoundCluster`.
+        is_local, http, name, directory, local_http: see `FoundCluster`.
     """
 
     addresses: tuple[str, ...]
@@ -56,6 +56,7 @@ class Masters:
     http: Mapping[str, str] = field(default_factory=dict)
     name: str = ""
     directory: Path | None = None
+    local_http: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def is_patient(self) -> bool:
@@ -66,7 +67,7 @@ class Masters:
         return self._peer(http, IdentityKind.AGENT)
 
     def master_at(self, http: str) -> HttpPeer:
-        return self._peer(http, IdentityKind.MASTER)
+        return self._peer(self.local_http.get(http, http), IdentityKind.MASTER)
 
     def _peer(self, http: str, kind: IdentityKind) -> HttpPeer:
         directory = self.certificate_directory()
@@ -162,6 +163,7 @@ def resolve_masters(master: str | None, directory: Path | None, timeout_s: float
         found.http,
         found.name,
         found.directory,
+        found.local_http,
     )
 
 

@@ -40,6 +40,7 @@ class FoundCluster:
         directory: the directory of a local cluster.
         identity: the directory of the certificate; None for a cluster without certificates.
         is_guess: no cluster is known, so `masters` is the default address.
+        local_http: see `KnownCluster`.
     """
 
     masters: tuple[str, ...]
@@ -49,6 +50,7 @@ class FoundCluster:
     directory: Path | None = None
     identity: Path | None = None
     is_guess: bool = False
+    local_http: Mapping[str, str] = field(default_factory=dict)
 
 
 def choose_cluster(
@@ -132,7 +134,12 @@ def _from_known(known: KnownCluster) -> FoundCluster:
     addresses = tuple(master["grpc"] for master in masters_in(known.directory).values())
     if known.local_grpc not in {"", *addresses}:
         addresses += (known.local_grpc,)
-    return FoundCluster(addresses or (ADDRESS_DEFAULT,), name=known.name, identity=known.directory)
+    return FoundCluster(
+        addresses or (ADDRESS_DEFAULT,),
+        name=known.name,
+        identity=known.directory,
+        local_http=known.local_http,
+    )
 
 
 def parse_addresses(text: str, where: str) -> tuple[str, ...]:

@@ -11,13 +11,12 @@ from random import Random
 from typing import Final
 
 import click
-import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, run_async
-from trimast.cli.leader import connect_to_leader
+from trimast.cli.leader import connect_to_leader, poll_masters
 from trimast.cli.leader_http import request_from_leader
 from trimast.cli.servers import exec_module
 from trimast.net.leader_finder import LeaderFinder
@@ -167,20 +166,12 @@ async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSumm
 async def _any_master(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.ClusterStub]:
     """Connect to the reachable master with the highest applied index."""
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
-    best: tuple[int, str] | None = None
     try:
-        for address in masters.addresses:
-            stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
-            try:
-                reply = await stub.GetLeader(
-                    cluster_pb2.GetLeaderRequest(), timeout=masters.timeout_s or 1
-                )
-            except grpc.aio.AioRpcError:
-                continue
-            best = max(best or (-1, ""), (reply.applied_index, address))
-        if best is None:
+        replies = await poll_masters(finder, masters)
+        applied = {address: reply.applied_index for address, reply in replies.items() if reply}
+        if not applied:
             raise LeaderMissing(f"no master is reachable at {', '.join(masters.addresses)}")
-        yield cluster_pb2_grpc.ClusterStub(finder.channel(best[1]))
+        yield finder.stub(max(applied, key=applied.__getitem__))
     finally:
         await finder.close()
 

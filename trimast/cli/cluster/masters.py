@@ -91,7 +91,7 @@ def _row(
         "commit_index": reply.commit_index,
         "applied_index": reply.applied_index,
         "disk": _disk(reply),
-        "grpc": address,
+        "grpc": own.grpc or address,
         "http": own.http,
     }
 

@@ -99,8 +99,13 @@ def init(
             )
         here.write_master_settings(cluster, name, endpoint)
         start(here)
-        local = here.master_addresses(endpoint.local)["grpc"]
-        masters = Masters((local,), TIMEOUT_DEFAULT_S, clusters_directory() / cluster)
+        local = here.master_addresses(endpoint.local)
+        masters = Masters(
+            (local["grpc"],),
+            TIMEOUT_DEFAULT_S,
+            clusters_directory() / cluster,
+            local_http={addresses["http"]: local["http"]},
+        )
         run_async(lambda: _wait_until_bootstrapped(masters))
         undo.pop_all()
     if restored is not None:

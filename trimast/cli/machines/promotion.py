@@ -32,9 +32,14 @@ async def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: s
         replaced: the id of a lost master, which is removed and whose certificate is revoked.
     """
     local = here.master_addresses(endpoint.local)
-    others = (each["grpc"] for other, each in masters_in(here.identity).items() if other != name)
-    masters = Masters((*others, local["grpc"]), TIMEOUT_DEFAULT_S, here.identity)
     own = _member(name, "/".join(here.master_addresses(endpoint.advertised).values()))
+    others = (each["grpc"] for other, each in masters_in(here.identity).items() if other != name)
+    masters = Masters(
+        (*others, local["grpc"]),
+        TIMEOUT_DEFAULT_S,
+        here.identity,
+        local_http={own.http: local["http"]},
+    )
     end_s = time.monotonic() + CHANGE_TIMEOUT_S
     while True:
         try:
@@ -50,7 +55,7 @@ async def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: s
         gone = access_pb2.RevokeIdentity(kind=IdentityKind.MASTER, name=replaced)
         await change_access(masters, access_pb2.AccessCommand(revoke=gone))
     end_s = time.monotonic() + CHANGE_TIMEOUT_S
-    while (reason := await _validate_in_service(masters, own, local["http"])) is not None:
+    while (reason := await _validate_in_service(masters, own)) is not None:
         if time.monotonic() >= end_s:
             raise Failed(
                 f"{name} is not in service after {CHANGE_TIMEOUT_S:g} s: {reason}. See its log, and"
@@ -91,9 +96,9 @@ def _for_odd_number(
     return waiting if (len(voting) + len(waiting)) % 2 else waiting[:-1]
 
 
-async def _validate_in_service(masters: Masters, own: cluster_pb2.Member, http: str) -> str | None:
+async def _validate_in_service(masters: Masters, own: cluster_pb2.Member) -> str | None:
     """Return why this master does not count towards the quorum at its address, or None."""
-    if error_text := validate_ready(masters, http):
+    if error_text := validate_ready(masters, own.http):
         return error_text
     try:
         member = (await fetch_members(masters)).get(own.id)
