@@ -41,7 +41,7 @@ from trimast.auth.identity_directory import AUTHORITIES_HEADER, FOUNDING_FILE, S
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
 from trimast.model.access import Grant, InitialAccess
-from trimast.model.identity import IdentityKind
+from trimast.model.identity import Identity, IdentityKind
 from trimast.model.refusal import Refused
 from trimast.model.status import TARGETS_PATH
 from trimast.net.grpc_server import start_grpc_server
@@ -127,7 +127,9 @@ class MasterAccess:
         if (directory / SEAL_FILE).exists():
             self._seal = Seal.in_directory(directory)
             self.signer = Signer(self.cluster, self._seal)
-        self.refresh_certificate()
+        # The Raft link refuses the certificate of another master, which must stay as it is.
+        if self.identity.identity == Identity(self.cluster, IdentityKind.MASTER, self._config.id):
+            self.refresh_certificate()
 
     def refresh_certificate(self) -> None:
         """Renew or reload the certificate.
