@@ -36,7 +36,7 @@ STRAGGLERS_S: Final = 0.1
 A frozen master must not delay a round. The time grows with each round, so that a distant leader can
 respond.
 """
-POLL_STRAGGLERS_S: Final = 0.2
+POLL_STRAGGLERS_S: Final = 0.15
 """The minimum time for which `poll` waits for missing responses after the latest one."""
 RENEW_EVERY_ROUNDS: Final = 5
 FIRST_WAIT_MS: Final = 50
