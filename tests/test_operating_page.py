@@ -27,8 +27,8 @@ def texts_of(path: Path) -> Iterator[str]:
 def quoted_messages() -> list[str]:
     page = (ROOT / "docs" / "operating.md").read_text(encoding="utf-8")
     first_columns = re.findall(r"^\| (.*?) \|", page.partition("## Troubleshooting")[2], re.M)
-    quoted = re.findall(r"`([^`]+ [^`]+)`", "\n".join(first_columns))
-    return [text for text in quoted if not text.startswith("trimast ")]
+    quoted = re.findall(r"`([^`]+)`", "\n".join(first_columns))
+    return [text for text in quoted if " " in text and not text.startswith("trimast ")]
 
 
 def test_messages_in_the_troubleshooting_table_exist() -> None:
