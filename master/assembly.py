@@ -22,10 +22,12 @@ from master.api.content_replicator import ContentReplicator
 from master.api.content_service import ContentService
 from master.api.content_store import ContentStore
 from master.api.drills import DrillRoutes
+from master.api.framework_routes import FrameworkRoutes
 from master.api.job_requests import JobRequests, JobWaiters
 from master.api.job_routes import JobRoutes
 from master.api.job_service import JobService
 from master.api.openapi.operations import add_openapi_route
+from master.api.router import Router, routes_of
 from master.api.status_routes import StatusRoutes
 from master.api.web.routes import WebEndpoints, is_from_web_ui
 from master.auth.guard import MasterAccess
@@ -261,7 +263,9 @@ async def run_master(config: MasterConfig) -> None:
             leader_check, operator_requests, access.signer, lambda: registry_log.state.access
         ).mount(app)
     add_health_routes(app, health, registry_log)
-    add_openapi_route(app)
+    route_owners = [FrameworkRoutes()]
+    Router(leader_check, registry_log.state, operator_requests).mount(app, route_owners)
+    add_openapi_route(app, [each for owner in route_owners for each in routes_of(type(owner))])
     JobRoutes(leader_check, job_requests, waits).mount(app)
     supervision = Supervision(config.supervisor, own_id, config.local_dir)
     DrillRoutes(

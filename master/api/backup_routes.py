@@ -8,7 +8,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from master.api.job_requests import JobRefused
-from master.api.job_routes import redirect_to_leader
+from master.api.router import redirect_to_leader
 from master.leader.events import CommandRequested
 from master.registry.auth_state import IdentityKey
 from master.registry.backups import HELD_BY_RESTORE, ReleaseHold, SetRecoveryKey

@@ -9,7 +9,7 @@ import aiohttp
 import structlog
 from aiohttp import web
 
-from master.api.job_routes import redirect_to_leader
+from master.api.router import redirect_to_leader
 from master.leader.events import CommandRequested
 from master.registry.failovers import BeginDrill
 from master.server.health import MasterHealth

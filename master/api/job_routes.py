@@ -15,6 +15,7 @@ from master.api.job_requests import (
     JobWaiters,
     parse_description,
 )
+from master.api.router import redirect_to_leader
 from master.discovery.catalog import read_addresses
 from master.registry.jobs.submission import JobAction
 from master.server.grpc_status import http_status_of
@@ -123,17 +124,6 @@ class JobRoutes:
     async def _reset_role(self, request: web.Request, leader: ActiveLeader) -> Any:
         await self._requests.set_role(leader, request.match_info["name"], ROLE_SETTINGS)
         return {}
-
-
-def redirect_to_leader(leader_check: LeaderCheck, request: web.Request) -> web.Response:
-    status = leader_check.replicated_log.status()
-    leader = leader_check.directory.find(status.leader_id)
-    if leader is None or status.leader_id == leader_check.directory.own_id:
-        response = json_error(503, "no master leads; try again")
-        response.headers["Retry-After"] = "1"  # Unlike after `LeadershipLost`, a retry is safe.
-        return response
-    location = leader_check.directory.master_at(leader.http).url(request.path_qs)
-    return web.Response(status=307, headers={"Location": str(location)})
 
 
 async def _read_description(request: web.Request) -> str:

@@ -17,6 +17,7 @@ from master.registry.records import (
 from master.registry.state import RegistryState
 from master.views.cluster_counts import agent_state
 from trimast.model.attributes import format_attributes
+from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.resources import Resources
@@ -240,16 +241,14 @@ def _consume(records: list[RecordT]) -> Iterator[RecordT]:
         yield records.pop()
 
 
+def offer_row(offer: Offer) -> OfferRow:
+    return OfferRow(
+        offer.offer_id, "outstanding", offer.framework_id, offer.agent_id, str(offer.resources)
+    )
+
+
 def offer_rows(ledger: OfferLedger) -> Iterator[OfferRow]:
-    for opened in ledger.open_offers.values():
-        offer = opened.offer
-        yield OfferRow(
-            offer.offer_id,
-            "outstanding",
-            offer.framework_id,
-            offer.agent_id,
-            str(offer.resources),
-        )
+    return (offer_row(opened.offer) for opened in ledger.open_offers.values())
 
 
 def _agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> AgentRow:

@@ -63,7 +63,6 @@ def ask(shared_cluster: ClusterFile) -> Ask:
 def test_answers_have_the_described_form(ask: Ask) -> None:
     ask("GET", "/health")
     ask("GET", "/ready")
-    ask("GET", "/backups")
     assert "age1" in ask("PUT", "/backups/key?recipient=x", "/backups/key")["error"]
     assert not ask("GET", "/hold")["is_held"]
     ask("DELETE", "/hold")

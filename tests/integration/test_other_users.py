@@ -52,7 +52,7 @@ def test_each_port_serves_its_owner_and_refuses_others(start_cluster: StartClust
     assert others.returncode != 0
     assert REFUSAL in others.stderr
 
-    refused = f'403 {{"error": "{REFUSAL}"}}'
+    refused = f'403 {{"error": "{REFUSAL}", "code": "denied"}}'
     urls = [f"http://{http}/{page}" for http in (master.http, agent.http) for page in PAGES]
     assert run_as_nobody("-c", GET, *urls).stdout.splitlines() == [
         *(refused, "200 ", "200 ", "200 ", refused),

@@ -6,7 +6,6 @@ import asyncio
 from tests.integration.conftest import StartCluster
 from tests.integration.long_task import WatchedHolder, all_started, driver_for
 from trimast.cli.cluster.agents import agent_rows
-from trimast.cli.cluster.frameworks import framework_rows
 from trimast.cli.connection import Masters
 from trimast.cli.task.listing import task_rows
 from trimast.local.cluster_file import ClusterFile
@@ -19,7 +18,8 @@ Rows = tuple[list[str], list[str], list[str]]
 async def registry_of_leader(cluster: ClusterFile) -> Rows:
     masters = Masters(tuple(cluster.master_addresses), 10)
     agents = await agent_rows(masters)
-    frameworks = await framework_rows(masters, completed=True)
+    with masters.api() as api:
+        frameworks = list(api.list("/v1/frameworks", completed=True))
     tasks = await task_rows(masters, framework_id="", completed=True)
     return (
         sorted(f"{row['id']} {row['state']} {row['used']}" for row in agents),

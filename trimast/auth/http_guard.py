@@ -53,12 +53,19 @@ class Routes:
                 return verb
         raise KeyError(f"{method} {plain}")
 
+    def permission_of(self, route: web.AbstractRoute, method: str, path: str) -> Verb | None:
+        """Return the permission that a route declares itself, or else like `verb`."""
+        if hasattr(route.handler, "permission"):
+            declared: Verb | None = route.handler.permission
+            return declared
+        return self.verb(method, path)
+
     async def check(self, app: web.Application) -> None:
         """Check that every route has a permission. Call this before the server starts."""
         for route in app.router.routes():
             assert route.resource is not None
             path = _PLACEHOLDERS.sub("x", route.resource.canonical)
-            self.verb("GET" if route.method == "*" else route.method, path)
+            self.permission_of(route, "GET" if route.method == "*" else route.method, path)
 
 
 class HttpAccess:
@@ -93,7 +100,9 @@ class HttpAccess:
     @web.middleware
     async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
         try:
-            verb = self._routes.verb(request.method, request.path)
+            verb = self._routes.permission_of(
+                request.match_info.route, request.method, request.path
+            )
         except KeyError:
             return json_error(403, "no permission allows this path")
         if verb is None:

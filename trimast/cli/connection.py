@@ -25,6 +25,7 @@ from trimast.jobs.masters import (
 )
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import IdentityKind
+from trimast.net.api_client import ApiClient
 from trimast.net.http_peer import HttpPeer
 
 if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
@@ -62,6 +63,16 @@ class Masters:
     def is_patient(self) -> bool:
         """Whether the user has raised the timeout, and so wants to wait for slow masters."""
         return self.timeout_s > TIMEOUT_DEFAULT_S
+
+    def api(self) -> ApiClient:
+        """Return a client of the HTTP API. Close it, or use it as a context manager."""
+        return ApiClient(
+            self.addresses,
+            self.timeout_s,
+            self.certificate_directory(),
+            list(self.http.values()),
+            warn=lambda message: click.echo(f"trimast: {message}", err=True),
+        )
 
     def agent_at(self, http: str) -> HttpPeer:
         return self._peer(http, IdentityKind.AGENT)

@@ -9,6 +9,7 @@ import click
 
 from trimast.jobs.description import BadDescription
 from trimast.model.strings import printable_lines
+from trimast.net import errors
 
 if TYPE_CHECKING:  # Short commands avoid this slow import.
     import grpc.aio
@@ -84,8 +85,12 @@ def cli_errors() -> Iterator[None]:
         raise Terminated("terminated") from None
     except KeyboardInterrupt:
         raise Interrupted("interrupted") from None
-    except BadDescription as error:
+    except (BadDescription, errors.InvalidRequest) as error:
         raise InvalidUsage(str(error)) from error
+    except errors.NoLeader as error:
+        raise LeaderMissing(str(error)) from error
+    except errors.ClusterError as error:
+        raise Failed(str(error)) from error
     except click.ClickException:
         raise
     except Exception as error:

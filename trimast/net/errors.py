@@ -1,8 +1,10 @@
-"""The error of servers that cannot listen on their address."""
+"""Errors of servers that cannot listen, and of requests to the HTTP API."""
 
 import errno
+import json
 import os
 import socket
+from enum import StrEnum
 from typing import Final
 
 from trimast.model.addresses import join_host_port
@@ -30,3 +32,100 @@ def reason_of(error: OSError) -> str:
     if error.errno in _REMEDIES:
         return _REMEDIES[error.errno]
     return os.strerror(error.errno).lower() if error.errno else str(error)
+
+
+INDEX_HEADER: Final = "Trimast-Index"
+"""The response header for blocking queries."""
+
+
+class ErrorCode(StrEnum):
+    """The stable `code` of an error response. Only its message may change between releases."""
+
+    INVALID = "invalid"
+    UNAUTHENTICATED = "unauthenticated"
+    DENIED = "denied"
+    NOT_FOUND = "not_found"
+    CONFLICT = "conflict"
+    OVERLOADED = "overloaded"
+    INTERNAL = "internal"
+    UNAVAILABLE = "unavailable"
+    NO_LEADER = "no_leader"
+    """Nothing was done, so the request may be repeated."""
+    OUTCOME_UNKNOWN = "outcome_unknown"
+    """The leader was deposed while it handled the request."""
+
+    @classmethod
+    def for_status(cls, status: int) -> "ErrorCode":
+        """Return the usual code for an HTTP status."""
+        usual = {
+            401: cls.UNAUTHENTICATED,
+            403: cls.DENIED,
+            404: cls.NOT_FOUND,
+            409: cls.CONFLICT,
+            429: cls.OVERLOADED,
+            503: cls.UNAVAILABLE,
+        }
+        return usual.get(status, cls.INVALID if status < 500 else cls.INTERNAL)
+
+
+class ClusterError(Exception):
+    """The cluster is unreachable or has refused a request. The message gives the remedy.
+
+    Attributes:
+        code: The kind of error.
+    """
+
+    code = ErrorCode.UNAVAILABLE
+
+
+class InvalidRequest(ClusterError, ValueError):
+    """The request is malformed, or a value in it is not allowed."""
+
+    code = ErrorCode.INVALID
+
+
+class NotFound(ClusterError, LookupError):
+    """There is no such job, task, agent or other object."""
+
+    code = ErrorCode.NOT_FOUND
+
+
+class Denied(ClusterError):
+    """The user lacks a permission, or the cluster refuses the user's certificate."""
+
+    code = ErrorCode.DENIED
+
+
+class Conflict(ClusterError):
+    """The request does not fit the state of the cluster, such as a name that is taken."""
+
+    code = ErrorCode.CONFLICT
+
+
+class NoLeader(ClusterError):
+    """No leader was reached within the timeout. Nothing was changed."""
+
+    code = ErrorCode.NO_LEADER
+
+
+class OutcomeUnknown(ClusterError):
+    """The request was sent, but its response was lost. It may or may not have taken effect."""
+
+    code = ErrorCode.OUTCOME_UNKNOWN
+
+
+def error_from_response(status: int, body: bytes) -> ClusterError:
+    """Return the exception for an error response."""
+    try:
+        document = json.loads(body)
+        message, code = str(document["error"]), ErrorCode(document["code"])
+    except (ValueError, KeyError, TypeError):
+        message = body.decode(errors="replace").strip()[:1_000] or f"HTTP status {status}"
+        code = ErrorCode.for_status(status)
+    classes = (InvalidRequest, NotFound, Denied, Conflict, NoLeader, OutcomeUnknown)
+    kinds = {kind.code: kind for kind in classes}
+    error = (Denied if code is ErrorCode.UNAUTHENTICATED else kinds.get(code, ClusterError))(
+        message
+    )
+    error.code = code
+    return error

@@ -12,7 +12,7 @@ from aiohttp import web
 from trimast.model.addresses import join_host_port
 from trimast.model.listen_policy import REFUSED_BY_BROWSERS
 from trimast.model.status import RECENT_LOG_PATH
-from trimast.net.errors import CannotListen
+from trimast.net.errors import CannotListen, ErrorCode
 from trimast.net.listener import open_listener
 from trimast.net.tls_listener import TlsListener
 from trimast.process.logs import recent_messages
@@ -150,8 +150,9 @@ def add_recent_log_route(app: web.Application) -> None:
     app.router.add_get(RECENT_LOG_PATH, recent_log)
 
 
-def json_error(status: int, message: str) -> web.Response:
-    return web.json_response({"error": message}, status=status)
+def json_error(status: int, message: str, code: ErrorCode | None = None) -> web.Response:
+    document = {"error": message, "code": code or ErrorCode.for_status(status)}
+    return web.json_response(document, status=status)
 
 
 class HttpServer:

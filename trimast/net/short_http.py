@@ -4,6 +4,7 @@
 supports what masters and agents send: responses with a Content-Length.
 """
 
+import select
 import socket
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
@@ -68,9 +69,23 @@ class ShortConnection:
             OSError: The connection was closed, so the outcome is unknown.
             ValueError: The response is not from a master or an agent.
         """
+        self.send(method, path, body, timeout_s=timeout_s)
+        return self.receive()
+
+    def send(self, method: str, path: str, body: bytes = b"", *, timeout_s: float) -> None:
+        """Send a request; see `ask`."""
         self._socket.settimeout(timeout_s)
         head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {len(body)}"
         self._socket.sendall(f"{head}\r\n\r\n".encode("ascii") + body)
+
+    def is_readable(self, timeout_s: float) -> bool:
+        """Wait until a response begins or the server closes the connection."""
+        poller = select.poll()
+        poller.register(self._socket, select.POLLIN)
+        return bool(poller.poll(1000 * timeout_s))
+
+    def receive(self) -> HttpResponse:
+        """Read the response to the last request; see `ask`."""
         _, status, *_ = self._line().split()
         headers = dict[str, str]()
         while line := self._line():

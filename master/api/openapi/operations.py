@@ -1,11 +1,13 @@
 """Describes each route of a master, and serves the result as `/openapi.json`."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache, partial
 from typing import Any, Final
 
 from aiohttp import web
 
 from master.api.openapi.responses import SCHEMAS
+from master.api.openapi.routes import ApiDescription
 from master.api.openapi.schemas import (
     Schema,
     choice,
@@ -15,6 +17,7 @@ from master.api.openapi.schemas import (
     response_object,
     string,
 )
+from master.api.router import Route
 from master.registry.jobs.submission import JobAction
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.drill import DRILL_PATH, FREEZE_MAX_S, FREEZE_MIN_S
@@ -445,19 +448,20 @@ ABOUT = """Jobs, monitoring and certificates. docs/jobs.md explains jobs.
 Masters also serve the Mesos API, which is not described here: see docs/mesos-compatibility.md."""
 
 
-def description() -> Mapping[str, Any]:
+def description(routes: Iterable[Route] = ()) -> Mapping[str, Any]:
+    derived = ApiDescription(routes)
     return {
         "openapi": "3.1.0",
         "info": {"title": "Trimast", "version": VERSION, "description": ABOUT},
-        "paths": PATHS,
-        "components": {"schemas": SCHEMAS},
+        "paths": {**PATHS, **derived.paths},
+        "components": {"schemas": {**SCHEMAS, **derived.schemas}},
     }
 
 
-def add_openapi_route(app: web.Application) -> None:
-    document = description()
+def add_openapi_route(app: web.Application, routes: Sequence[Route]) -> None:
+    document = cache(partial(description, routes))  # Few clients need it.
 
     async def show(_request: web.Request) -> web.Response:
-        return web.json_response(document)
+        return web.json_response(document())
 
     app.router.add_get(OPENAPI_PATH, show)

@@ -29,16 +29,16 @@ def test_an_agent_is_healthy_with_and_without_a_leader() -> None:
 def test_a_stopping_agent_is_not_healthy() -> None:
     agent = agent_with_running_task()
     agent.handle(StopRequested(), 0)
-    assert health(agent) == (503, {"error": "stopping"})
+    assert health(agent) == (503, {"error": "stopping", "code": "unavailable"})
 
 
 def test_an_agent_is_ready_while_it_is_registered() -> None:
     why = "this agent is not registered with a leader"
-    assert health(new_agent(), "/ready") == (503, {"error": why})
+    assert health(new_agent(), "/ready") == (503, {"error": why, "code": "unavailable"})
     running = agent_with_running_task()
     assert health(running, "/ready") == (200, {"agent_id": "agent-1"})
     running.handle(StopRequested(), 0)
-    assert health(running, "/ready") == (503, {"error": "stopping"})
+    assert health(running, "/ready") == (503, {"error": "stopping", "code": "unavailable"})
 
 
 def test_people_can_see_how_tasks_are_limited() -> None:

@@ -46,7 +46,7 @@ def test_a_running_task_shows_what_it_uses_and_asked_for(tmp_path: Path) -> None
 
 
 def test_a_task_that_does_not_run_has_no_usage(tmp_path: Path) -> None:
-    missing = (404, {"error": "this agent runs no such task"})
+    missing = (404, {"error": "this agent runs no such task", "code": "not_found"})
     assert get(tmp_path, "/usage/f/other", {LaunchId(KEY, 7): USED}) == missing
 
 

@@ -69,7 +69,10 @@ def test_a_job_that_fits_nowhere_is_accepted_with_a_warning() -> None:
 
 def test_errors_have_a_status_and_a_reason() -> None:
     async def story(client: _Client) -> None:
-        assert await answer(client, "GET", "/jobs/none") == (404, {"error": "there is no job none"})
+        assert await answer(client, "GET", "/jobs/none") == (
+            404,
+            {"error": "there is no job none", "code": "not_found"},
+        )
         status, error = await answer(client, "POST", "/jobs", json={**JOB, "count": -1})
         assert (status, "count: must be" in error["error"]) == (400, True)
         await answer(client, "POST", "/jobs", json=JOB)

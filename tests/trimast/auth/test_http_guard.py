@@ -255,7 +255,10 @@ except urllib.error.HTTPError as error:
     answer = error
 print(answer.status, answer.read().decode())
 """
-REFUSAL = '403 {"error": "this cluster belongs to root; ask for --allow-users, or run as root"}\n'
+REFUSAL = (
+    '403 {"error": "this cluster belongs to root; ask for --allow-users, or run as root", '
+    '"code": "denied"}\n'
+)
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 from protos.trimast.v1 import cluster_pb2
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
+from trimast.cli.cluster import frameworks
 
 
 def test_masters_that_do_not_answer_are_listed_too() -> None:
@@ -39,11 +40,13 @@ def test_json_listings_are_arrays_of_objects_with_id_and_state() -> None:
         async with FakeMaster() as master:
             cluster = master.cluster
             cluster.agents.append(cluster_pb2.AgentRow(id="a1", state="active", http="h:1"))
-            cluster.frameworks.append(cluster_pb2.FrameworkRow(id="f1", state="active"))
+            row = dict.fromkeys(frameworks.COLUMNS, "") | {"id": "f1", "state": "active"}
+            master.api.responses["GET /v1/frameworks"] = [row]
             cluster.tasks.append(
                 cluster_pb2.TaskRow(id="t1", state="failed", framework_id="f1", exit_code=7)
             )
-            cluster.offers.append(cluster_pb2.OfferRow(id="o1", state="offered"))
+            row = dict.fromkeys(frameworks.OFFER_COLUMNS, "") | {"id": "o1", "state": "offered"}
+            master.api.responses["GET /v1/offers"] = [row]
             for noun, first, state in (
                 ("agents", "a1", "active"),
                 ("frameworks", "f1", "active"),

@@ -18,7 +18,7 @@ HIDDEN = f"m1 is the leader, as m2 and m3 say, but cannot be reached from here a
 
 def out_of_reach() -> FakeMaster:
     leader = FakeMaster("m1")
-    leader.address = NOWHERE
+    leader.address = leader.http = NOWHERE
     return leader
 
 
@@ -27,13 +27,28 @@ def test_listings_are_forwarded_by_a_follower() -> None:
         async with FakeMaster("m2", leads=False) as two, FakeMaster("m3", leads=False) as three:
             two.peers, three.peers = [out_of_reach(), three], [out_of_reach(), two]
             two.cluster.agents.append(cluster_pb2.AgentRow(id="a1", state="active"))
-            nouns = ["agents", "frameworks", "offers", "tasks"]
+            nouns = ["agents", "tasks"]
             to = ("--master", two.address)
             results = await asyncio.gather(*(trimast(noun, *to, "--json") for noun in nouns))
-            for result, ids in zip(results, (["a1"], [], [], []), strict=True):
+            for result, ids in zip(results, (["a1"], []), strict=True):
                 assert (result.code, [row["id"] for row in result.document]) == (0, ids)
                 assert result.err == f"trimast: {HIDDEN}; forwarding through m2\n"
         assert sorted(two.cluster.asked_for_leader) == nouns
+
+    run(story())
+
+
+def test_a_follower_serves_listings_from_its_replica() -> None:
+    async def story() -> None:
+        async with FakeMaster("m2", leads=False) as two:
+            two.peers = [out_of_reach()]
+            two.api.responses["GET /v1/frameworks"] = []
+            result = await trimast("frameworks", "--master", two.address, "--json")
+        assert (result.code, result.document) == (0, [])
+        assert result.err == (
+            f"trimast: the leader at {NOWHERE} cannot be reached from here, although m2 follows "
+            "it; showing the state of m2\n"
+        )
 
     run(story())
 

@@ -10,6 +10,7 @@ from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, jobs_pb2_grpc, scheduler_link_pb2_grpc
 from protos.trimast.v1.scheduler_link_pb2 import Calls, Events, StateCheck
+from tests.trimast.net.fake_api import FakeApi
 from trimast.mesos.codecs.offers import offer_to_proto
 from trimast.mesos.codecs.statuses import status_to_proto
 from trimast.model.framework import Offer
@@ -125,6 +126,8 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         self.peers: list[FakeMaster] = []
         self.torn_down: list[str] = []
         self.address = ""
+        self.http = ""
+        self.api = FakeApi(name, self._find_leader)
         self.cluster = FakeCluster(self)
         self._streams: asyncio.Queue[FakeStream] = asyncio.Queue()
         self._server = grpc.aio.server()
@@ -136,10 +139,16 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
             jobs_pb2_grpc.add_JobsServicer_to_server(self.jobs, self._server)
         self.address = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
         await self._server.start()
+        await self.api.server.start()
+        self.http = self.api.server.address
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self._server.stop(None)
+        await self.api.server.stop()
+
+    def _find_leader(self) -> tuple[str, str] | None:
+        return next(((m.name, m.http) for m in (self, *self.peers) if m.leads), None)
 
     async def stream(self) -> FakeStream:
         """The next subscription."""
@@ -242,11 +251,14 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
             leading=self._master.leads,
             leader_id=leader.name if leader else "",
             leader_grpc=leader.address if leader else "",
+            leader_http=leader.http if leader else "",
             term=3,
             epoch=self._master.epoch,
             commit_index=7,
             applied_index=7,
-            masters=[cluster_pb2.MasterAddress(id=m.name, grpc=m.address) for m in everyone],
+            masters=[
+                cluster_pb2.MasterAddress(id=m.name, grpc=m.address, http=m.http) for m in everyone
+            ],
             short_of_space=self.is_short_of_space,
         )
 

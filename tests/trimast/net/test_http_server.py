@@ -55,9 +55,9 @@ async def ask(server: HttpServer, method: str, path: str, data: bytes = b"") -> 
     ("method", "path", "status", "text"),
     [
         ("GET", "/hello", 200, "hello"),
-        ("GET", "/nothing", 404, '{"error": "Not Found"}'),
-        ("POST", "/hello", 405, '{"error": "Method Not Allowed"}'),
-        ("GET", "/broken", 500, '{"error": "internal error; see the log"}'),
+        ("GET", "/nothing", 404, '{"error": "Not Found", "code": "not_found"}'),
+        ("POST", "/hello", 405, '{"error": "Method Not Allowed", "code": "invalid"}'),
+        ("GET", "/broken", 500, '{"error": "internal error; see the log", "code": "internal"}'),
     ],
 )
 def test_errors_are_returned_as_json(method: str, path: str, status: int, text: str) -> None:

@@ -222,8 +222,9 @@ async def _revoke(
         if cancels:
             for job in jobs:
                 await client.order(job, "cancel", f"{name} was revoked")
-            for framework in frameworks:
-                await tear_down(masters, framework)
+            with masters.api() as api:
+                for framework in frameworks:
+                    tear_down(api, framework)
     for what, left in (("jobs", jobs), ("frameworks", frameworks)):
         _print_summary("ended" if cancels else "left", what, name, left)
     if cancels and reserved:

@@ -3,15 +3,12 @@
 from pathlib import Path
 
 import click
-import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import Failed, run_async
-from trimast.cli.leader import connect_to_leader_or_follower, send_to_leader
-from trimast.cli.output import Row, completed_option, format_empty_listing, json_option, print_rows
-from trimast.net.failover import Outcome
-from trimast.net.grpc_channel import batches
+from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.errors import cli_errors
+from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
+from trimast.net.api_client import ApiClient, Document, quote_name
+from trimast.net.errors import NotFound
 
 COLUMNS = ("id", "state", "name", "user", "tasks", "used", "failover_timeout_ms")
 
@@ -25,24 +22,14 @@ def frameworks(
 ) -> None:
     """List frameworks."""
     masters = resolve_masters(master, directory, timeout_s)
-    rows = run_async(lambda: framework_rows(masters, completed))
+    with cli_errors(), masters.api() as api:
+        rows = list(api.list("/v1/frameworks", completed=completed))
     print_rows(
         rows,
         COLUMNS,
         as_json=as_json,
         empty_message=format_empty_listing("frameworks", completed=completed),
     )
-
-
-async def framework_rows(masters: Masters, completed: bool) -> list[Row]:
-    request = cluster_pb2.ListFrameworksRequest(completed=completed, ask_leader=True)
-    async with connect_to_leader_or_follower(masters) as leader:
-        call = leader.ListFrameworks(request)
-        return [
-            {name: getattr(row, name) for name in COLUMNS}
-            async for batch in batches(call, idle_timeout_s=masters.timeout_s)
-            for row in batch.frameworks
-        ]
 
 
 @click.group()
@@ -58,32 +45,22 @@ def teardown(
 ) -> None:
     """Remove a framework and kill its tasks. The framework cannot subscribe again."""
     masters = resolve_masters(master, directory, timeout_s)
-    run_async(lambda: tear_down(masters, framework_id))
+    with cli_errors(), masters.api() as api:
+        tear_down(api, framework_id)
     click.echo(f"{framework_id} has been removed", err=True)
 
 
-async def tear_down(masters: Masters, framework_id: str) -> None:
-    request = cluster_pb2.TeardownRequest(framework_id=framework_id)
+def tear_down(api: ApiClient, framework_id: str) -> None:
+    path = f"/v1/frameworks/{quote_name(framework_id)}"
 
-    async def find_outcome(channel: grpc.aio.Channel) -> cluster_pb2.TeardownReply | Outcome:
-        listing = cluster_pb2_grpc.ClusterStub(channel).ListFrameworks(
-            cluster_pb2.ListFrameworksRequest()
-        )
-        left = {row.id async for batch in listing for row in batch.frameworks}
-        return Outcome.NOTHING_DONE if framework_id in left else cluster_pb2.TeardownReply()
+    def find_outcome() -> Document:
+        try:
+            api.get(path)
+        except NotFound:
+            return {}
+        return False
 
-    try:
-        await send_to_leader(
-            masters,
-            lambda channel: cluster_pb2_grpc.ClusterStub(channel).Teardown(request),
-            find_outcome,
-        )
-    except grpc.aio.AioRpcError as error:
-        if error.code() is not grpc.StatusCode.NOT_FOUND:
-            raise
-        raise Failed(
-            f"no framework {framework_id!r} is running; see: trimast frameworks"
-        ) from error
+    api.write("DELETE", path, find_outcome=find_outcome)
 
 
 OFFER_COLUMNS = ("id", "state", "framework_id", "agent_id", "resources")
@@ -95,13 +72,6 @@ OFFER_COLUMNS = ("id", "state", "framework_id", "agent_id", "resources")
 def offers(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
     """List offers that have been neither accepted nor declined."""
     masters = resolve_masters(master, directory, timeout_s)
-    rows = run_async(lambda: offer_rows(masters))
+    with cli_errors(), masters.api() as api:
+        rows = list(api.list("/v1/offers"))
     print_rows(rows, OFFER_COLUMNS, as_json=as_json, empty_message="no outstanding offers")
-
-
-async def offer_rows(masters: Masters) -> list[Row]:
-    async with connect_to_leader_or_follower(masters) as leader:
-        reply = await leader.ListOffers(
-            cluster_pb2.ListOffersRequest(ask_leader=True), timeout=masters.timeout_s
-        )
-    return [{name: getattr(row, name) for name in OFFER_COLUMNS} for row in reply.offers]

@@ -4,12 +4,12 @@ from pathlib import Path
 
 import click
 
-from protos.trimast.v1 import cluster_pb2
 from trimast.cli.completion import complete_job
 from trimast.cli.connection import masters_options, resolve_masters
-from trimast.cli.errors import run_async
-from trimast.cli.leader import connect_to_leader, job_client
+from trimast.cli.errors import cli_errors, run_async
+from trimast.cli.leader import job_client
 from trimast.model.strings import printable
+from trimast.net.api_client import quote_name
 
 
 @click.group()
@@ -39,11 +39,6 @@ def explain_framework(
 ) -> None:
     """Explain why a framework gets no offers, or which it will get."""
     masters = resolve_masters(master, directory, timeout_s)
-    request = cluster_pb2.ExplainFrameworkRequest(framework_id=framework_id)
-
-    async def send() -> list[str]:
-        async with connect_to_leader(masters) as leader:
-            reply = await leader.ExplainFramework(request, timeout=masters.timeout_s)
-            return list(reply.lines)
-
-    print("\n".join(map(printable, run_async(send))))
+    with cli_errors(), masters.api() as api:
+        lines = api.get(f"/v1/frameworks/{quote_name(framework_id)}/explanation")["lines"]
+    print("\n".join(map(printable, lines)))

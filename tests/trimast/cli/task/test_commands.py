@@ -73,11 +73,11 @@ def test_a_framework_is_torn_down_by_its_id() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             to = ("--master", master.address)
+            master.api.responses["DELETE /v1/frameworks/f1"] = {}
             done = await trimast("framework", "teardown", "f1", *to)
             unknown = await trimast("framework", "teardown", "unknown", *to)
         assert (done.code, unknown.code) == (0, 1)
-        assert master.torn_down == ["f1"]
-        assert "no framework 'unknown' is running" in unknown.err
+        assert "there is no such thing" in unknown.err
 
     run(story())
 
@@ -99,6 +99,7 @@ def test_paused_tasks_are_marked_in_the_listing_and_in_json() -> None:
 def test_the_offers_of_a_framework_are_explained() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
+            master.api.responses["GET /v1/frameworks/f1/explanation"] = {"lines": ["f1 is well"]}
             result = await trimast("explain", "framework", "f1", "--master", master.address)
         assert (result.code, result.out) == (0, "f1 is well\n")
 
@@ -109,11 +110,14 @@ def test_a_kill_and_a_teardown_whose_answers_are_lost_are_not_repeated() -> None
     async def story() -> None:
         async with FakeMaster() as master:
             to = ("--master", master.address)
-            master.cluster.answers_to_lose = 2
+            master.cluster.answers_to_lose = master.api.responses_to_lose = 1
+            master.api.responses["DELETE /v1/frameworks/f1"] = {}
             master.cluster.tasks += [a_row("f1", "running")]
             killed = await trimast("task", "kill", "t1", *to)
             torn_down = await trimast("framework", "teardown", "f1", *to)
         assert (killed.code, torn_down.code) == (0, 0), killed.err + torn_down.err
-        assert (master.cluster.killed, master.torn_down) == (["t1"], ["f1"])
+        assert master.cluster.killed == ["t1"]
+        routes = [each.route for each in master.api.received]
+        assert routes == ["DELETE /v1/frameworks/f1", "GET /v1/frameworks/f1"]
 
     run(story())

@@ -1,0 +1,91 @@
+"""Splits listings into pages, without blocking the event loop.
+
+A page continues after the key of the previous page's last item. So an item that exists throughout a
+listing appears exactly once, even if the leader changes between two pages.
+"""
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from operator import itemgetter
+from typing import Annotated, Any, Final, Generic, TypeVar
+
+import msgspec
+
+from trimast.process.event_loop import Slice, rest
+
+ITEMS_MAX: Final = 10_000
+_RECORDS_PER_STEP: Final = 500
+
+RowT = TypeVar("RowT")
+
+
+@dataclass(frozen=True, slots=True)
+class PageRequest:
+    """The query parameters of every listing.
+
+    Attributes:
+        limit: The maximum number of items.
+        after: The value of `next` in the previous page.
+        reverse: List the items in descending order.
+    """
+
+    limit: Annotated[int, msgspec.Meta(ge=1, le=ITEMS_MAX)] = 1_000
+    after: str = ""
+    reverse: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Listing(Generic[RowT]):
+    """The response of a route that lists things.
+
+    Attributes:
+        records: Immutable records, in a collection that does not change while they are listed.
+        key: Returns a unique, non-empty string by which the records are sorted.
+        row: Converts a record to its item. It is called only for the records of the page.
+        matches: Returns whether a record passes the filters of the request.
+    """
+
+    records: Collection[Any]
+    key: Callable[[Any], str]
+    row: Callable[[Any], RowT]
+    matches: Callable[[Any], bool] = lambda _record: True
+
+
+async def encode_page(listing: Listing[Any], page: PageRequest) -> bytes:
+    """Return `{"items": [...], "next": KEY}` as JSON. `next` is null on the last page."""
+    chosen = await _select(listing, page)
+    following = chosen[page.limit - 1][0] if len(chosen) > page.limit else None
+    items, part = [], Slice()
+    for _, record in chosen[: page.limit]:
+        items.append(msgspec.json.encode(listing.row(record)))
+        if part.is_over:
+            await rest()
+            part = Slice()
+    return b'{"items":[%b],"next":%b}' % (b",".join(items), msgspec.json.encode(following))
+
+
+async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, Any]]:
+    """Return the keys and records of the page, and of the record after it if there is one."""
+    wanted, chosen = page.limit + 1, list[tuple[str, Any]]()
+    first, last, part = page.after, "", Slice()
+
+    def precedes(one: str, other: str) -> bool:
+        return one > other if page.reverse else one < other
+
+    def trim() -> None:
+        chosen.sort(key=itemgetter(0), reverse=page.reverse)
+        del chosen[wanted:]
+
+    for number, record in enumerate(listing.records, 1):
+        key = listing.key(record)
+        is_within = (not first or precedes(first, key)) and (not last or precedes(key, last))
+        if is_within and listing.matches(record):
+            chosen.append((key, record))
+            if len(chosen) >= 2 * wanted:
+                trim()
+                last = chosen[-1][0]
+        if number % _RECORDS_PER_STEP == 0 and part.is_over:
+            await rest()
+            part = Slice()
+    trim()
+    return chosen

@@ -1,0 +1,335 @@
+"""Declares and serves the routes of the HTTP API.
+
+A route is one method with the decorator `route`. Its permission, parameters, response type and
+OpenAPI description all follow from that declaration:
+
+    @route("GET", "/v1/jobs/{name}", Verb.VIEW)
+    async def show_job(self, call: Call, name: str, *, instance: int | None = None) -> JobDetails:
+
+Positional parameters come from the path, keyword-only ones from the query, and `body` from the JSON
+body. See docs/http-api.md for the conventions that all routes share.
+"""
+
+import asyncio
+import inspect
+import json
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from hashlib import blake2b
+from typing import Annotated, Any, Final, TypeVar, get_origin, get_type_hints
+
+import msgspec
+from aiohttp import web
+
+from master.api.blocking import ChangeWatch
+from master.api.pages import Listing, PageRequest, encode_page
+from master.leader.effects import RespondToOperator
+from master.leader.events import CommandRequested, LeaderEvent
+from master.leader.state import LeaderState
+from master.registry.command import Command
+from master.registry.state import RegistryState
+from master.server.grpc_status import http_status_of
+from master.server.leader_check import LeaderCheck
+from master.server.leadership import ActiveLeader
+from master.server.operator_requests import LeadershipLost, OperatorRequests
+from trimast.auth.identity_directory import MASTERS_HEADER
+from trimast.model.access import Verb
+from trimast.model.encodable import is_encodable
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.net.errors import INDEX_HEADER, ErrorCode
+from trimast.net.http_server import BODIES, BodyRefused, json_error
+from trimast.process.event_loop import read_input
+
+BODY_BYTES_MAX: Final = 1024 * 1024
+WAIT_MAX_MS: Final = 60_000
+
+Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+"""A non-negative integer that JSON and the log can both represent."""
+
+HandlerT = TypeVar("HandlerT", bound=Callable[..., Awaitable[Any]])
+
+
+class ApiError(Exception):
+    """A request is refused. The message names the problem and the remedy."""
+
+    def __init__(self, status: int, message: str, code: ErrorCode | None = None) -> None:
+        super().__init__(message)
+        self.status = status
+        self.code = code
+
+    @classmethod
+    def from_refusal(cls, reason: RefusalReason, message: str) -> "ApiError":
+        code = ErrorCode.OVERLOADED if reason is RefusalReason.OVERLOADED else None
+        return cls(http_status_of(reason), message, code)
+
+
+class NotLeader(Exception):
+    """The request needs the leader, so the client is redirected."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReadOptions:
+    """The query parameters of every route that reads the leader's state.
+
+    Attributes:
+        stale: Let any master respond from its own replica, which may lag behind.
+        index: The `Trimast-Index` of an earlier response. The request blocks until the response
+            would be different. Compare indexes only for equality.
+        wait_ms: How long a request with `index` may block.
+    """
+
+    stale: bool = False
+    index: Count | None = None
+    wait_ms: Annotated[int, msgspec.Meta(ge=0, le=WAIT_MAX_MS)] = 30_000
+
+
+@dataclass(frozen=True)
+class Route:
+    """The declaration of a route; see `route`."""
+
+    method: str
+    path: str
+    permission: Verb | None
+    is_local: bool
+    is_read: bool
+    content_type: str
+    handler: Callable[..., Awaitable[Any]]
+
+    @cached_property
+    def types(self) -> Mapping[str, Any]:
+        """The type of each parameter, and of the response as `return`."""
+        return get_type_hints(self.handler, include_extras=True)
+
+    @cached_property
+    def query(self) -> Mapping[str, inspect.Parameter]:
+        """The handler's own query parameters."""
+        parameters = inspect.signature(self.handler).parameters.items()
+        return {name: each for name, each in parameters if each.kind is each.KEYWORD_ONLY}
+
+    @cached_property
+    def options(self) -> tuple[type, ...]:
+        """The groups of query parameters that the router handles for this route."""
+        can_block = self.method == "GET" and not self.is_local and not self.content_type
+        is_listing = get_origin(self.types["return"]) is Listing
+        return (*[ReadOptions] * can_block, *[PageRequest] * is_listing)
+
+    @cached_property
+    def query_types(self) -> Mapping[str, Any]:
+        """The type of every query parameter, including those of `options`."""
+        types = {name: self.types[name] for name in self.query}
+        for group in self.options:
+            types |= get_type_hints(group, include_extras=True)
+        return types
+
+
+def route(
+    method: str,
+    path: str,
+    permission: Verb | None,
+    *,
+    is_local: bool = False,
+    is_read: bool = False,
+    content_type: str = "",
+) -> Callable[[HandlerT], HandlerT]:
+    """Declare a route. The handler's docstring and its `Args` describe it in OpenAPI.
+
+    The handler returns a dataclass, a `Listing` or None, and raises `ApiError` to refuse a request.
+
+    Args:
+        permission: What the caller must be allowed to do; None for a public route. Commands about
+            the work of other users are checked again when they are committed.
+        is_local: Every master serves the route from its own state. Otherwise followers redirect.
+        is_read: The route changes nothing, although its method is not GET.
+        content_type: The handler returns its own response, of this type.
+    """
+
+    def declare(handler: HandlerT) -> HandlerT:
+        reads = is_read or method == "GET"
+        declared = Route(method, path, permission, is_local, reads, content_type, handler)
+        vars(handler)["route"] = declared
+        return handler
+
+    return declare
+
+
+def routes_of(owner: type) -> list[Route]:
+    """Return the routes that a class declares."""
+    return [each.route for each in vars(owner).values() if hasattr(each, "route")]
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """One request, with the state that it may read and the means to change it.
+
+    Attributes:
+        state: The memory of the leader, or None on a follower.
+    """
+
+    request: web.Request
+    registry: RegistryState
+    state: LeaderState | None
+    _leader: ActiveLeader | None = field(repr=False)
+    _requests: OperatorRequests = field(repr=False)
+
+    @property
+    def leader(self) -> ActiveLeader:
+        """The leader. On a follower, the client is redirected, even if it accepts stale data."""
+        if self._leader is None:
+            raise NotLeader
+        return self._leader
+
+    async def commit(self, command: Command) -> RespondToOperator:
+        """Commit a command, or raise ApiError. A command that changes nothing succeeds."""
+        return await self.submit(lambda number: CommandRequested(number, command))
+
+    async def submit(self, event: Callable[[int], LeaderEvent]) -> RespondToOperator:
+        """Pass a request to the leader's core, like `commit`; see `OperatorRequests.execute`."""
+        response = await self._requests.execute(self.leader, event)
+        outcome = response.outcome
+        if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.NOTHING_TO_DO:
+            raise ApiError.from_refusal(outcome.reason, outcome.detail)
+        return response
+
+    async def audit(self, action: str) -> None:
+        """Record an action that is not a command; see `OperatorRequests.record`."""
+        await self._requests.record(self.leader, action)
+
+
+class Router:
+    """Serves declared routes: parses requests, redirects to the leader, pages, and blocks."""
+
+    def __init__(
+        self, leader_check: LeaderCheck, registry: RegistryState, requests: OperatorRequests
+    ) -> None:
+        self._leader_check = leader_check
+        self._registry = registry
+        self._requests = requests
+        self._changes = ChangeWatch(lambda: leader_check.replicated_log.status().applied_index)
+
+    def mount(self, app: web.Application, owners: Iterable[object]) -> None:
+        """Serve the routes that the classes of these objects declare."""
+        for owner in owners:
+            for declared in routes_of(type(owner)):
+                app.router.add_route(declared.method, declared.path, self._bind(owner, declared))
+
+    def _bind(self, owner: object, declared: Route) -> Callable[[web.Request], Awaitable[Any]]:
+        async def handle(request: web.Request) -> web.StreamResponse:
+            try:
+                return await self._serve(owner, declared, request)
+            except NotLeader:
+                return redirect_to_leader(self._leader_check, request)
+            except ApiError as error:
+                return json_error(error.status, str(error), error.code)
+            except BodyRefused as error:
+                return json_error(error.status, str(error))
+            except LeadershipLost as error:
+                return json_error(503, str(error), ErrorCode.OUTCOME_UNKNOWN)
+
+        vars(handle)["permission"] = declared.permission  # See `Routes.permission_of`.
+        return handle
+
+    async def _serve(
+        self, owner: object, declared: Route, request: web.Request
+    ) -> web.StreamResponse:
+        arguments = _parse_query(declared, request)
+        reading, page = (_pop_options(group, arguments) for group in (ReadOptions, PageRequest))
+        arguments |= {name: _convert(name, text, str) for name, text in request.match_info.items()}
+        needs_leader = not (declared.is_local or reading.stale)
+        if needs_leader and self._leader_check.leadership.leader is None:
+            raise NotLeader
+        if "body" in declared.types:
+            arguments["body"] = await _parse_body(request, declared.types["body"])
+        if needs_leader and declared.is_read and not await self._leader_check.is_confirmed():
+            raise NotLeader
+
+        async def call_handler() -> Any:
+            leader = self._leader_check.leadership.leader
+            if needs_leader and leader is None:
+                raise NotLeader
+            state = None if leader is None else leader.state
+            call = Call(request, self._registry, state, leader, self._requests)
+            return await declared.handler(owner, call, **arguments)
+
+        async def evaluate() -> bytes:
+            result = await call_handler()
+            if isinstance(result, Listing):
+                return await encode_page(result, page)
+            return b"{}" if result is None else msgspec.json.encode(result)
+
+        if declared.content_type:
+            response: web.StreamResponse = await call_handler()
+            return response
+        body = await evaluate()
+        deadline_s = asyncio.get_running_loop().time() + reading.wait_ms / 1000
+        while _index_of(body) == reading.index and await self._changes.wait_until(deadline_s):
+            body = await self._changes.throttle(evaluate)
+        headers = {MASTERS_HEADER: self._describe_masters(), INDEX_HEADER: str(_index_of(body))}
+        return web.Response(body=body, content_type="application/json", headers=headers)
+
+    def _describe_masters(self) -> str:
+        masters = self._leader_check.directory.masters
+        return json.dumps({name: {"grpc": m.grpc, "http": m.http} for name, m in masters.items()})
+
+
+def redirect_to_leader(leader_check: LeaderCheck, request: web.Request) -> web.Response:
+    """Redirect to the same path on the leader, or respond with 503 if none is known."""
+    status = leader_check.replicated_log.status()
+    leader = leader_check.directory.find(status.leader_id)
+    if leader is None or status.leader_id == leader_check.directory.own_id:
+        response = json_error(503, "no master leads; try again", ErrorCode.NO_LEADER)
+        response.headers["Retry-After"] = "1"
+        return response
+    location = leader_check.directory.master_at(leader.http).url(request.raw_path)
+    return web.Response(status=307, headers={"Location": str(location)})
+
+
+def _index_of(body: bytes) -> int:
+    """Return a hash of a response that is the same on every master, and exact in JavaScript."""
+    return int.from_bytes(blake2b(body, digest_size=6).digest())
+
+
+def _parse_query(declared: Route, request: web.Request) -> dict[str, Any]:
+    """Return the query parameters. A misspelled filter must not silently match everything."""
+    arguments: dict[str, Any] = {}
+    for name in request.query.keys():  # noqa: SIM118 - repeated keys
+        kind = declared.query_types.get(name)
+        if kind is None:
+            known = ", ".join(declared.query_types) or "none"
+            raise ApiError(400, f"unknown query parameter {name!r}; this route has: {known}")
+        values = request.query.getall(name)
+        is_list = get_origin(kind) in (list, tuple)
+        if len(values) > 1 and not is_list:
+            raise ApiError(400, f"{name}: may be given only once")
+        arguments[name] = _convert(name, values if is_list else values[0], kind)
+    for name, parameter in declared.query.items():
+        if parameter.default is parameter.empty and name not in arguments:
+            raise ApiError(400, f"{name}: is required")
+    return arguments
+
+
+def _convert(name: str, value: str | list[str], kind: Any) -> Any:
+    if not is_encodable("".join(value)):
+        raise ApiError(400, f"{name}: is not valid UTF-8")
+    try:
+        return msgspec.convert(value, kind, strict=False)
+    except msgspec.ValidationError as error:
+        raise ApiError(400, f"{name}: {value!r:.80} is invalid: {error}") from None
+
+
+def _pop_options(group: Any, arguments: dict[str, Any]) -> Any:
+    """Remove the router's own parameters from `arguments`, and return them as a `group`."""
+    return group(**{name: arguments.pop(name) for name in group.__slots__ if name in arguments})
+
+
+async def _parse_body(request: web.Request, kind: Any) -> Any:
+    """Decode the body. With `Annotated[str, Schema]`, the handler validates the JSON itself."""
+    data = await request.app[BODIES].read(request)
+    if len(data) > BODY_BYTES_MAX:
+        raise ApiError(413, f"the body has more than {BODY_BYTES_MAX} bytes")
+    try:
+        if get_origin(kind) is Annotated and kind.__origin__ is str:
+            return data.decode()
+        return await read_input(len(data), msgspec.json.Decoder(kind).decode, data or b"{}")
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise ApiError(400, f"the body is invalid: {error}") from None

@@ -1,0 +1,68 @@
+"""The HTTP port of a fake master, which serves the responses that a test has prepared."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from aiohttp import web
+
+from trimast.net.errors import INDEX_HEADER, ErrorCode
+from trimast.net.http_server import HttpServer, json_error, new_application
+
+
+@dataclass(frozen=True, slots=True)
+class Received:
+    """A request. `route` is its method and path, such as "GET /v1/jobs"."""
+
+    route: str
+    query: dict[str, str]
+    body: Any
+
+
+class FakeApi:
+    """Serves `responses`, or redirects to the leader like a follower.
+
+    Args:
+        find_leader: Returns the id and the HTTP address of the leader, or None.
+
+    Attributes:
+        responses: By route: a document, a `web.Response`, or a function of `Received` that returns
+            either. A list is served as a listing, with one item on each page.
+        received: The requests that were not redirected.
+        responses_to_lose: How many writes are handled without a response, as in a crash.
+    """
+
+    def __init__(self, name: str, find_leader: Callable[[], tuple[str, str] | None]) -> None:
+        self.responses: dict[str, Any] = {}
+        self.received: list[Received] = []
+        self.responses_to_lose = 0
+        self._name = name
+        self._find_leader = find_leader
+        app = new_application()
+        app.router.add_route("*", "/{path:.*}", self._handle)
+        self.server = HttpServer(app, host="127.0.0.1", port=0)
+
+    async def _handle(self, request: web.Request) -> web.StreamResponse:
+        leader, address = self._find_leader() or (None, "")
+        if request.path == "/health":
+            return web.json_response({"id": self._name, "leader": leader, "term": 3})
+        if leader != self._name and "stale" not in request.query:
+            if leader is None:
+                return json_error(503, "no master leads; try again", ErrorCode.NO_LEADER)
+            raise web.HTTPTemporaryRedirect(f"http://{address}{request.raw_path}")
+        body = await request.json() if request.content_length else None
+        received = Received(f"{request.method} {request.path}", dict(request.query), body)
+        self.received.append(received)
+        response = self.responses.get(received.route, json_error(404, "there is no such thing"))
+        if callable(response):
+            response = response(received)
+        if request.method != "GET" and self.responses_to_lose and request.transport is not None:
+            self.responses_to_lose -= 1
+            request.transport.abort()
+        if isinstance(response, web.Response):
+            return web.Response(status=response.status, body=response.body)
+        if isinstance(response, list):
+            at = int(request.query.get("after", 0))
+            following = str(at + 1) if at + 1 < len(response) else None
+            response = {"items": response[at : at + 1], "next": following}
+        return web.json_response(response, headers={INDEX_HEADER: str(len(self.received))})

@@ -1,0 +1,455 @@
+"""The client of the masters' HTTP API, for the command line and for `trimast.jobs`.
+
+It is blocking and imports little, so that short commands start fast. Only when the known HTTP
+addresses lead nowhere does it use `LeaderFinder`, which renews certificates, accepts gRPC
+addresses, and explains why there is no leader.
+"""
+
+import json
+import os
+import time
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from queue import Empty, SimpleQueue
+from threading import Thread
+from typing import TYPE_CHECKING, Any, Final, Self
+from urllib.parse import quote, urlencode
+
+from trimast.auth.identity_directory import (
+    AUTHORITIES_HEADER,
+    MASTERS_HEADER,
+    has_authorities,
+    masters_in,
+)
+from trimast.auth.known_clusters import load_identity, save_masters
+from trimast.model.identity import IdentityKind
+from trimast.net.errors import (
+    INDEX_HEADER,
+    ClusterError,
+    Denied,
+    ErrorCode,
+    NoLeader,
+    OutcomeUnknown,
+    error_from_response,
+)
+from trimast.net.http_peer import HttpPeer
+from trimast.net.short_http import HttpResponse, ShortConnection
+
+if TYPE_CHECKING:
+    from trimast.auth.own_identity import OwnIdentity
+
+PROBE_TIMEOUT_S: Final = 0.5
+NEXT_ADDRESS_S: Final = 0.05
+"""A master that takes longer to respond does not delay trying the next one, as in RFC 8305."""
+RETRY_S: Final = 0.02
+ELECTION_MAX_S: Final = 2.0
+"""If no leader has been reached after this time, an election is not the reason."""
+OVERDUE_S: Final = 0.25
+"""While a response is overdue, the other masters are asked for a new leader this often."""
+WAIT_MS: Final = 2_000
+"""The duration of one blocking query. A frozen leader is noticed only at its end."""
+IDLE_MAX_S: Final = 30.0
+LEADERS_MAX: Final = 2
+"""A write may be what crashed a leader, so it is sent to at most this many leaders."""
+PAGE_ITEMS: Final = 10_000
+
+Document = Any
+"""Decoded JSON. The OpenAPI document of the masters describes it."""
+
+
+@dataclass(slots=True)
+class _Link:
+    """A connection to a master that has responded.
+
+    Attributes:
+        health: Its response to `GET /health` when the connection was opened.
+    """
+
+    address: str
+    connection: ShortConnection
+    health: Mapping[str, Any]
+    used_at_s: float = 0.0
+
+
+class _Lost(Exception):
+    """A master failed or was deposed after it received a request. The argument is its id."""
+
+
+def quote_name(name: str) -> str:
+    """Return a name as one segment of a path."""
+    return quote(name, safe="")
+
+
+class ApiClient:
+    """Sends requests to the leader, and follows failovers. It may be used by several threads.
+
+    All methods raise `ClusterError` or one of its subclasses.
+
+    Args:
+        addresses: The gRPC addresses of one or more masters.
+        timeout_s: The timeout for finding the leader, and for each response.
+        identity: The directory of the user's certificate; None for a cluster without certificates.
+        http: The HTTP addresses of masters, if they are known without `identity`.
+        warn: Receives a message when a follower responds in place of an unreachable leader.
+    """
+
+    def __init__(
+        self,
+        addresses: Sequence[str],
+        timeout_s: float,
+        identity: Path | None = None,
+        http: Sequence[str] = (),
+        warn: Callable[[str], None] = lambda _message: None,
+    ) -> None:
+        self._addresses = addresses
+        self._timeout_s = timeout_s
+        self._identity = identity
+        self._warn = warn
+        stored = () if identity is None else masters_in(identity).values()
+        self._http = [*http, *(master["http"] for master in stored)]
+        self._idle: list[_Link] = []
+        self._pid = os.getpid()
+        self._headers = {AUTHORITIES_HEADER: "", MASTERS_HEADER: ""}
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the idle connections. The client remains usable."""
+        with suppress(IndexError):
+            while True:
+                self._idle.pop().connection.close()
+
+    def peer(self, address: str, kind: IdentityKind) -> HttpPeer:
+        """Return the means to connect to the HTTP port of a master or an agent."""
+        if self._identity is None:
+            return HttpPeer(address, kind=kind)
+        from trimast.auth.client_context import ClientCertificate
+
+        return HttpPeer(address, ClientCertificate(self._identity), kind)
+
+    # Requests. In a query, None omits a parameter, and a list repeats it.
+
+    def get(self, path: str, /, **query: Any) -> Document:
+        """Return the response to a GET request. `wait_ms` in the query extends the timeout."""
+        return json.loads(self._read("GET", path, query).body)
+
+    def query(self, path: str, body: Document, /, **query: Any) -> Document:
+        """Return the response to a POST request that changes nothing."""
+        return json.loads(self._read("POST", path, query, body).body)
+
+    def list(self, path: str, /, **query: Any) -> Iterator[Document]:
+        """Yield the items of all pages of a listing."""
+        after = None
+        while True:
+            page = self.get(path, **{"limit": PAGE_ITEMS, **query, "after": after})
+            yield from page["items"]
+            if (after := page["next"]) is None:
+                return
+
+    def watch(self, path: str, /, **query: Any) -> Iterator[Document]:
+        """Yield the response to a GET request at once, after each change, and every two seconds."""
+        blocking: dict[str, Any] = {}
+        while True:
+            response = self._read("GET", path, query | blocking)
+            blocking = {"index": response.headers[INDEX_HEADER.lower()], "wait_ms": WAIT_MS}
+            yield json.loads(response.body)
+
+    def write(
+        self,
+        method: str,
+        path: str,
+        body: Document = None,
+        /,
+        *,
+        find_outcome: Callable[[], Document] | None = None,
+        **query: Any,
+    ) -> Document:
+        """Send an idempotent request that changes the cluster, and return the response.
+
+        If the leader fails before it responds, the request is repeated once. A third attempt could
+        cost the cluster its quorum, if the request is what crashes leaders.
+
+        Args:
+            find_outcome: Asks the next leader whether the request was applied. It returns the
+                response if so, False if not, and None if that cannot be told.
+        """
+        failed: list[str] = []
+        try:
+            while True:
+                try:
+                    return json.loads(self._exchange(method, path, query, body).body)
+                except _Lost as lost:
+                    failed.append(str(lost))
+                outcome = None if find_outcome is None else find_outcome()
+                if outcome is not None and outcome is not False:
+                    return outcome
+                if len(failed) == LEADERS_MAX:
+                    raise _leaders_failed(failed, is_known=outcome is False)
+        except NoLeader as error:
+            if not failed:
+                raise
+            raise _leaders_failed(failed, is_known=False) from error
+
+    def _read(
+        self, method: str, path: str, query: Mapping[str, Any], body: Document = None
+    ) -> HttpResponse:
+        deadline_s = time.monotonic() + self._timeout_s + query.get("wait_ms", 0) / 1000
+        while True:
+            try:
+                return self._exchange(method, path, query, body)
+            except _Lost as lost:
+                if time.monotonic() > deadline_s:
+                    raise NoLeader(f"{lost} failed during this request; try again") from None
+            time.sleep(RETRY_S)
+
+    def _exchange(
+        self, method: str, path: str, query: Mapping[str, Any], body: Document
+    ) -> HttpResponse:
+        """Send a request until a master handles it. Raise _Lost if its response is lost."""
+        given = {name: value for name, value in query.items() if value is not None}
+        data = b"" if body is None else json.dumps(body).encode()
+        began_s = time.monotonic()
+        link, is_renewed = self._take_idle() or self._connect(self._http), False
+        while True:
+            waited_s = time.monotonic() - began_s
+            if link is None:
+                link = self._search(began_s + self._timeout_s)
+            target = f"{path}?{urlencode(given, doseq=True)}".removesuffix("?")
+            response = self._send(link, method, target, data, given.get("wait_ms", 0) / 1000)
+            if response.status == 307:
+                leader = response.headers["location"].split("/")[2]
+                if (reached := self._connect([leader])) is not None:
+                    link.connection.close()
+                    link = reached
+                elif waited_s >= min(ELECTION_MAX_S, self._timeout_s):
+                    self._bypass_leader(link, leader, method, given, waited_s)
+                    continue
+                if reached is None or waited_s > OVERDUE_S:
+                    time.sleep(RETRY_S)
+                if waited_s <= self._timeout_s + ELECTION_MAX_S:
+                    continue
+            if response.status == 200:
+                self._learn(response.headers)
+                self._keep(link)
+                return response
+            error = error_from_response(response.status, response.body)
+            if error.code is ErrorCode.OUTCOME_UNKNOWN:
+                link.connection.close()
+                raise _Lost(link.health["id"])
+            needs_renewal = error.code is ErrorCode.UNAUTHENTICATED and not is_renewed
+            if error.code is not ErrorCode.NO_LEADER and not needs_renewal:
+                self._keep(link)
+                raise error
+            # This master may be the only one that knows no leader, so ask the others first.
+            link.connection.close()
+            others = sorted(self._http, key=link.address.__eq__)
+            self._http = others
+            is_renewed = is_renewed or needs_renewal
+            is_election = not needs_renewal and waited_s < min(ELECTION_MAX_S, self._timeout_s)
+            time.sleep(RETRY_S)
+            link = self._connect(others) if is_election else None
+
+    def _bypass_leader(
+        self, follower: _Link, leader: str, method: str, query: dict[str, Any], waited_s: float
+    ) -> None:
+        """Handle a leader that only the masters can reach: read from a follower, or give up."""
+        problem = (
+            f"the leader at {leader} cannot be reached from here, although "
+            f"{follower.health['id']} follows it"
+        )
+        if method == "GET" and "stale" not in query:
+            self._warn(f"{problem}; showing the state of {follower.health['id']}")
+            query["stale"] = True
+        elif waited_s >= self._timeout_s:
+            follower.connection.close()
+            raise NoLeader(problem)
+        else:
+            time.sleep(OVERDUE_S)
+
+    def _send(
+        self, link: _Link, method: str, target: str, data: bytes, wait_s: float
+    ) -> HttpResponse:
+        """Send one request. The connection is closed if there is no response."""
+        deadline_s = time.monotonic() + wait_s + max(self._timeout_s, ELECTION_MAX_S)
+        try:
+            link.connection.send(method, target, data, timeout_s=deadline_s - time.monotonic())
+            patience_s = wait_s + OVERDUE_S
+            while not link.connection.is_readable(patience_s):
+                if self._is_deposed(link):
+                    raise ConnectionError
+                if time.monotonic() > deadline_s:
+                    raise OutcomeUnknown(
+                        f"{link.health['id']} has not responded for {self._timeout_s:g} s; check "
+                        "whether the request took effect before you retry"
+                    )
+                patience_s = OVERDUE_S
+            return link.connection.receive()
+        except BaseException as error:
+            link.connection.close()
+            if isinstance(error, OSError | ValueError):
+                raise _Lost(link.health["id"]) from error
+            raise
+
+    def _is_deposed(self, link: _Link) -> bool:
+        """Return whether the other masters follow another leader, as if this one is frozen."""
+        other = self._connect([each for each in self._http if each != link.address])
+        if other is None:
+            return False
+        other.connection.close()
+        is_current = other.health["term"] >= link.health["term"]
+        return is_current and other.health["leader"] not in (None, link.health["id"])
+
+    # Connections
+
+    def _keep(self, link: _Link) -> None:
+        link.used_at_s = time.monotonic()
+        self._idle.append(link)
+
+    def _take_idle(self) -> _Link | None:
+        if self._pid != os.getpid():  # A forked process must not share its parent's connections.
+            self._pid = os.getpid()
+            self.close()
+        with suppress(IndexError):
+            while True:
+                link = self._idle.pop()
+                is_recent = time.monotonic() - link.used_at_s < IDLE_MAX_S
+                if is_recent and not link.connection.is_readable(0):  # Else it was closed.
+                    return link
+                link.connection.close()
+        return None
+
+    def _connect(self, addresses: Sequence[str]) -> _Link | None:
+        """Connect to the first master that responds, or return None."""
+        results: SimpleQueue[_Link | None] = SimpleQueue()
+
+        def probe(address: str) -> None:
+            link = None
+            try:
+                link = self._probe(address, PROBE_TIMEOUT_S)
+            finally:
+                results.put(link)
+
+        untried, pending = [*dict.fromkeys(addresses)], 0
+        while untried or pending:
+            if untried:
+                Thread(target=probe, args=(untried.pop(0),), daemon=True).start()
+                pending += 1
+            with suppress(Empty):
+                link = results.get(timeout=NEXT_ADDRESS_S if untried else None)
+                pending -= 1
+                if link is not None:
+                    if pending:
+                        Thread(target=_close_late, args=(results, pending), daemon=True).start()
+                    return link
+        return None
+
+    def _probe(self, address: str, timeout_s: float) -> _Link | None:
+        """Connect and wait for a response, since the kernel also accepts for a frozen master."""
+        try:
+            connection = self.peer(address, IdentityKind.MASTER).connect(timeout_s)
+        except (OSError, ValueError):
+            return None
+        with suppress(OSError, ValueError):
+            response = connection.ask("GET", "/health", timeout_s=timeout_s)
+            if response.status == 200:
+                return _Link(address, connection, json.loads(response.body))
+        connection.close()
+        return None
+
+    def _search(self, deadline_s: float) -> _Link:
+        """Find the leader over gRPC, and connect to it."""
+        while True:
+            left_s = max(0.0, deadline_s - time.monotonic())
+            address = _run_in_thread(self._find_leader(left_s))
+            if (link := self._probe(address, max(left_s, PROBE_TIMEOUT_S))) is not None:
+                return link
+            if time.monotonic() >= deadline_s:
+                raise NoLeader(f"the HTTP port of the leader, {address}, does not respond")
+            time.sleep(RETRY_S)
+
+    async def _find_leader(self, timeout_s: float) -> str:
+        """Return the HTTP address of the leader, or of a follower if only they can reach it."""
+        from random import Random
+
+        from trimast.net import leader_finder
+
+        finder = leader_finder.LeaderFinder(
+            self._addresses, random=Random(), identity=self._own_identity()
+        )
+        deadline_s = time.monotonic() + timeout_s
+        try:
+            while True:
+                try:
+                    left_s = deadline_s - time.monotonic()
+                    return (await finder.find(min(ELECTION_MAX_S, left_s))).http
+                except leader_finder.NoLeader as error:
+                    if error.is_refusal:
+                        raise Denied(str(error)) from None
+                    with suppress(leader_finder.NoLeader):
+                        for reply in filter(None, (await finder.poll(PROBE_TIMEOUT_S)).values()):
+                            if reply.leader_id:
+                                return next(
+                                    m.http for m in reply.masters if m.id == reply.master_id
+                                )
+                    if time.monotonic() >= deadline_s:
+                        raise NoLeader(str(error)) from None
+        finally:
+            await finder.close()
+
+    def _own_identity(self) -> "OwnIdentity | None":
+        return None if self._identity is None else load_identity(self._identity)
+
+    def _learn(self, headers: Mapping[str, str]) -> None:
+        """Remember the masters that a response names, and follow a rotation of the authority."""
+        known, self._headers = self._headers, {n: headers.get(n, "") for n in self._headers}
+        masters, authorities = self._headers[MASTERS_HEADER], self._headers[AUTHORITIES_HEADER]
+        if masters and masters != known[MASTERS_HEADER]:
+            named = json.loads(masters)
+            self._http = [each["http"] for each in named.values()]
+            if self._identity is not None:
+                save_masters(self._identity, named)
+        is_changed = authorities not in ("", known[AUTHORITIES_HEADER])
+        if is_changed and self._identity and not has_authorities(self._identity, authorities):
+            from trimast.auth.renewal import renew_now
+
+            if own := self._own_identity():
+                _run_in_thread(renew_now(own))
+
+
+def _leaders_failed(leaders: list[str], *, is_known: bool) -> ClusterError:
+    names = " and ".join(dict.fromkeys(leaders))  # One may have been restarted in between.
+    outcome = "nothing was done" if is_known else "it is unknown whether it was carried out"
+    return (NoLeader if is_known else OutcomeUnknown)(
+        f"{names} failed during this request, and {outcome}; check the logs for the cause before "
+        "you retry"
+    )
+
+
+def _close_late(results: "SimpleQueue[_Link | None]", pending: int) -> None:
+    """Close the connections of the probes that have lost the race."""
+    for _ in range(pending):
+        if link := results.get():
+            link.connection.close()
+
+
+def _run_in_thread(work: Coroutine[Any, Any, Any]) -> Any:
+    """Run a coroutine on its own event loop, since the caller may run one, as notebooks do."""
+    import asyncio
+    from concurrent.futures import Future
+
+    result: Future[Any] = Future()
+
+    def run() -> None:
+        try:
+            result.set_result(asyncio.run(work))
+        except BaseException as error:
+            result.set_exception(error)
+
+    Thread(target=run, daemon=True).start()  # Ctrl-C must not wait for it.
+    return result.result()
