@@ -36,4 +36,4 @@ main = settings_command(
 )
 
 if __name__ == "__main__":
-    main(prog_name="trimast agent")
+    main(prog_name="trimast agent run")

@@ -78,7 +78,9 @@ def _exit_with_error(text: str) -> NoReturn:
 
 
 def main() -> None:
-    settings_command(MasterConfig, start, name="master", about=ABOUT)(prog_name="trimast master")
+    settings_command(MasterConfig, start, name="master", about=ABOUT)(
+        prog_name="trimast master run"
+    )
 
 
 if __name__ == "__main__":

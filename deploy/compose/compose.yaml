@@ -23,7 +23,7 @@ x-master-settings: &master-settings
 
 x-master: &master
   image: ${TRIMAST_IMAGE:-localhost/trimast}
-  command: master
+  command: [master, run]
   # Process 1 cannot freeze itself in a drill.
   init: true
   restart: always
@@ -33,7 +33,7 @@ x-master: &master
 
 x-agent: &agent
   image: ${TRIMAST_IMAGE:-localhost/trimast}
-  command: agent
+  command: [agent, run]
   restart: always
   # Reaps processes that tasks leave behind.
   init: true

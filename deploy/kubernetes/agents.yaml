@@ -25,7 +25,7 @@ spec:
       containers:
         - name: agent
           image: trimast
-          args: [agent]
+          args: [agent, run]
           env:
             - {name: TRIMAST_MASTERS, value: "trimast:5052"}
             # Each Pod joins as a new agent, and gets its certificate from the masters.

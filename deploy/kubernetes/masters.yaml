@@ -35,7 +35,7 @@ spec:
       containers:
         - name: master
           image: trimast
-          args: [master]
+          args: [master, run]
           env:
             - name: TRIMAST_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

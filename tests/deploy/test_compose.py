@@ -20,7 +20,7 @@ def test_prometheus_scrapes_every_master_and_agent() -> None:
     targets = json.loads((DIRECTORY / "targets.json").read_text("utf-8"))
     scraped = {target for each in targets for target in each["targets"]}
     ports = {"master": 5050, "agent": 5051}
-    members = {name: ports.get(str(each.get("command"))) for name, each in services().items()}
+    members = {name: ports.get(each.get("command", [""])[0]) for name, each in services().items()}
     assert scraped == {f"{name}:{port}" for name, port in members.items() if port is not None}
 
 

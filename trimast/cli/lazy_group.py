@@ -11,21 +11,36 @@ CommandSpecs = Mapping[str, tuple[str, str]]
 
 
 class LazyGroup(click.Group):
+    """A group of commands that are imported on demand.
+
+    Args:
+        commands_by_title: The commands that `--help` lists, in sections. It lists those of
+            `add_command` too.
+        shortcuts: Commands that work here, but are listed in another group.
+        hints: What to use instead of a word that is not a command, such as that of another tool.
+    """
+
     def __init__(
-        self, *args: Any, commands_by_title: Mapping[str, CommandSpecs], **more: Any
+        self,
+        *args: Any,
+        commands_by_title: Mapping[str, CommandSpecs] | None = None,
+        shortcuts: CommandSpecs | None = None,
+        hints: Mapping[str, str] | None = None,
+        **more: Any,
     ) -> None:
         super().__init__(*args, **more)
-        self._by_title = commands_by_title
-        self._specs = {
-            name: at for specs in commands_by_title.values() for name, at in specs.items()
-        }
+        self._by_title = commands_by_title = commands_by_title or {}
+        self._specs = dict(shortcuts or {})
+        for specs in commands_by_title.values():
+            self._specs |= specs
+        self._hints = hints or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self._specs)
+        return sorted([*self._specs, *self.commands])
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self._specs:
-            return None
+            return self.commands.get(cmd_name)
         module, _, attribute = self._specs[cmd_name][0].partition(":")
         command = getattr(importlib.import_module(f"trimast.cli.{module}"), attribute)
         assert isinstance(command, click.Command)
@@ -35,19 +50,26 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        try:
+        word, known = args[0], [*self._specs, *self.commands]
+        if word in known or word.startswith("-") or ctx.resilient_parsing:
             return super().resolve_command(ctx, args)
-        except click.UsageError as error:
-            from difflib import get_close_matches
+        from difflib import get_close_matches
 
-            close = get_close_matches(args[0], self._specs, n=1)
-            hint = f"; did you mean {close[0]!r}?" if close else ""
-            raise click.UsageError(f"unknown command {args[0]!r}{hint}", ctx) from error
+        [close] = get_close_matches(word, [*known, *self._hints], n=1) or [""]
+        hint = self._hints.get(close) or (close and f"{ctx.command_path} {close}")
+        advice = f"; did you mean `{hint}`?" if hint else ""
+        raise click.UsageError(f"unknown command {word!r}{advice}", ctx)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        for title, specs in self._by_title.items():
+        sections = {
+            title: {name: about for name, (_, about) in specs.items()}
+            for title, specs in self._by_title.items()
+        }
+        for name, command in sorted(self.commands.items()):
+            sections.setdefault("Commands", {})[name] = command.get_short_help_str(limit=80)
+        for title, rows in sections.items():
             with formatter.section(title):
-                formatter.write_dl([(name, about) for name, (_, about) in specs.items()])
+                formatter.write_dl(list(rows.items()))
 
 
 NUMBER_MAX: Final = 10**9

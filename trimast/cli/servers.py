@@ -1,62 +1,71 @@
-"""`trimast master`, `agent`, `inspect`, `restore`, `recover`: these exec `python -m MODULE`.
-
-Subcommands such as `trimast master add` send requests to running masters; see
-`trimast/cli/cluster/members.py`.
-"""
+"""The groups `trimast master` and `trimast agent`, and the commands that exec a server's module."""
 
 import os
 import sys
-from typing import NoReturn
+from typing import Final, NoReturn
 
 import click
 
-from trimast.cli.lazy_group import check_arguments
+from trimast.cli.lazy_group import LazyGroup
 from trimast.process.modules import child_environment, module_command
 
-MASTER_SUBCOMMANDS = frozenset({"add", "remove", "replace", "list", "transfer"})
-AGENT_SUBCOMMANDS = frozenset({"drain", "activate", "remove", "trust"})
-PASS_THROUGH = {"ignore_unknown_options": True, "help_option_names": []}
+PASS_THROUGH: Final = {"ignore_unknown_options": True, "help_option_names": []}
 
 
-def _complete_master(ctx: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
-    words = () if ctx.params.get("arguments") else MASTER_SUBCOMMANDS
-    return sorted(word for word in words if word.startswith(typed))
+class ServerGroup(LazyGroup):
+    """A group in which settings imply `run`, as in `trimast agent --masters HOST:PORT`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        is_setting = args and args[0].startswith("-") and args[0] not in ctx.help_option_names
+        return super().parse_args(ctx, ["run", *args] if is_setting else args)
 
 
-def _complete_agent(ctx: click.Context, parameter: click.Parameter, typed: str) -> list[str]:
-    given = ctx.params.get("arguments") or ()
-    if not given:
-        return sorted(word for word in AGENT_SUBCOMMANDS if word.startswith(typed))
-    if given[0] not in AGENT_SUBCOMMANDS or len(given) > 1:
-        return []
-    from trimast.cli.completion import complete_agent
-
-    return complete_agent(ctx, parameter, typed)
+master: Final = ServerGroup(
+    "master",
+    help="List and change the set of masters, or run a master.",
+    commands_by_title={
+        "Commands": {
+            "list": ("cluster.members:list_members", "List the members of the quorum."),
+            "add": ("cluster.members:add", "Add running masters to the quorum."),
+            "remove": ("cluster.members:remove", "Remove masters from the quorum."),
+            "replace": ("cluster.members:replace", "Replace one master with another."),
+            "transfer": ("cluster.transfer_leader:transfer_leader", "Move the leadership."),
+            "run": ("servers:run_master", "Run a master in the foreground; see its --help."),
+        }
+    },
+    hints={"status": "trimast masters", "members": "trimast master list"},
+)
+agent: Final = ServerGroup(
+    "agent",
+    help="List, drain and remove agents, or run an agent.",
+    commands_by_title={
+        "Commands": {
+            "list": ("cluster.agents:agents", "List agents, like `trimast agents`."),
+            "drain": ("cluster.agents:drain", "Move the work away from an agent."),
+            "activate": ("cluster.agents:activate", "Let a drained agent take work again."),
+            "remove": ("cluster.agents:remove", "Remove an agent that will not return."),
+            "trust": ("cluster.agents:trust", "Allow the resources that an agent claims."),
+            "run": ("servers:run_agent", "Run an agent in the foreground; see its --help."),
+        }
+    },
+    hints={
+        **dict.fromkeys(("status", "show", "ls"), "trimast agents"),
+        **dict.fromkeys(("undrain", "resume", "uncordon", "enable"), "trimast agent activate"),
+    },
+)
 
 
 @click.command(context_settings=PASS_THROUGH, add_help_option=False)
-@click.argument("arguments", nargs=-1, type=click.UNPROCESSED, shell_complete=_complete_master)
-def master(arguments: tuple[str, ...]) -> None:
-    """Run a master."""
-    if arguments and arguments[0] in MASTER_SUBCOMMANDS:
-        from trimast.cli.cluster.members import members
-
-        check_arguments(members)
-        members.main(args=list(arguments), prog_name="trimast master", standalone_mode=False)
-        return
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def run_master(arguments: tuple[str, ...]) -> None:
+    """Run a master in the foreground."""
     exec_module("master", arguments)
 
 
 @click.command(context_settings=PASS_THROUGH, add_help_option=False)
-@click.argument("arguments", nargs=-1, type=click.UNPROCESSED, shell_complete=_complete_agent)
-def agent(arguments: tuple[str, ...]) -> None:
-    """Run an agent."""
-    if arguments and arguments[0] in AGENT_SUBCOMMANDS:
-        from trimast.cli.cluster.agents import agent_commands
-
-        check_arguments(agent_commands)
-        agent_commands.main(args=list(arguments), prog_name="trimast agent", standalone_mode=False)
-        return
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def run_agent(arguments: tuple[str, ...]) -> None:
+    """Run an agent in the foreground."""
     exec_module("agent", arguments)
 
 

@@ -186,7 +186,7 @@ def _explain_agents(
     starts_soon: bool = True,
 ) -> Iterator[str]:
     if not rooms:
-        yield "  there are no agents; start one: trimast agent --help"
+        yield "  there are no agents; add one: trimast join --help"
         return
     reasons = _group_by_reason(job, rooms)
     if _are_permanent(reasons):

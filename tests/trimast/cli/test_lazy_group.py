@@ -1,5 +1,6 @@
 """Arguments without a form in a request are refused by name, before a command uses them."""
 
+import click
 import pytest
 from click.testing import CliRunner
 
@@ -43,3 +44,30 @@ def test_a_value_is_refused_by_the_name_of_its_argument(
 def test_a_fault_is_one_sentence(arguments: tuple[str, ...], code: int, told: str) -> None:
     result = CliRunner().invoke(cli, arguments)
     assert (result.exit_code, told in result.output) == (code, True), result.output
+
+
+def test_every_listed_command_exists() -> None:
+    def load(group: click.Group) -> None:
+        context = click.Context(group)
+        for name in group.list_commands(context):
+            command = group.get_command(context, name)
+            assert command is not None
+            if isinstance(command, click.Group):
+                load(command)
+
+    load(cli)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "meant"),
+    [
+        (["squeue"], "trimast jobs"),
+        (["stauts"], "trimast status"),
+        (["job", "stop", "web"], "trimast job cancel"),
+        (["status", "web"], "trimast job show web"),
+    ],
+)
+def test_a_guess_is_answered_with_the_right_command(arguments: list[str], meant: str) -> None:
+    assert (
+        f"did you mean `{meant}`?" in CliRunner().invoke(cli, arguments, prog_name="trimast").output
+    )

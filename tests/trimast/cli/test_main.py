@@ -111,7 +111,7 @@ def test_a_group_without_a_command_prints_its_help(group: list[str]) -> None:
 @pytest.mark.parametrize(
     ("arguments", "told"),
     [
-        (["rnu"], "unknown command 'rnu'; did you mean 'run'?"),
+        (["rnu"], "unknown command 'rnu'; did you mean `trimast run`?"),
         (["run", "--cpsu", "1", "--", "true"], "No such option '--cpsu'"),
         (["run"], "Missing argument '-- CMD ...'"),
         (["run", "--cpus", "none", "--", "true"], "'--cpus'"),
@@ -170,7 +170,7 @@ def test_masters_can_be_set_in_the_environment() -> None:
 
 @pytest.mark.parametrize("process", ["master", "agent"])
 def test_flags_of_masters_and_agents_are_checked_by_them(process: str) -> None:
-    result = ended(process, "--help")
+    result = ended(process, "run", "--help")
     assert result.code == 0
     assert "--ready-file" in result.out
 

@@ -31,7 +31,7 @@ def agents(master: str | None, directory: Path | None, timeout_s: float, as_json
     masters = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: agent_rows(masters))
     distrusted = [row for row in rows if row["distrusted"]]
-    empty_message = "no agents; start one: trimast agent --help"
+    empty_message = "no agents; add one: trimast join --help"
     print_rows(
         rows,
         COLUMNS,
@@ -60,12 +60,7 @@ async def agent_rows(masters: Masters, agent_id: str = "") -> list[Row]:
 POLL_S: Final = 1.0
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
-def agent_commands() -> None:
-    """Drain, activate, remove or trust an agent."""
-
-
-@agent_commands.command()
+@click.command()
 @click.argument("agent", shell_complete=complete_agent)
 @click.option("--wait", "waits", is_flag=True, help="Wait until the agent has no tasks left.")
 @click.option(
@@ -97,7 +92,7 @@ def drain(
         time.sleep(POLL_S)
 
 
-@agent_commands.command()
+@click.command()
 @click.argument("agent", shell_complete=complete_agent)
 @masters_options
 def activate(agent: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
@@ -107,7 +102,7 @@ def activate(agent: str, master: str | None, directory: Path | None, timeout_s: 
     click.echo(f"{agent_id} accepts tasks", err=True)
 
 
-@agent_commands.command()
+@click.command()
 @click.argument("agent_id", shell_complete=complete_agent)
 @masters_options
 def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
@@ -125,7 +120,7 @@ def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s:
     click.echo(f"{agent_id} has been removed", err=True)
 
 
-@agent_commands.command()
+@click.command()
 @click.argument("agent_id", shell_complete=complete_agent)
 @click.option(
     "--resources", default="", help="Maximum resources it may offer, such as cpus:8;mem:16000."

@@ -6,6 +6,7 @@ import click
 
 from trimast.cli.connection import masters_options, resolve_masters
 from trimast.cli.errors import cli_errors
+from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
 from trimast.net.api_client import ApiClient, Document, quote_name
 from trimast.net.errors import NotFound
@@ -32,7 +33,12 @@ def frameworks(
     )
 
 
-@click.group()
+@click.group(
+    cls=LazyGroup,
+    commands_by_title={
+        "Commands": {"explain": ("job.explain:explain_framework", "Explain why it gets no offers.")}
+    },
+)
 def framework() -> None:
     """Manage one framework."""
 

@@ -9,7 +9,6 @@ import click
 from protos.trimast.v1 import cluster_pb2
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.cluster.member_changes import change_membership
-from trimast.cli.cluster.transfer_leader import transfer_leader
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import run_async
 from trimast.cli.leader import connect_to_leader
@@ -30,15 +29,7 @@ retry_timeout_option = click.option(
 )
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
-def members() -> None:
-    """List and change the set of masters, while the cluster is running."""
-
-
-members.add_command(transfer_leader, "transfer")
-
-
-@members.command("list")
+@click.command("list")
 @masters_options
 @json_option
 def list_members(
@@ -50,7 +41,7 @@ def list_members(
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
 
 
-@members.command()
+@click.command()
 @click.argument("new", nargs=-1, required=True, metavar=f"{MEMBER_FORMAT}...")
 @masters_options
 @retry_timeout_option
@@ -74,7 +65,7 @@ def add(
     )
 
 
-@members.command()
+@click.command()
 @click.argument("gone", nargs=-1, required=True, metavar="ID...")
 @masters_options
 @retry_timeout_option
@@ -97,7 +88,7 @@ def remove(
     run_async(lambda: admit_waiting(masters))
 
 
-@members.command()
+@click.command()
 @click.argument("gone", metavar="ID")
 @click.argument("new", metavar=MEMBER_FORMAT)
 @masters_options

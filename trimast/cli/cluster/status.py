@@ -36,14 +36,19 @@ class RequestFailed(Exception):
 
 
 @click.command()
+@click.argument("job", required=False, metavar="")
 @masters_options
 @json_option
-def status(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> int:
+def status(
+    job: str | None, master: str | None, directory: Path | None, timeout_s: float, as_json: bool
+) -> int:
     """Show the health of the cluster, and the command that fixes each problem.
 
     This works without a leader. The exit code is 0 if the cluster is healthy, 1 if it has a
     problem, and 3 if it has no leader.
     """
+    if job is not None:
+        raise click.UsageError(f"this shows the cluster; did you mean `trimast job show {job}`?")
     masters = resolve_masters(master, directory, timeout_s)
     try:
         diagnosis = run_async(lambda: examine(masters))

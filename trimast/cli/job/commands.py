@@ -16,6 +16,7 @@ from trimast.cli.errors import Failed, cli_errors, run_async
 from trimast.cli.job.forward import forward
 from trimast.cli.job.http_client import HttpJobClient
 from trimast.cli.job.progress import JobWatch
+from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.leader import job_client
 from trimast.cli.output import json_option, message_to_dict
 from trimast.jobs.client import JobClient
@@ -28,7 +29,24 @@ from trimast.net.http_peer import HttpPeer
 _Result = TypeVar("_Result")
 
 
-@click.group()
+@click.group(
+    cls=LazyGroup,
+    commands_by_title={
+        "Commands": {
+            "list": ("job.listing:jobs", "List jobs, like `trimast jobs`."),
+            "submit": ("job.submit:submit", "Submit a job, like `trimast submit`."),
+            "explain": ("job.explain:explain_job", "Explain why a job is waiting."),
+        }
+    },
+    shortcuts={"ls": ("job.listing:jobs", "")},
+    hints={
+        **dict.fromkeys(("status", "inspect", "info", "describe"), "trimast job show"),
+        **dict.fromkeys(("stop", "kill"), "trimast job cancel"),
+        **dict.fromkeys(("rm", "delete", "purge"), "trimast job forget"),
+        "run": "trimast submit",
+        "requeue": "trimast job retry",
+    },
+)
 def job() -> None:
     """Inspect or control one job. NAME can be `last`."""
 
@@ -241,3 +259,6 @@ def _print(shown: jobs_pb2.ShowJobReply) -> None:
     for failure in shown.failures:
         reason = printable(failure.message)
         print(f"  {failure.task_id}  failed on {failure.agent_id}: {reason}")
+
+
+cancel = job.commands["cancel"]

@@ -12,9 +12,17 @@ from trimast.model.strings import printable
 from trimast.net.api_client import quote_name
 
 
-@click.group()
+class _ExplainGroup(click.Group):
+    """A group in which `job` may be omitted, as in `trimast explain NAME`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        is_job = args and args[0] not in (*self.commands, *ctx.help_option_names)
+        return super().parse_args(ctx, ["job", *args] if is_job else args)
+
+
+@click.group(cls=_ExplainGroup)
 def explain() -> None:
-    """Explain why something is waiting."""
+    """Explain why a job or a framework is waiting."""
 
 
 @explain.command("job")

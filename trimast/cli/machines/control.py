@@ -11,7 +11,7 @@ from trimast.cli.machines.directories import Machine, directory_option, machine
 
 KINDS: Final = ("master", "agent")
 
-_kind_argument = click.argument("kind", type=click.Choice(KINDS), required=False)
+_kind_argument = click.argument("kind", required=False, metavar="[master|agent]")
 
 
 @click.command()
@@ -46,6 +46,11 @@ def stop(kind: str | None, directory: Path | None) -> None:
 
 
 def _find_machines(kind: str | None, directory: Path | None) -> list[Machine]:
+    if kind not in (None, *KINDS):
+        raise InvalidUsage(
+            f"{kind!r} is neither `master` nor `agent`. To stop a job: trimast cancel {kind}; to "
+            "start one: trimast submit"
+        )
     wanted = [machine(directory, each) for each in KINDS if kind in (None, each)]
     found = [each for each in wanted if each.settings.exists()]
     if not found:

@@ -12,6 +12,7 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.cli.completion import complete_task
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, run_async
+from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.leader import send_to_leader
 from trimast.cli.output import Row
 from trimast.cli.task.agent_http import AgentUnreachable
@@ -35,7 +36,11 @@ STATE_POLL_S: Final = 1.0
 GRACE_MAX_S: Final = 30 * 24 * 60 * 60
 
 
-@click.group()
+@click.group(
+    cls=LazyGroup,
+    commands_by_title={"Commands": {"list": ("task.listing:tasks", "List tasks.")}},
+    hints={"stop": "trimast task kill", "status": "trimast tasks"},
+)
 def task() -> None:
     """Inspect or control one task."""
 
