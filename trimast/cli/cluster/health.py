@@ -3,6 +3,8 @@
 import json
 import os
 import ssl
+import time
+from contextlib import suppress
 from http.client import HTTPException
 from typing import Final
 from urllib.error import HTTPError, URLError
@@ -16,6 +18,7 @@ from trimast.cli.errors import Failed, InvalidUsage
 
 MASTER: Final = "127.0.0.1:5050"
 RESPONSE_BYTES_MAX: Final = 10_000
+RETRY_INTERVAL_S: Final = 0.2
 
 
 @click.command()
@@ -23,12 +26,31 @@ RESPONSE_BYTES_MAX: Final = 10_000
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=5.0, show_default=True
 )
-def health(url: str, timeout_s: float) -> None:
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(min=0),
+    default=0.0,
+    metavar="SECONDS",
+    help="Repeat the check for this long, until the process is ready.",
+)
+def health(url: str, timeout_s: float, wait_s: float) -> None:
     """Exit with 0 if the master or agent at URL is ready; otherwise print why and exit with 1.
 
     URL defaults to 127.0.0.1:5050, the master on this machine. The default path is /ready;
     URL/health only checks that the process responds. Without a scheme, HTTPS and HTTP are tried.
     """
+    deadline_s = time.monotonic() + wait_s
+    while time.monotonic() < deadline_s:
+        with suppress(Failed):
+            _probe(url, timeout_s)
+            return
+        time.sleep(RETRY_INTERVAL_S)
+    _probe(url, timeout_s)
+
+
+def _probe(url: str, timeout_s: float) -> None:
+    """Print that the process is ready, or raise Failed."""
     # Bypass proxies, which would resolve 127.0.0.1 to themselves.
     opener = build_opener(ProxyHandler({}), HTTPSHandler(context=_unverified_context()))
     *_, last = addresses = _endpoint_urls(url)

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from itertools import cycle
 from threading import Thread
 
 import pytest
@@ -14,11 +15,12 @@ ANSWERS = {
     "/health": (200, b"{}"),
     "/odd": (500, b"[]"),
 }
+STARTING = cycle(["/ready", "/health"])
 
 
 class _Master(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        code, text = ANSWERS[self.path]
+        code, text = ANSWERS[next(STARTING) if self.path == "/starting" else self.path]
         self.send_response(code)
         self.end_headers()
         self.wfile.write(text)
@@ -27,12 +29,12 @@ class _Master(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def ask() -> Iterator[Callable[[str], Result]]:
+def ask() -> Iterator[Callable[..., Result]]:
     with HTTPServer(("127.0.0.1", 0), _Master) as server:
         thread = Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
         address = f"127.0.0.1:{server.server_port}"
-        yield lambda path: CliRunner().invoke(health, [address + path])
+        yield lambda path, *options: CliRunner().invoke(health, [address + path, *options])
         server.shutdown()
         thread.join()
 
@@ -42,6 +44,11 @@ def test_the_exit_code_and_the_reason_are_those_of_the_server(ask: Callable[[str
     assert ask("").exit_code == 1
     assert ask("").stderr == "trimast: not ready: this master knows no leader\n"
     assert ask("/odd").stderr == "trimast: not ready: 500 Internal Server Error\n"
+
+
+def test_it_can_wait_until_the_server_is_ready(ask: Callable[..., Result]) -> None:
+    assert ask("/starting", "--wait", "60").stdout == "ready\n"
+    assert "knows no leader" in ask("", "--wait", "0.01").stderr
 
 
 def test_a_server_that_does_not_answer_is_not_ready() -> None:
