@@ -58,7 +58,9 @@ def test_provisioned_masters_form_a_cluster_and_rotate_their_authority(
 
     identities = [machine / "master" / "identity" for machine in cluster.machines]
     before = {(each / "cert.pem").read_bytes() for each in identities}
-    assert "1 of 3" in cluster.run("tls", "rotate", identity=admin)
+    first_step = cluster.run("tls", "rotate", identity=admin)
+    assert "1 of 3" in first_step
+    assert "trimast prometheus" in first_step
     assert until(lambda: all((e / "ca.pem").read_bytes() != first_authority for e in identities))
     assert "2 of 3" in cluster.run("tls", "rotate", identity=admin)
     assert until(lambda: before.isdisjoint((e / "cert.pem").read_bytes() for e in identities))

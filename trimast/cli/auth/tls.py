@@ -124,6 +124,10 @@ def rotate(
         done = "3 of 3: certificates of the old authority are no longer accepted"
     run_async(lambda: change_access(masters, command))
     print(f"step {done}")
+    print(
+        "Prometheus does not renew its certificate. On its host, run `trimast prometheus` again "
+        "now, with the same options, and reload it."
+    )
 
 
 def _contains(chain_pem: bytes, certificate_pem: bytes) -> bool:
