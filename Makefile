@@ -79,13 +79,15 @@ CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
 # What tests use where it is there: faults of the disk, wrong clocks, containers, Prometheus, and a browser. On Debian, as root.
 TEST_TOOLS := cc strace podman runc busybox prometheus mmdebstrap iptables catatonit chromium rpm haproxy nginx dig jq /usr/lib/cni/portmap
 TEST_PACKAGES := gcc libc6-dev strace podman runc busybox-static prometheus mmdebstrap iptables catatonit netavark aardvark-dns chromium rpm haproxy nginx bind9-dnsutils jq containernetworking-plugins
-test-tools:
-	@for tool in $(TEST_TOOLS); do command -v $$tool >/dev/null || missing=1; done; \
+# Installs the Debian packages $(2) if one of the programs $(1) is missing.
+install_tools = for tool in $(1); do command -v $$tool >/dev/null || missing=1; done; \
 	if [ -n "$$missing" ] && [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
-		apt-get update -q && apt-get install -qy --no-install-recommends $(TEST_PACKAGES); \
+		apt-get update -q && apt-get install -qy --no-install-recommends $(2); \
 	elif [ -n "$$missing" ]; then \
-		echo "Some tests are skipped without the Debian packages $(TEST_PACKAGES)."; \
+		echo "Some tests are skipped without the Debian packages $(2)."; \
 	fi
+test-tools:
+	@$(call install_tools,$(TEST_TOOLS),$(TEST_PACKAGES))
 
 demo: .venv/installed
 	$(BIN)/trimast demo
@@ -123,6 +125,7 @@ test-unprivileged: setup
 
 # What would take CI over its time: tests marked `long`. Run them before a release, and after changes of their subject.
 test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/traefik
+	@$(call install_tools,ip prometheus-alertmanager,iproute2 prometheus-alertmanager)
 	@$(call install,-e '.[mpi]')
 	$(BIN)/pytest -q -n 2 --no-loadscope-reorder -m long
 

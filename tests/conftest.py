@@ -30,7 +30,7 @@ settings.register_profile(
 )
 settings.load_profile("trimast")
 
-_OF_PROCESSES = ("tests/conformance/", "tests/integration/")
+_OF_PROCESSES = ("tests/conformance/", "tests/incident/", "tests/integration/")
 """Tests that start clusters of processes. In each directory they run one at a time, to save CPU."""
 
 

@@ -38,12 +38,16 @@ class Clocks:
         with self._file(machine).open("r+b" if self._file(machine).exists() else "xb") as file:
             file.write(struct.pack("q", ahead_s))
 
+    def environment(self, machine: str) -> dict[str, str]:
+        """Return the variables that give a process the clock of a machine, once that is set."""
+        return {"LD_PRELOAD": str(self._library), "WRONG_CLOCK": str(self._file(machine))}
+
     @contextmanager
     def of(self, machine: str) -> Iterator[None]:
         """Processes that are started inside of the block have the clock of this machine."""
         if not self._file(machine).exists():
             self.set(machine, 0)
-        chosen = {"LD_PRELOAD": str(self._library), "WRONG_CLOCK": str(self._file(machine))}
+        chosen = self.environment(machine)
         os.environ.update(chosen)
         try:
             yield

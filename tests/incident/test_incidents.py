@@ -1,0 +1,380 @@
+"""Incidents on one cluster under load, each repaired with the commands in the documentation.
+
+Each test ends with `settle`: the cluster is healthy, Prometheus scrapes exactly its machines, no
+work was lost or repeated, all alerts have cleared, and only the expected ones have fired.
+
+`pytest -s -m long tests/incident` prints what the operator sees and does. `-k` selects incidents.
+"""
+
+import os
+import re
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.incident.conftest import Sites
+from tests.incident.documents import fill_in, remedy, section
+from tests.incident.load import INSTANCES
+from tests.incident.machines import SHARED, Machine, say
+from tests.incident.site import MASTERS, SETUP, Site, id_of, in_parallel
+from tests.incident.waiting import wait_until
+from tests.integration.clocks import needs_clocks
+from tests.integration.joined_cluster import RECOVERY_KEY, TOKEN
+from tests.wheel import site_packages
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(900),
+    needs_clocks,
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces"),
+    pytest.mark.skipif(
+        not all(map(shutil.which, ("ip", "prometheus", "prometheus-alertmanager"))),
+        reason="needs the Debian packages iproute2, prometheus and prometheus-alertmanager",
+    ),
+]
+
+DATA = "/var/lib/trimast/master/data"
+SIGNAL_MASTER = "kill -s {} $(grep -oP '\"pid\": *\\K\\d+' /var/lib/trimast/master/ready)"
+DISKS = section("changing-masters", "Lost and damaged disks")
+BACK_UP = section("backup-and-recovery", "Back up")
+RESTORE = section("backup-and-recovery", "Restore: all masters are lost")
+
+
+def command_in(advice: str, words: str, **values: object) -> str:
+    """Return the command with these words from a remedy that `trimast status` has printed."""
+    [command] = [each for each in re.findall(r"trimast [^;]*", advice) if words in each]
+    return fill_in(command, **values)
+
+
+def test_nothing_expires_on_day_31(sites: Sites) -> None:
+    """The clock of Prometheus cannot be set, so the cluster is created 31 days ago."""
+    site = sites.create(clock_ahead_s=-31 * 86400)
+    for machine in site.network.machines:
+        machine.set_clock(0)
+    assert site.status()["failure_tolerance"] == 2  # The operator's certificate has expired.
+    for agent in site.agents:
+        health = section("deploying", "Updates").command(":5051", HOST=agent.address)
+        wait_until(lambda: site.laptop.try_to_run(health).code == 0, "it has renewed")  # noqa: B023
+    site.alerts.start()
+    site.settle()
+
+
+def test_root_on_any_master_gets_the_status_and_a_support_bundle(site: Site) -> None:
+    last = site.masters[-1]
+    assert site.status(last)["healthy"]
+    last.run(section("operating", "Status").command("debug --output"))
+    contents = last.read("tar -xzOf bundle.tar.gz")
+    assert all(each.address in contents for each in (*site.masters, *site.agents))
+    assert not re.search("PRIVATE KEY|AGE-SECRET|trimast1-|exec sleep", contents)
+    site.settle()
+
+
+def test_the_leader_and_another_master_lose_power(site: Site) -> None:
+    lost = {id_of(each): each for each in (site.leader(), site.followers()[0])}
+    in_parallel(Machine.power_off, lost.values())
+    site.load.wait_for_progress()
+    for name in lost:
+        site.alerts.wait_for("TrimastMasterDown", master=name)
+    site.alerts.wait_for("TrimastQuorumAtRisk", severity="page")
+    assert "failure tolerance 0" in site.take_first_look("TrimastQuorumAtRisk")
+    advice = site.wait_for_problems(*(f"master {name} .* is down" for name in lost))
+    refusal = site.laptop.run(section("operating", "Drills").line("kill-leader"), code=1)
+    assert any(name in refusal.err for name in lost)
+
+    first, second = lost.values()
+    first.power_on()
+    first.run(remedy("TrimastMasterDown").command("start"))
+    second.power_on()
+    second.run(command_in(advice[1], "start"))
+    site.settle()
+
+
+def test_twenty_drills_in_a_row_lose_nothing_and_alert_nobody(site: Site) -> None:
+    drills = section("operating", "Drills")
+    site.laptop.run(drills.line("--times 20"))
+    site.laptop.run(drills.line("freeze-leader"))
+    site.settle()
+
+
+def test_a_frozen_master_hardly_delays_commands(site: Site) -> None:
+    def measure_s() -> float:
+        started_s = time.monotonic()
+        site.laptop.read("trimast jobs")
+        return time.monotonic() - started_s
+
+    usual_s = min(measure_s() for _ in range(5))
+    first = site.masters[0]
+    site.alerts.allow("TrimastMasterDown", master=id_of(first))
+    first.run(SIGNAL_MASTER.format("SIGSTOP"))
+    site.load.wait_for_progress()
+    delay_s = min(measure_s() for _ in range(5)) - usual_s
+    first.run(SIGNAL_MASTER.format("SIGCONT"))
+    say(f"=== The frozen master added {delay_s:.2f} s.")
+    assert delay_s <= 0.3
+    site.settle()
+
+
+def test_a_machine_that_is_gone_for_good_is_replaced(site: Site) -> None:
+    gone = site.masters.pop(0)  # All tokens and logins began with its address.
+    name = id_of(gone)
+    gone.power_off()
+    site.alerts.wait_for("TrimastMasterDown", master=name)
+    site.take_first_look("TrimastMasterDown", HOST=gone.address)
+    [advice] = site.wait_for_problems(f"master {name} .* is down")
+
+    site.masters.append(new := site.network.add_machine("master"))
+    token = site.create_token("master")
+    replace = section("changing-masters", "Replace").command("join", TOKEN=token, ID=name)
+    assert replace.endswith(f"--replace {name}")
+    assert command_in(advice, "join").endswith(f"--replace {name}")
+    new.run(replace)
+    assert "ready" in site.take_first_look("TrimastMasterDown", HOST=new.address)
+    site.settle()
+
+
+def test_a_master_with_an_empty_data_directory_votes_again(site: Site) -> None:
+    master = site.followers()[0]
+    site.alerts.allow("TrimastMasterDown", master=id_of(master))
+    master.run(SETUP.command("stop"))
+    master.run(f"rm -r {DATA}/*")
+    master.run(SETUP.command("start"))
+    site.settle()
+
+
+def test_a_master_with_a_damaged_disk_starts_with_an_empty_one(site: Site) -> None:
+    master = site.leader()
+    name = id_of(master)
+    master.run(SIGNAL_MASTER.format("SIGKILL"))
+    master.run(f"sed -i s/disk/dusk/ {DATA}/identity")
+    site.alerts.wait_for("TrimastMasterDown", master=name)
+    refusal = master.run(remedy("TrimastMasterDown").command("start"), code=1)
+    assert "Keep this directory, and start with an empty one" in refusal.err
+    master.run(DISKS.command("mv "))
+    site.settle()
+
+
+def test_the_disk_of_the_leader_fills_up(site: Site) -> None:
+    master = site.leader()
+    name = id_of(master)
+    master.run("fallocate -l $(($(df --output=avail -B1 . | tail -1) - 40000000)) filler")
+    site.alerts.allow("TrimastMasterDown", master=name)
+    site.alerts.allow("TrimastDiskFillsUp", master=name)
+    site.alerts.wait_for("TrimastMasterDiskNearlyFull", master=name)
+    site.wait_for_problems(f"disk of master {name} .* is nearly full")
+    assert site.leader() is not master
+    site.load.wait_for_progress()
+    master.run("rm filler")
+    site.settle()
+
+
+def test_a_master_returns_with_another_address(site: Site) -> None:
+    master = site.followers()[0]
+    name = id_of(master)
+    master.power_off()
+    site.alerts.wait_for("TrimastMasterDown", master=name)
+    master.address = site.network.allocate_address()
+    master.power_on()
+    master.run(remedy("TrimastMasterDown").command("start"))
+    site.settle()
+    assert site.status(master)["healthy"]
+
+
+def test_the_clock_of_an_agent_is_an_hour_ahead(site: Site) -> None:
+    agent = site.agents[0]
+    agent.set_clock(3600)
+    site.alerts.wait_for("TrimastClockWrong", instance=f"{agent.address}:5051")
+    site.load.wait_for_progress()
+    agent.set_clock(0)
+    site.settle()
+
+
+def test_a_rolling_upgrade_and_its_rollback_touch_no_task(site: Site, tmp_path: Path) -> None:
+    old, new = site.network.installation, tmp_path / "new"
+    shutil.copytree(old, new, symlinks=True)
+    script = new / "bin" / "trimast"
+    script.write_text(script.read_text().replace(str(old), str(new)))
+    with (site_packages(new) / "trimast" / "__init__.py").open("a") as source:
+        source.write("# Another build.\n")
+
+    updates = section("deploying", "Updates")
+    for installation in (new, old):
+        before = site.status()["versions"]
+        for machine in (*site.masters, *site.agents):
+            machine.installation = installation
+            machine.run(updates.command("stop"))
+            port = ":5050" if machine in site.masters else ":5051"
+            machine.run(updates.command(port, HOST=machine.address))
+            if machine is site.masters[0]:
+                site.wait_for_problems("runs 2 versions")
+                wait_until(
+                    lambda: "TrimastMixedVersions" in site.alerts.query("ALERTS", "alertname"),
+                    "the alert for an unfinished upgrade is pending",
+                )
+        assert site.status()["versions"].keys().isdisjoint(before)
+    site.settle()
+
+
+def test_failing_work_is_reported(site: Site) -> None:
+    failure = "sh -c 'echo no database >&2; exit 1'"
+    site.laptop.run(f"trimast submit --name api --service -- {failure}")
+    site.laptop.run(f"trimast submit --name report --cron '* * * * *' -- {failure}")
+    site.alerts.wait_for("TrimastServiceCrashLoops", name="api")
+    assert "no database" in site.take_first_look("TrimastServiceCrashLoops", NAME="api")
+    site.alerts.wait_for("TrimastCronJobFails", name="report")
+    _, advice = site.wait_for_problems("service api", "cron job report")
+    logs = command_in(advice, "logs")
+    assert "no database" in "".join(site.laptop.run(f"{logs} 2>&1").out)
+    run = logs.split()[-1]
+    assert "no database" in site.take_first_look("TrimastCronJobFails", NAME="report", RUN=run)
+    site.laptop.run(remedy("TrimastServiceCrashLoops").command("cancel", NAME="api"))
+    site.laptop.run(command_in(advice, "cancel"))
+    site.settle()
+
+
+def test_one_agent_of_four_is_lost_without_a_page(site: Site) -> None:
+    site.agents.append(new := site.network.add_machine("agent"))
+    site.join(new, "agent")
+    gone = next(each for each in site.agents if count_service_instances(each))
+    name, instances = id_of(gone), count_service_instances(gone)
+    site.agents.remove(gone)
+    gone.power_off()
+    site.alerts.wait_for("TrimastAgentUnreachable", severity="ticket")
+    assert name in site.take_first_look("TrimastAgentUnreachable")
+    [advice] = site.wait_for_problems(f"agent {name} .* is unreachable")
+    remove = remedy("TrimastAgentUnreachable").command("remove", ID=name)
+    assert remove == command_in(advice, "remove")
+    site.laptop.run(remove)
+    site.alerts.allow("TrimastTasksLost")
+    site.settle(restarts=instances, repeats_max=INSTANCES)
+
+
+def count_service_instances(agent: Machine) -> int:
+    return agent.read("cat /proc/[0-9]*/cmdline || true").count("sleep\0" + "100000\0")
+
+
+def test_all_machines_lose_power(site: Site) -> None:
+    machines = [*site.masters, *site.agents]
+    in_parallel(Machine.power_off, machines)
+    site.alerts.wait_for("TrimastNoLeader", severity="page")
+    site.take_first_look("TrimastNoLeader")
+    in_parallel(Machine.power_on, machines)
+    in_parallel(lambda each: each.run(remedy("TrimastNoLeader").command("start")), machines)
+    site.alerts.wait_for("TrimastTasksLost")
+    assert re.search(r"web\..*reboot", site.take_first_look("TrimastTasksLost"))
+    site.settle(restarts=INSTANCES, repeats_max=INSTANCES)
+
+
+def test_three_of_five_masters_are_lost_for_good(site: Site) -> None:
+    survivors = site.followers()[:2]
+    lost = [each for each in site.masters if each not in survivors]
+    names = {id_of(each) for each in site.masters}
+    for machine in lost:
+        site.alerts.allow("TrimastMasterDown", master=id_of(machine))
+    in_parallel(Machine.power_off, lost)
+    site.alerts.wait_for("TrimastNoLeader", severity="page")
+    assert "2 of 5 can vote" in site.take_first_look("TrimastNoLeader")
+    advice = site.status(survivors[0])["problems"][0]["remedy"]
+    best = next(each for each in survivors if f"on {id_of(each)}:" in advice)
+
+    guide = section("backup-and-recovery", "Recover: a majority is lost, but one disk has survived")
+    in_parallel(lambda each: each.run(guide.command("stop")), survivors)
+    plan = guide.command("recover plan")
+    assert plan == command_in(advice, "recover plan", DATA_DIR=DATA)
+    best.run(plan)
+    best.run(guide.command("recover apply"))
+    others = [each for each in survivors if each is not best]
+    others += [site.network.add_machine("master") for _ in lost]
+    site.masters = [best, *others]
+    for machine in others:
+        [token] = TOKEN.findall(best.run(guide.command("token master")).out)
+        machine.run(guide.command("join -", TOKEN=token))
+    assert names.isdisjoint(map(id_of, others))
+
+    # Against advice, a lost master is started with its old data. It does no harm.
+    lost[0].power_on()
+    lost[0].run(SETUP.command("start"), code=None)
+    site.load.wait_for_progress()
+    lost[0].power_off()
+    site.settle(repeats_max=INSTANCES)
+
+
+def test_all_masters_and_their_disks_are_destroyed(site: Site) -> None:
+    backup = f"{SHARED}/prod.backup"
+    once = f"sh -c 'until [ -e {SHARED}/go ]; do sleep 1; done; echo ran >>{SHARED}/once'"
+    site.laptop.run(f"trimast submit --name once --count 2 --max-parallel 1 -- {once}")
+    site.laptop.run(BACK_UP.command("--out", FILE=backup))
+    assert "intact" in site.laptop.run(BACK_UP.command("--check", **with_key(site, backup))).out
+    starts_in_backup = len(site.load.starts("batch"))
+    (site.network.shared / "go").touch()
+    site.laptop.run("trimast job wait once")
+    site.laptop.run("trimast submit --name newer -- sleep 200000")
+    first = site.network.add_machine("master")
+    check_bad_backups_change_nothing(site, first, backup)
+
+    in_parallel(Machine.power_off, site.masters)
+    site.alerts.wait_for("TrimastNoLeader", severity="page")
+    assert "restore" in site.take_first_look("TrimastNoLeader")
+    started_s = time.monotonic()
+    printed = first.run(RESTORE.command("init --restore", **with_key(site, backup))).out
+    for_masters, for_agents = TOKEN.findall(printed)
+    rejoin = RESTORE.item("Agents").command("join", TOKEN=for_agents)
+    site.agents[0].run(rejoin)
+    site.laptop.run(RESTORE.item("Users").command("login", ADDRESS=first.address))
+    assert site.laptop.run("trimast run -- echo again").out == "again\n"
+    elapsed_s = time.monotonic() - started_s
+    say(f"=== A job ran after {elapsed_s:.0f} s and four commands.")
+    assert elapsed_s <= 60
+
+    in_parallel(lambda each: each.run(rejoin), site.agents[1:])
+    site.masters = [first, *(site.network.add_machine("master") for _ in range(MASTERS - 1))]
+    for machine in site.masters[1:]:
+        machine.run(RESTORE.item("Masters").command("join", TOKEN=for_masters))
+    site.alerts.machine.run(RESTORE.item("Users").command("login", ADDRESS=first.address))
+    site.alerts.configure()
+    site.alerts.reload()
+    site.alerts.allow("TrimastScrapesFail")  # Until now, Prometheus knew only the lost masters.
+    site.alerts.wait_for("TrimastRestoreOnHold")
+    site.wait_for_problems("on hold")
+    held = site.take_first_look("TrimastRestoreOnHold")
+    assert re.search(r"^rerun .*\bonce\b", held, re.M)
+    assert re.search(r"^kill .*\bnewer\b", held, re.M)
+    assert any(map(runs_newer_task, site.agents))
+
+    hold = section("backup-and-recovery", "The hold")
+    repeats_max = len(site.load.starts("batch")) - starts_in_backup + 2 * INSTANCES
+    site.laptop.run(hold.command("cancel", NAME="once"))
+    site.laptop.run(hold.command("hold release"))
+    wait_until(lambda: not any(map(runs_newer_task, site.agents)), "the newer task is killed")
+    site.alerts.allow("TrimastTasksLost")  # Those of the backup that have ended since.
+    site.settle(repeats_max=repeats_max)
+    assert (site.network.shared / "once").read_text() == "ran\n" * 2
+
+
+def with_key(site: Site, backup: str) -> dict[str, str]:
+    return {"KEY": site.recovery_key, "FILE": backup}
+
+
+def runs_newer_task(agent: Machine) -> bool:
+    return "sleep\0" + "200000\0" in agent.read("cat /proc/[0-9]*/cmdline || true")
+
+
+def check_bad_backups_change_nothing(site: Site, machine: Machine, backup: str) -> None:
+    other = site.network.add_machine("other")
+    [other_key] = RECOVERY_KEY.findall(other.run("trimast init --cluster staging").out)
+    foreign, truncated = f"{SHARED}/staging.backup", f"{SHARED}/truncated.backup"
+    other.run(BACK_UP.command("--out", FILE=foreign))
+    other.power_off()
+    machine.read(f"head -c -100 {backup} >{truncated}")
+    for key, file, error in (
+        (other_key, backup, "key"),
+        (site.recovery_key, truncated, "is damaged"),
+        (site.recovery_key, foreign, "staging"),
+        (other_key, foreign, "staging"),
+    ):
+        before = machine.read("find /var/lib")
+        refusal = machine.run(RESTORE.command("init --restore", KEY=key, FILE=file), code=None)
+        assert refusal.code in (1, 2)
+        assert error in refusal.err
+        assert machine.read("find /var/lib") == before
