@@ -9,6 +9,7 @@ from typing import Final
 import structlog
 from prometheus_client import CollectorRegistry
 
+from master.api.agent_routes import AgentRoutes
 from master.api.backup_routes import BackupRoutes
 from master.api.backups import (
     BackupScheduler,
@@ -26,9 +27,12 @@ from master.api.framework_routes import FrameworkRoutes
 from master.api.job_requests import JobRequests, JobWaiters
 from master.api.job_routes import JobRoutes
 from master.api.job_service import JobService
+from master.api.master_routes import MasterRoutes
 from master.api.openapi.operations import add_openapi_route
+from master.api.role_routes import RoleRoutes
 from master.api.router import Router, routes_of
 from master.api.status_routes import StatusRoutes
+from master.api.task_routes import TaskRoutes
 from master.api.web.routes import WebEndpoints, is_from_web_ui
 from master.auth.guard import MasterAccess
 from master.auth.interceptor import CallLimits, check_open_files
@@ -263,7 +267,15 @@ async def run_master(config: MasterConfig) -> None:
             leader_check, operator_requests, access.signer, lambda: registry_log.state.access
         ).mount(app)
     add_health_routes(app, health, registry_log)
-    route_owners = [FrameworkRoutes()]
+    addresses = AddressReader(registry_log.state, replicated_log)
+    route_owners = [
+        MasterRoutes(leader_check),
+        StatusRoutes(config, leader_check, health, addresses, certificates),
+        AgentRoutes(),
+        FrameworkRoutes(),
+        RoleRoutes(),
+        TaskRoutes(),
+    ]
     Router(leader_check, registry_log.state, operator_requests).mount(app, route_owners)
     add_openapi_route(app, [each for owner in route_owners for each in routes_of(type(owner))])
     JobRoutes(leader_check, job_requests, waits).mount(app)
@@ -279,9 +291,7 @@ async def run_master(config: MasterConfig) -> None:
     BackupRoutes(
         registry_log.state, leader_check, operator_requests, access.unknown_identities
     ).mount(app)
-    addresses = AddressReader(registry_log.state, replicated_log)
     ServiceRoutes(addresses).mount(app)
-    StatusRoutes(config, leader_check, health, addresses, certificates).mount(app)
     WebEndpoints(
         config.cluster,
         leader_check,

@@ -4,7 +4,7 @@ A page continues after the key of the previous page's last item. So an item that
 listing appears exactly once, even if the leader changes between two pages.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from operator import itemgetter
 from typing import Annotated, Any, Final, Generic, TypeVar
@@ -39,13 +39,13 @@ class Listing(Generic[RowT]):
     """The response of a route that lists things.
 
     Attributes:
-        records: Immutable records, in a collection that does not change while they are listed.
+        records: Immutable records, from a snapshot that does not change while they are listed.
         key: Returns a unique, non-empty string by which the records are sorted.
         row: Converts a record to its item. It is called only for the records of the page.
         matches: Returns whether a record passes the filters of the request.
     """
 
-    records: Collection[Any]
+    records: Iterable[Any]
     key: Callable[[Any], str]
     row: Callable[[Any], RowT]
     matches: Callable[[Any], bool] = lambda _record: True

@@ -13,7 +13,7 @@ body. See docs/http-api.md for the conventions that all routes share.
 import asyncio
 import inspect
 import json
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from hashlib import blake2b
@@ -48,6 +48,18 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 """A non-negative integer that JSON and the log can both represent."""
 
 HandlerT = TypeVar("HandlerT", bound=Callable[..., Awaitable[Any]])
+
+
+class Body(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The base class of request bodies. A misspelled field is an error."""
+
+
+def has_labels(labels: Iterable[tuple[str, str]], wanted: Sequence[str]) -> bool:
+    """Return whether these labels satisfy all filters, each of the form `KEY` or `KEY=VALUE`."""
+    if not wanted:
+        return True
+    present = {text for key, value in labels for text in (key, f"{key}={value}")}
+    return present.issuperset(wanted)
 
 
 class ApiError(Exception):

@@ -5,21 +5,19 @@ Every master responds from its own state, so these routes work without a leader.
 
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
-from typing import Any, Final
+from dataclasses import dataclass
+from typing import Final, Literal
 
-import msgspec
-from aiohttp import web
-
+from master.api.router import ApiError, Call, route
 from master.config import MasterConfig
 from master.discovery.catalog import AddressReader, StaleRegistry
 from master.registry.records import AgentRecord, AgentState
 from master.server.health import MasterHealth
 from master.server.leader_check import LeaderCheck
 from master.views.job_health import summarize_jobs
-from trimast.model.identity import IdentityKind
+from trimast.model.access import Verb
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
-    MASTER_STATUS_PATH,
     TARGETS_PATH,
     AgentSummary,
     BackupSummary,
@@ -27,12 +25,25 @@ from trimast.model.status import (
     MasterStatus,
     MissingAgent,
 )
-from trimast.net.http_server import json_error
+from trimast.net.api_client import MASTER_STATUS_PATH
 from trimast.process.build import build_version
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Slice, rest
 
 MISSING_AGENTS_MAX: Final = 20
+
+
+@dataclass(frozen=True, slots=True)
+class TargetGroup:
+    """Targets in the format of Prometheus's `http_sd_configs`.
+
+    Attributes:
+        targets: HTTP addresses, as `host:port`.
+        labels: The labels `cluster` and `role`.
+    """
+
+    targets: list[str]
+    labels: dict[str, str]
 
 
 class StatusRoutes:
@@ -56,38 +67,34 @@ class StatusRoutes:
         self._reader = reader
         self._certificates = certificates
 
-    def mount(self, app: web.Application) -> None:
-        app.router.add_get(MASTER_STATUS_PATH, self._master)
-        app.router.add_get(CLUSTER_STATUS_PATH, self._summary)
-        app.router.add_get(TARGETS_PATH, self._targets)
-
-    async def _master(self, _request: web.Request) -> web.Response:
+    @route("GET", MASTER_STATUS_PATH, Verb.VIEW, is_local=True)
+    async def show_master_status(self, call: Call) -> MasterStatus:
+        """Show the state of this master, and of the quorum as it sees it."""
         replicated_log = self._leader_check.replicated_log
         status, membership = replicated_log.status(), replicated_log.membership()
-        return _json_response(
-            MasterStatus(
-                id=status.replica_id,
-                cluster=self._config.cluster,
-                version=build_version(),
-                is_leader=self._leader_check.leadership.leader is not None,
-                leader=status.leader_id,
-                term=status.term,
-                configuration=membership.configuration.number,
-                applied_index=status.applied_index,
-                is_voter=membership.is_voter,
-                error=self._health.validate_ready() or "",
-                is_short_of_space=status.is_short_of_space,
-                clock_ms=wall_ms(),
-                certificates={n: round(1000 * at_s) for n, at_s in self._certificates().items()},
-                members=self._health.members(),
-            )
+        return MasterStatus(
+            id=status.replica_id,
+            cluster=self._config.cluster,
+            version=build_version(),
+            is_leader=self._leader_check.leadership.leader is not None,
+            leader=status.leader_id,
+            term=status.term,
+            configuration=membership.configuration.number,
+            epoch=call.registry.epoch,
+            commit_index=status.commit_index,
+            applied_index=status.applied_index,
+            is_voter=membership.is_voter,
+            error=self._health.validate_ready() or "",
+            is_short_of_space=status.is_short_of_space,
+            clock_ms=wall_ms(),
+            certificates={n: round(1000 * at_s) for n, at_s in self._certificates().items()},
+            members=self._health.members(),
         )
 
-    async def _summary(self, _request: web.Request) -> web.Response:
-        try:
-            self._reader.check_current()
-        except StaleRegistry as error:
-            return json_error(503, str(error))
+    @route("GET", CLUSTER_STATUS_PATH, Verb.VIEW, is_local=True)
+    async def show_cluster_summary(self, _call: Call) -> ClusterSummary:
+        """Summarize the agents, jobs and backups in this master's registry."""
+        self._require_current()
         agents, registry = await self._summarize_agents(), self._reader.registry
         backups = BackupSummary(
             made_at_ms=registry.backups.made_at_ms or None,
@@ -97,7 +104,7 @@ class StatusRoutes:
             interval_ms=self._config.backup_interval_ms if self._config.backup_dir else None,
             is_restore_held=registry.restore.is_held,
         )
-        return _json_response(ClusterSummary(agents, summarize_jobs(registry, wall_ms()), backups))
+        return ClusterSummary(agents, summarize_jobs(registry, wall_ms()), backups)
 
     async def _summarize_agents(self) -> AgentSummary:
         states, versions = Counter[str](), Counter[str]()
@@ -120,30 +127,34 @@ class StatusRoutes:
         is_disconnected = leader is not None and agent.agent_id not in leader.state.agents.link_of
         return "disconnected" if is_disconnected else "active"
 
-    async def _targets(self, request: web.Request) -> web.Response:
-        """Serve the masters or the agents for `http_sd_configs`. Source: Prometheus, "HTTP SD".
+    @route("GET", TARGETS_PATH, Verb.VIEW, is_local=True)
+    async def list_targets(
+        self, _call: Call, *, role: Literal["master", "agent"]
+    ) -> list[TargetGroup]:
+        """List the masters or the agents for the HTTP service discovery of Prometheus.
 
-        Prometheus keeps the last response of a master that has died, and merges equal targets of
-        all masters. So the labels contain nothing that can change for an address, such as an id:
-        the same process would be scraped twice.
+        Args:
+            role: The kind of process to list.
         """
-        role = request.query.get("role", "")
-        if role == IdentityKind.MASTER:
+        if role == "master":
             targets = [each.http for each in self._leader_check.directory.masters.values()]
-        elif role == IdentityKind.AGENT:
-            try:
-                self._reader.check_current()
-            except StaleRegistry as error:
-                return json_error(503, str(error))
+        else:
+            self._require_current()
             targets = [
                 agent.info.http_address
                 async for agent in self._agents()
                 if agent.info.http_port and not agent.is_retired
             ]
-        else:
-            return json_error(400, f"role: {role!r} is not one of: master, agent")
-        labels = {"cluster": self._config.cluster, "role": role}
-        return _json_response([{"targets": targets, "labels": labels}])
+        # Prometheus keeps the last response of a master that has died, and merges equal targets of
+        # all masters. So the labels contain nothing that can change for an address, such as an id:
+        # the same process would be scraped twice.
+        return [TargetGroup(targets, {"cluster": self._config.cluster, "role": role})]
+
+    def _require_current(self) -> None:
+        try:
+            self._reader.check_current()
+        except StaleRegistry as error:
+            raise ApiError(503, str(error)) from None
 
     async def _agents(self) -> AsyncIterator[AgentRecord]:
         """Yield all agents, without blocking the event loop."""
@@ -153,7 +164,3 @@ class StatusRoutes:
             if part.is_over:
                 await rest()
                 part = Slice()
-
-
-def _json_response(document: Any) -> web.Response:
-    return web.Response(body=msgspec.json.encode(document), content_type="application/json")

@@ -33,12 +33,7 @@ from trimast.model.drill import DRILL_PATH
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
-from trimast.model.status import (
-    CLUSTER_STATUS_PATH,
-    MASTER_STATUS_PATH,
-    RECENT_LOG_PATH,
-    TARGETS_PATH,
-)
+from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.messages import BadMessage
 
 _CLUSTER_COMMANDS: Final = (
@@ -183,7 +178,6 @@ MASTER_ROUTES: Final = Routes(
         ("/hold", "GET HEAD", Verb.VIEW),
         ("/backups/key", "PUT", Verb.ADMIN),
         ("/hold", "DELETE", Verb.OPERATE),
-        (f"{MASTER_STATUS_PATH}|{CLUSTER_STATUS_PATH}|{TARGETS_PATH}", "GET HEAD", Verb.VIEW),
         (RECENT_LOG_PATH, "GET HEAD", Verb.OPERATE),
         ("/roles/.+", "PUT DELETE", Verb.ADMIN),
         ("/(un)?reserve(/.*)?", "", Verb.CONTROL),

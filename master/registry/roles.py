@@ -88,10 +88,12 @@ def validate_roles(roles: Mapping[str, RoleRecord]) -> str | None:
     return None
 
 
-class _RoleSpec(Spec, frozen=True, kw_only=True):
+class RoleSpec(Spec, frozen=True, kw_only=True):
+    """The settings of a role. Omitted settings stay unchanged."""
+
     weight: Annotated[int | float | str | None, doc("Weight of the role's fair share.")] = None
-    limit: Annotated[str | None, doc("Quota limit.")] = None
-    guarantee: Annotated[str | None, doc("Quota guarantee.")] = None
+    limit: Annotated[str | None, doc("Quota limit, such as `cpus:8;mem:16GB`, or `none`.")] = None
+    guarantee: Annotated[str | None, doc("Quota guarantee, in the same form.")] = None
     force: Annotated[bool, doc("Accept guarantees that exceed the cluster.")] = False
 
 
@@ -102,7 +104,7 @@ def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
         ValueError: A field is invalid. The message names it.
     """
     check_role(name)
-    spec = load_spec(_RoleSpec, given)
+    spec = load_spec(RoleSpec, given)
     with field_errors("weight"):
         weight = None if spec.weight is None else _weight_milli(spec.weight)
     with field_errors("limit"):

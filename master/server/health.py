@@ -53,7 +53,12 @@ class MasterHealth:
             errors[directory.own_id] = ""
         names = membership.configuration.members or addresses
         return [
-            MemberHealth(name, addresses[MasterId(name)].http, errors.get(name))
+            MemberHealth(
+                name,
+                addresses[MasterId(name)].http,
+                addresses[MasterId(name)].grpc,
+                errors.get(name),
+            )
             for name in sorted(names)
         ]
 

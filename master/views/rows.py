@@ -1,11 +1,12 @@
 """The rows of agent, framework, task and offer listings."""
 
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass
 from itertools import chain
 from typing import Final, TypeVar
 
 from master.leader.allocator.ledger import OfferLedger
+from master.leader.state import LeaderState
 from master.registry.jobs.records import Failure, JobRecord, Success
 from master.registry.records import (
     AgentRecord,
@@ -55,7 +56,14 @@ class AgentRow:
     """One agent in a listing.
 
     Attributes:
+        id: The id of the agent.
+        state: active, draining, short_of_space, disconnected or unreachable.
+        hostname: The name at which other machines reach it.
         http: The agent's `host:port`, or "" if it has no HTTP server.
+        resources: Its resources, such as `cpus:8;mem:16000`.
+        used: The resources of its tasks and executors.
+        version: Its release and build.
+        attributes: Its attributes, such as `rack:r1;zone:a`.
         tasks: The number of tasks that hold resources there.
         changed_at_ms: When the agent last became active or unreachable.
         distrusted: The claims of the agent that are not trusted.
@@ -83,6 +91,11 @@ class FrameworkRow:
     """One framework in a listing.
 
     Attributes:
+        id: The id of the framework.
+        state: active, disconnected or removed.
+        name: The name that it gave itself.
+        user: The Unix user of its tasks.
+        failover_timeout_ms: How long its tasks keep running while it is disconnected.
         tasks: The number of tasks that hold resources.
         used: The scalar resources of its tasks and executors.
         owner: The user who started it, or "" if unknown.
@@ -103,7 +116,15 @@ class TaskRow:
     """One task in a listing.
 
     Attributes:
-        exit_code: None while the task runs, or if a signal killed it.
+        id: The id of the task, which is unique among the live tasks of its framework.
+        state: staging, starting, running, killing, unreachable, or a terminal state.
+        name: The name that its framework gave it.
+        framework_id: The id of its framework, or `jobs`.
+        agent_id: The id of its agent.
+        resources: Its resources, such as `cpus:1;mem:128`.
+        fence: The log index of its launch, or 0 for a finished task of a job.
+        launched_at_ms: The time of its launch, in milliseconds since the Unix epoch.
+        exit_code: Null while the task runs, or if a signal killed it.
         message: The message of its latest status update.
         paused: Whether its agent last reported it as paused.
         unacknowledged: The number of status updates that its framework has not acknowledged.
@@ -127,11 +148,36 @@ class TaskRow:
 
 @dataclass(frozen=True, slots=True)
 class OfferRow:
+    """One offer in a listing.
+
+    Attributes:
+        id: The id of the offer.
+        state: Always `outstanding`.
+        framework_id: The framework that holds it.
+        agent_id: The agent whose resources it contains.
+        resources: Its resources, such as `cpus:8;mem:16000`.
+    """
+
     id: OfferId
     state: str
     framework_id: FrameworkId
     agent_id: AgentId
     resources: str
+
+
+def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
+    """Return a function that gives the state of an agent. Only a leader knows its connection."""
+    short_of_space = frozenset() if leader is None else leader.agents.short_of_space()
+
+    def state_of(agent: AgentRecord) -> str:
+        if agent.state is AgentState.ACTIVE and leader is not None:
+            if agent.agent_id not in leader.agents.link_of:
+                return DISCONNECTED
+            if agent.agent_id in short_of_space:
+                return SHORT_OF_SPACE
+        return agent_state(agent)
+
+    return state_of
 
 
 def agent_rows(
@@ -162,7 +208,7 @@ def agent_rows(
         agents = _consume([*registry.agents.values()])
     else:
         agents = filter(None, [registry.agents.get(agent_id)])
-    return (_agent_row(registry, agent, state_of(agent)) for agent in agents)
+    return (agent_row(registry, agent, state_of(agent)) for agent in agents)
 
 
 def framework_rows(
@@ -203,7 +249,7 @@ def task_rows(
     jobs = _consume(
         [job for name, job in records if task_id is None or task_id.startswith(f"{name}.")]
     )
-    finished = chain.from_iterable(map(_finished_rows, jobs))
+    finished = chain.from_iterable(map(finished_task_rows, jobs))
     return chain((row if task_id in (None, row.id) else None for row in finished), rows)
 
 
@@ -213,7 +259,7 @@ def _tasks_with_id(registry: RegistryState, task_id: TaskId) -> list[TaskRecord]
     return [registry.tasks[key] for key in keys if key in registry.tasks]
 
 
-def _finished_rows(job: JobRecord) -> Iterator[TaskRow]:
+def finished_task_rows(job: JobRecord) -> Iterator[TaskRow]:
     """Yield rows for finished instances, whose tasks are no longer in the registry."""
     results: tuple[Success | Failure, ...] = (*job.successes, *job.failures)
     for end in results:
@@ -251,7 +297,7 @@ def offer_rows(ledger: OfferLedger) -> Iterator[OfferRow]:
     return (offer_row(opened.offer) for opened in ledger.open_offers.values())
 
 
-def _agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> AgentRow:
+def agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> AgentRow:
     info = agent.info
     return AgentRow(
         id=agent.agent_id,

@@ -24,7 +24,8 @@ class UsageRow:
     """The usage of one role, user, job or framework.
 
     Attributes:
-        cpu_hours: The usage in core-hours. The other amounts are analogous.
+        name: The name of the role, user, job or framework.
+        cpu_hours, mem_gib_hours, gpu_hours: The allocated amount, multiplied by its duration.
     """
 
     name: str

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from tests.integration.conftest import StartCluster
-from trimast.cli.cluster.agents import agent_rows
 from trimast.cli.connection import Masters
 from trimast.framework import (
     NEVER_RAN,
@@ -102,7 +101,8 @@ def fill_up(path: Path) -> None:
 
 async def states_of(cluster: ClusterFile) -> dict[str, str]:
     """The state of each agent in `trimast agents`, by its address."""
-    rows = await agent_rows(Masters(tuple(cluster.master_addresses), 10))
+    with Masters(tuple(cluster.master_addresses), 10).api() as api:
+        rows = list(api.list("/v1/agents"))
     return {row["http"]: row["state"] for row in rows}
 
 

@@ -52,7 +52,10 @@ def ask(shared_cluster: ClusterFile) -> Ask:
         except HTTPError as error:
             status, answer = error.code, json.load(error)
         operation = description["paths"][described or path][method.lower()]
-        content = operation["responses"][str(status)]["content"]["application/json"]
+        responses = operation["responses"]
+        content = (responses.get(str(status)) or responses[f"{status // 100}XX"])["content"][
+            "application/json"
+        ]
         # The references in it are found in the whole description.
         Draft202012Validator({**description, **content["schema"]}).validate(answer)
         return answer
@@ -83,11 +86,23 @@ def test_answers_have_the_described_form(ask: Ask) -> None:
         pass
     assert "error" in ask("GET", "/jobs/described", job)
     assert "count" in ask("POST", "/jobs", body={**JOB, "count": 0})["error"]
-    role = "/roles/{name}"
-    ask("PUT", "/roles/eng/ml", role, {"weight": 2, "limit": "cpus:1;mem:1GB"})
-    ask("PUT", "/roles/eng/ml", role, {"limit": "cpu:1"})
-    assert [each["name"] for each in ask("GET", "/roles")["roles"]][-2:] == ["eng", "eng/ml"]
-    ask("DELETE", "/roles/eng/ml", role)
+    role = "/v1/roles/{name}"
+    ask("PUT", "/v1/roles/eng/ml", role, {"weight": 2, "limit": "cpus:1;mem:1GB"})
+    assert ask("PUT", "/v1/roles/eng/ml", role, {"limit": "cpu:1"})["code"] in {
+        "invalid",
+        "conflict",
+    }
+    listed = ask("GET", "/v1/roles?name=eng", "/v1/roles")["items"]
+    assert [each["name"] for each in listed] == ["eng", "eng/ml"]
+    ask("DELETE", "/v1/roles/eng/ml", role)
+    [agent, *_] = ask("GET", "/v1/agents")["items"]
+    assert (
+        ask("GET", f"/v1/agents/{agent['id']}", "/v1/agents/{agent_id}")["agent"]["id"]
+        == agent["id"]
+    )
+    assert ask("GET", "/v1/agents?label=no-such", "/v1/agents")["items"] == []
+    ask("GET", "/v1/tasks?completed=true", "/v1/tasks")
+    ask("GET", "/v1/usage")
 
 
 def test_every_path_of_a_master_is_described_and_no_other(ask: Ask, tmp_path: Path) -> None:

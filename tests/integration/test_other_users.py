@@ -14,7 +14,6 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.integration.conftest import StartCluster
 from tests.other_user import run_as_nobody, start_as_nobody
 from tests.replication.real_cluster import until
-from trimast.cli.cluster.agents import agent_rows
 from trimast.cli.connection import Masters
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
@@ -85,7 +84,8 @@ def test_an_agent_does_not_follow_another_users_master(start_cluster: StartClust
     with _master_of_nobody(cluster, master):
         log = log_of(cluster, agent)
         asyncio.run(until(lambda: f"{master.grpc} belongs to nobody" in log.read_text()))
-        agents = asyncio.run(agent_rows(Masters((master.grpc,), 10)))
+        with Masters((master.grpc,), 10).api() as api:
+            agents = list(api.list("/v1/agents"))
         assert agents == [], "the other user's master leads, but no agent may register with it"
 
 

@@ -5,9 +5,7 @@ import asyncio
 
 from tests.integration.conftest import StartCluster
 from tests.integration.long_task import WatchedHolder, all_started, driver_for
-from trimast.cli.cluster.agents import agent_rows
 from trimast.cli.connection import Masters
-from trimast.cli.task.listing import task_rows
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in, kill_member, revive
 from trimast.local.processes import is_alive, launchers_under
@@ -17,10 +15,9 @@ Rows = tuple[list[str], list[str], list[str]]
 
 async def registry_of_leader(cluster: ClusterFile) -> Rows:
     masters = Masters(tuple(cluster.master_addresses), 10)
-    agents = await agent_rows(masters)
     with masters.api() as api:
         frameworks = list(api.list("/v1/frameworks", completed=True))
-    tasks = await task_rows(masters, framework_id="", completed=True)
+        agents, tasks = list(api.list("/v1/agents")), list(api.list("/v1/tasks", completed=True))
     return (
         sorted(f"{row['id']} {row['state']} {row['used']}" for row in agents),
         sorted(f"{row['id']} {row['used']}" for row in frameworks),

@@ -6,7 +6,8 @@ Every command imports this module first, so it imports neither gRPC nor `cryptog
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from trimast.auth.known_clusters import directory_for, load_identity
-from trimast.cli.errors import InvalidUsage
+from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.jobs.masters import (
     ADDRESS_DEFAULT,
     CLUSTER_VARIABLE,
@@ -176,6 +177,13 @@ def resolve_masters(master: str | None, directory: Path | None, timeout_s: float
         found.directory,
         found.local_http,
     )
+
+
+@contextmanager
+def open_api(master: str | None, directory: Path | None, timeout_s: float) -> Iterator[ApiClient]:
+    """Open a client for the options of `masters_options`, and convert its errors to `Failed`."""
+    with cli_errors(), resolve_masters(master, directory, timeout_s).api() as api:
+        yield api
 
 
 def _is_listening(address: str) -> bool:

@@ -140,7 +140,7 @@ async def _serve(
 
 async def _addresses(masters: Masters) -> list[str]:
     """Return the HTTP addresses of the masters. Raises Failed if there are none."""
-    known = [row["http"] for row in await master_rows(masters) if row["http"]]
+    known = [row["http"] for row in await asyncio.to_thread(master_rows, masters) if row["http"]]
     if not known:
         raise LeaderMissing(f"no master is reachable at {', '.join(masters.addresses)}")
     return known
@@ -157,7 +157,7 @@ async def refresh_addresses(masters: Masters, known: list[str]) -> NoReturn:
     """
     while True:
         await asyncio.sleep(REFRESH_INTERVAL_S)
-        members = [row for row in await master_rows(masters) if row["http"]]
+        members = [row for row in await asyncio.to_thread(master_rows, masters) if row["http"]]
         if any(row["state"] != "unreachable" for row in members):
             known[:] = [row["http"] for row in members]
             masters = replace(masters, addresses=tuple(row["grpc"] for row in members))

@@ -4,7 +4,6 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-MASTER_STATUS_PATH: Final = "/v1/status/master"
 CLUSTER_STATUS_PATH: Final = "/v1/status/cluster"
 RECENT_LOG_PATH: Final = "/v1/debug/log"
 TARGETS_PATH: Final = "/v1/prometheus/targets"
@@ -16,13 +15,14 @@ class MemberHealth:
 
     Attributes:
         id: The id of the master.
-        http: Its HTTP address, as `host:port`.
+        http, grpc: Its address, as `host:port`.
         error: Why it does not count towards the failure tolerance, or "" if it does. Only the
             leader knows this, so it is null in the reports of other masters.
     """
 
     id: str
     http: str
+    grpc: str
     error: str | None
 
 
@@ -38,6 +38,8 @@ class MasterStatus:
         leader: The id of the leader that it knows, if any.
         term: Its Raft term.
         configuration: The number of the newest set of members that it knows.
+        epoch: The newest epoch that it has applied.
+        commit_index: The index of the last log entry that a majority has stored.
         applied_index: The index of the last log entry that it has applied.
         is_voter: Whether it may vote. A master with an emptied disk may not.
         error: Why it is not ready, or "" if it is.
@@ -54,6 +56,8 @@ class MasterStatus:
     leader: str | None
     term: int
     configuration: int
+    epoch: int
+    commit_index: int
     applied_index: int
     is_voter: bool
     error: str

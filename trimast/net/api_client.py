@@ -43,6 +43,10 @@ if TYPE_CHECKING:
 PROBE_TIMEOUT_S: Final = 0.5
 NEXT_ADDRESS_S: Final = 0.05
 """A master that takes longer to respond does not delay trying the next one, as in RFC 8305."""
+MASTER_STATUS_PATH: Final = "/v1/status/master"
+POLL_TIMEOUT_S: Final = 2.0
+STRAGGLERS_S: Final = 0.15
+"""The minimum time for which a poll waits for missing responses after the latest one."""
 RETRY_S: Final = 0.02
 ELECTION_MAX_S: Final = 2.0
 """If no leader has been reached after this time, an election is not the reason."""
@@ -195,6 +199,58 @@ class ApiClient:
             if not failed:
                 raise
             raise _leaders_failed(failed, is_known=False) from error
+
+    def poll_masters(self, *, is_patient: bool = False) -> dict[str, Document]:
+        """Return the `MasterStatus` of each master that responds, by its HTTP address.
+
+        This needs no leader, and includes the masters that the known ones name.
+
+        Args:
+            is_patient: Wait for the whole timeout. Otherwise a master that is much slower than the
+                others counts as unreachable, so that a frozen one does not delay the result.
+        """
+        with suppress(Denied):
+            if reports := self._poll(self._http, is_patient=is_patient):
+                return reports
+        return self._poll(_run_in_thread(self._find_masters()), is_patient=is_patient)
+
+    def _poll(self, addresses: Sequence[str], *, is_patient: bool) -> dict[str, Document]:
+        results: SimpleQueue[tuple[str, HttpResponse | None]] = SimpleQueue()
+        timeout_s = self._timeout_s if is_patient else POLL_TIMEOUT_S
+
+        def ask(address: str) -> None:
+            response = None
+            try:
+                peer = self.peer(address, IdentityKind.MASTER)
+                with suppress(OSError, ValueError), peer.connect(timeout_s) as connection:
+                    response = connection.ask("GET", MASTER_STATUS_PATH, timeout_s=timeout_s)
+            finally:
+                results.put((address, response))
+
+        asked, reports, refusal = set[str](), dict[str, Document](), None
+        began_s, grace_s, pending = time.monotonic(), None, 0
+        with suppress(Empty):
+            while True:
+                for address in set(addresses) - asked:
+                    Thread(target=ask, args=(address,), daemon=True).start()
+                    asked.add(address)
+                    pending += 1
+                if not pending:
+                    break
+                address, response = results.get(timeout=grace_s)
+                pending -= 1
+                if response is not None and response.status != 200:
+                    refusal = error_from_response(response.status, response.body)
+                elif response is not None:
+                    reports[address] = report = json.loads(response.body)
+                    addresses = [each["http"] for each in report["members"]]
+                    if report["is_leader"]:
+                        self._learn(response.headers)
+                    if not is_patient:
+                        grace_s = max(STRAGGLERS_S, time.monotonic() - began_s)
+        if refusal is not None and not reports:
+            raise refusal
+        return reports
 
     def _read(
         self, method: str, path: str, query: Mapping[str, Any], body: Document = None
@@ -372,6 +428,23 @@ class ApiClient:
             if time.monotonic() >= deadline_s:
                 raise NoLeader(f"the HTTP port of the leader, {address}, does not respond")
             time.sleep(RETRY_S)
+
+    async def _find_masters(self) -> Sequence[str]:
+        """Return the HTTP addresses of the masters, as those that respond over gRPC name them."""
+        from random import Random
+
+        from trimast.net import leader_finder
+
+        finder = leader_finder.LeaderFinder(
+            self._addresses, random=Random(), identity=self._own_identity()
+        )
+        try:
+            replies = await finder.poll(min(POLL_TIMEOUT_S, self._timeout_s) or POLL_TIMEOUT_S)
+        except leader_finder.NoLeader as error:
+            raise (Denied if error.is_refusal else NoLeader)(str(error)) from None
+        finally:
+            await finder.close()
+        return [each.http for reply in replies.values() if reply for each in reply.masters]
 
     async def _find_leader(self, timeout_s: float) -> str:
         """Return the HTTP address of the leader, or of a follower if only they can reach it."""

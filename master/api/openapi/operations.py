@@ -22,12 +22,7 @@ from master.registry.jobs.submission import JobAction
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.drill import DRILL_PATH, FREEZE_MAX_S, FREEZE_MIN_S
 from trimast.model.identity import IdentityKind
-from trimast.model.status import (
-    CLUSTER_STATUS_PATH,
-    MASTER_STATUS_PATH,
-    RECENT_LOG_PATH,
-    TARGETS_PATH,
-)
+from trimast.model.status import RECENT_LOG_PATH
 from trimast.model.version import VERSION
 
 OPENAPI_PATH: Final = "/openapi.json"
@@ -233,34 +228,6 @@ MONITORING: Final[Mapping[str, Mapping[str, Operation]]] = {
     },
     "/metrics": {
         "get": _operation("getMetrics", "Metrics for Prometheus.", _text("text/plain"), 403)
-    },
-    MASTER_STATUS_PATH: {
-        "get": _operation(
-            "getMasterStatus",
-            "The state of this master, and of the quorum as it sees it.",
-            _json(reference("MasterStatus")),
-            403,
-        )
-    },
-    CLUSTER_STATUS_PATH: {
-        "get": _operation(
-            "getClusterSummary",
-            "A summary of the agents and jobs in this master's registry.",
-            _json(reference("ClusterSummary")),
-            403,
-            503,
-        )
-    },
-    TARGETS_PATH: {
-        "get": _operation(
-            "listTargets",
-            "The masters or agents, for the HTTP service discovery of Prometheus.",
-            _json(reference("Targets")),
-            400,
-            403,
-            503,
-            parameters=(_query("role", choice("", ["master", "agent"]), required=True),),
-        )
     },
     RECENT_LOG_PATH: {
         "get": _operation(

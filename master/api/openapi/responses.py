@@ -1,7 +1,6 @@
 """The schemas of the master's responses."""
 
 from collections.abc import Mapping
-from dataclasses import is_dataclass
 from typing import Final
 
 from master.api.openapi.job_description import JOB_SCHEMAS
@@ -15,11 +14,9 @@ from master.api.openapi.schemas import (
     row,
     string,
     string_array,
-    string_map,
 )
 from master.views.job_rows import InstanceRow, JobDetails, JobRow
 from master.views.restore_hold import HoldRow
-from trimast.model import status
 
 ERROR: Final = response_object(error=string("The problem and its remedy."))
 JOB_ROW: Final = row(
@@ -200,18 +197,6 @@ SCHEMAS: Final[Mapping[str, Schema]] = {
     "Explanation": response_object(lines=string_array("A human-readable explanation.")),
     "Roles": response_object(roles={"type": "array", "items": ROLE}),
     "RoleSettings": ROLE_SETTINGS,
-    **{
-        kind.__name__: row(kind)
-        for kind in vars(status).values()
-        if isinstance(kind, type) and is_dataclass(kind)
-    },
-    "Targets": {
-        "type": "array",
-        "items": response_object(
-            targets=string_array("HTTP addresses, as `host:port`."),
-            labels=string_map("The labels `cluster` and `role`."),
-        ),
-    },
     "Health": HEALTH,
     "Ready": READY,
     "Certificate": CERTIFICATE,

@@ -1,10 +1,7 @@
 """Builders of JSON schemas, with one function for each type of value."""
 
-import re
 from collections.abc import Collection, Mapping
 from dataclasses import fields, is_dataclass
-from enum import StrEnum
-from inspect import cleandoc
 from types import NoneType, UnionType
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
@@ -70,25 +67,17 @@ def response_object(**properties: Schema) -> Schema:
     return {"type": "object", "properties": properties, "required": list(properties)}
 
 
-def row(kind: type, descriptions: Mapping[str, str] | None = None) -> Schema:
+def row(kind: type, descriptions: Mapping[str, str]) -> Schema:
     """Return the schema of a dataclass that is sent as JSON.
 
     Args:
-        descriptions: The description of each field; by default, the `Attributes` of the class's
-            docstring. A missing one fails a test, not the master.
+        descriptions: The description of each field. A missing one fails a test, not the master.
     """
     hints = get_type_hints(kind)
     names = [field.name for field in fields(kind)]
-    descriptions = descriptions or _parse_attributes(kind.__doc__ or "")
     return response_object(
         **{n: {**_of_type(hints[n]), "description": descriptions.get(n, "")} for n in names}
     )
-
-
-def _parse_attributes(docstring: str) -> dict[str, str]:
-    section = cleandoc(docstring).partition("Attributes:")[2]
-    found = re.findall(r"^    (\w+): (.*(?:\n        .*)*)", section, re.MULTILINE)
-    return {name: " ".join(text.split()) for name, text in found}
 
 
 def reference(name: str) -> Schema:
@@ -104,8 +93,4 @@ def _of_type(kind: Any) -> Schema:
         return {"anyOf": [_of_type(each) for each in get_args(kind)]}
     if get_origin(kind) in (list, tuple):
         return {"type": "array", "items": _of_type(get_args(kind)[0])}
-    if get_origin(kind) is dict:
-        return {"type": "object", "additionalProperties": _of_type(get_args(kind)[1])}
-    if issubclass(kind, StrEnum):
-        return {"type": "string", "enum": [each.value for each in kind]}
     return {"type": "null" if kind is NoneType else _SCALAR_TYPES[kind]}

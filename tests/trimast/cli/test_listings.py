@@ -1,8 +1,8 @@
 """Listings of masters, agents, frameworks, tasks and offers, as tables and JSON."""
 
-from protos.trimast.v1 import cluster_pb2
+from master.views.rows import AgentRow, TaskRow
 from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
+from tests.trimast.framework.fake_master import FakeMaster, a_row, run
 from trimast.cli.cluster import frameworks
 
 
@@ -28,7 +28,7 @@ def test_masters_that_are_short_of_space_are_shown() -> None:
     async def story() -> None:
         async with FakeMaster("m1") as one, FakeMaster("m2", leads=False) as two:
             one.peers = [two]
-            one.cluster.is_short_of_space, two.cluster.is_short_of_space = False, True
+            two.is_short_of_space = True
             result = await trimast("masters", "--master", one.address, "--json")
         assert [row["disk"] for row in result.document] == ["ok", "nearly full"]
 
@@ -38,12 +38,11 @@ def test_masters_that_are_short_of_space_are_shown() -> None:
 def test_json_listings_are_arrays_of_objects_with_id_and_state() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            cluster = master.cluster
-            cluster.agents.append(cluster_pb2.AgentRow(id="a1", state="active", http="h:1"))
+            master.agents.append(a_row(AgentRow, id="a1", state="active", http="h:1"))
             row = dict.fromkeys(frameworks.COLUMNS, "") | {"id": "f1", "state": "active"}
             master.api.responses["GET /v1/frameworks"] = [row]
-            cluster.tasks.append(
-                cluster_pb2.TaskRow(id="t1", state="failed", framework_id="f1", exit_code=7)
+            master.tasks.append(
+                a_row(TaskRow, id="t1", state="failed", framework_id="f1", exit_code=7)
             )
             row = dict.fromkeys(frameworks.OFFER_COLUMNS, "") | {"id": "o1", "state": "offered"}
             master.api.responses["GET /v1/offers"] = [row]
@@ -60,7 +59,7 @@ def test_json_listings_are_arrays_of_objects_with_id_and_state() -> None:
             ever = ("--completed", "--framework", "f2")
             tasks_ever = await trimast("tasks", "--master", master.address, *ever)
             table = await trimast("tasks", "--master", master.address)
-            cluster.tasks[0].gpus = "0,2"
+            master.tasks[0]["gpus"] = "0,2"
             with_gpus = await trimast("tasks", "--master", master.address)
         none_now = (
             "no current tasks (--completed lists earlier ones); run one: trimast run -- echo hi\n"

@@ -133,16 +133,16 @@ def test_masters_that_were_replaced_are_known(monkeypatch: pytest.MonkeyPatch) -
     ]
     asked: list[tuple[str, ...]] = []
 
-    async def master_rows(masters: Masters) -> list[dict[str, str]]:
+    def master_rows(masters: Masters) -> list[dict[str, str]]:
         asked.append(masters.addresses)
         if not answers:
-            raise asyncio.CancelledError
+            raise EOFError
         return answers.pop(0)
 
     monkeypatch.setattr(subject, "REFRESH_INTERVAL_S", 0)
     monkeypatch.setattr(subject, "master_rows", master_rows)
     known = ["a:2"]
-    with pytest.raises(asyncio.CancelledError):
+    with pytest.raises(EOFError):
         asyncio.run(subject.refresh_addresses(Masters(("a:1",), 1.0), known))
     assert known == ["b:2"]
     assert asked == [("a:1",), ("b:1",), ("b:1",)]

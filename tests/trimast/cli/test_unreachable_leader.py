@@ -1,7 +1,5 @@
 """The leader cannot be reached from this machine, but from other masters."""
 
-import asyncio
-
 import pytest
 
 from protos.trimast.v1 import cluster_pb2
@@ -14,28 +12,13 @@ from trimast.net.leader_finder import LeaderFinder
 
 NOWHERE = "127.0.0.1:1"
 HIDDEN = f"m1 is the leader, as m2 and m3 say, but cannot be reached from here at {NOWHERE}"
+FOLLOWED = f"the leader at {NOWHERE} cannot be reached from here, although m2 follows it"
 
 
 def out_of_reach() -> FakeMaster:
     leader = FakeMaster("m1")
     leader.address = leader.http = NOWHERE
     return leader
-
-
-def test_listings_are_forwarded_by_a_follower() -> None:
-    async def story() -> None:
-        async with FakeMaster("m2", leads=False) as two, FakeMaster("m3", leads=False) as three:
-            two.peers, three.peers = [out_of_reach(), three], [out_of_reach(), two]
-            two.cluster.agents.append(cluster_pb2.AgentRow(id="a1", state="active"))
-            nouns = ["agents", "tasks"]
-            to = ("--master", two.address)
-            results = await asyncio.gather(*(trimast(noun, *to, "--json") for noun in nouns))
-            for result, ids in zip(results, (["a1"], []), strict=True):
-                assert (result.code, [row["id"] for row in result.document]) == (0, ids)
-                assert result.err == f"trimast: {HIDDEN}; forwarding through m2\n"
-        assert sorted(two.cluster.asked_for_leader) == nouns
-
-    run(story())
 
 
 def test_a_follower_serves_listings_from_its_replica() -> None:
@@ -72,15 +55,19 @@ def test_followers_that_are_late_at_first_still_forward(monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize(
-    "command", [["transfer-leader"], ["run", "--", "true"]], ids=["transfer-leader", "run"]
+    ("command", "problem"),
+    [(["transfer-leader"], FOLLOWED), (["run", "--", "true"], HIDDEN)],
+    ids=["transfer-leader", "run"],
 )
-def test_other_commands_say_where_they_searched_for_the_leader(command: list[str]) -> None:
+def test_other_commands_say_where_they_searched_for_the_leader(
+    command: list[str], problem: str
+) -> None:
     async def story() -> None:
         async with FakeMaster("m2", leads=False) as two, FakeMaster("m3", leads=False) as three:
             two.peers, three.peers = [out_of_reach(), three], [out_of_reach(), two]
             name, *tail = command
             options = ("--master", two.address, "--timeout", "1")
             result = await trimast(name, *options, *tail)
-        assert (result.code, result.err) == (3, f"trimast: {HIDDEN}\n")
+        assert (result.code, result.err) == (3, f"trimast: {problem}\n")
 
     run(story())

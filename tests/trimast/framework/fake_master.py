@@ -128,6 +128,18 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         self.address = ""
         self.http = ""
         self.api = FakeApi(name, self._find_leader)
+        self.is_short_of_space = False
+        self.agents: list[dict[str, Any]] = []
+        self.tasks: list[dict[str, Any]] = []
+        self.api.responses |= {
+            "GET /v1/status/master": self._status,
+            "GET /v1/agents": lambda request: _filter(self.agents, id=request.query.get("name")),
+            "GET /v1/tasks": lambda request: _filter(
+                self.tasks,
+                id=request.query.get("task_id"),
+                framework_id=request.query.get("framework_id"),
+            ),
+        }
         self.cluster = FakeCluster(self)
         self._streams: asyncio.Queue[FakeStream] = asyncio.Queue()
         self._server = grpc.aio.server()
@@ -146,6 +158,19 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
     async def __aexit__(self, *_: object) -> None:
         await self._server.stop(None)
         await self.api.server.stop()
+
+    def _status(self, _request: object) -> dict[str, Any]:
+        leader, _ = self._find_leader() or (None, "")
+        everyone = (self, *self.peers)
+        return dict.fromkeys(("term", "configuration", "commit_index", "applied_index"), 3) | {
+            "id": self.name,
+            "version": "1",
+            "is_leader": self.leads,
+            "leader": leader,
+            "epoch": self.epoch,
+            "is_short_of_space": self.is_short_of_space,
+            "members": [{"id": m.name, "grpc": m.address, "http": m.http} for m in everyone],
+        }
 
     def _find_leader(self) -> tuple[str, str] | None:
         return next(((m.name, m.http) for m in (self, *self.peers) if m.leads), None)
@@ -180,6 +205,17 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
 
 
 Unary = Callable[[Any, Any], Awaitable[Any]]
+
+
+def a_row(kind: type, **fields: Any) -> dict[str, Any]:
+    """Return a row of the HTTP API, with empty values in the other fields."""
+    return dict.fromkeys(kind.__annotations__, "") | fields
+
+
+def _filter(rows: list[dict[str, Any]], **wanted: str | None) -> list[dict[str, Any]]:
+    return [
+        row for row in rows if all(not text or row[key] == text for key, text in wanted.items())
+    ]
 
 
 class FakeCluster(cluster_pb2_grpc.ClusterServicer):

@@ -46,7 +46,8 @@ class FakeApi:
         leader, address = self._find_leader() or (None, "")
         if request.path == "/health":
             return web.json_response({"id": self._name, "leader": leader, "term": 3})
-        if leader != self._name and "stale" not in request.query:
+        is_local = "stale" in request.query or request.path.startswith("/v1/status/")
+        if leader != self._name and not is_local:
             if leader is None:
                 return json_error(503, "no master leads; try again", ErrorCode.NO_LEADER)
             raise web.HTTPTemporaryRedirect(f"http://{address}{request.raw_path}")

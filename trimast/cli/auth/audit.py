@@ -15,7 +15,6 @@ import click
 import grpc.aio
 
 from protos.trimast.v1 import access_pb2, access_pb2_grpc, cluster_pb2
-from trimast.cli.cluster.agents import agent_rows
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.cli.leader import connect_to_leader, leader_channel, poll_masters
@@ -166,7 +165,8 @@ async def _query_agents(
         except (Failed, OSError, HTTPException, ValueError, KeyError) as error:
             errors[agent_id] = str(error)
 
-    rows = await agent_rows(masters)
+    with masters.api() as api:
+        rows = list(api.list("/v1/agents"))
     loop = asyncio.get_running_loop()
     with ThreadPoolExecutor(THREADS) as pool:
         await asyncio.gather(

@@ -73,7 +73,7 @@ class AgentReservations:
 
 async def leading_master(masters: Masters) -> HttpPeer:
     """Return the leader's HTTP address. Raises LeaderMissing if there is no leader."""
-    for row in await master_rows(masters):
+    for row in await asyncio.to_thread(master_rows, masters):
         if row["leading"] and row["http"]:
             return masters.master_at(row["http"])
     raise LeaderMissing("cannot list reservations because there is no leader; try again")

@@ -1,20 +1,16 @@
 """`trimast agents` and `trimast agent ...`: list, drain, activate and remove agents."""
 
-import time
+from itertools import groupby, takewhile
 from pathlib import Path
-from typing import Final
 
 import click
 
-from protos.trimast.v1 import cluster_pb2, jobs_pb2
 from trimast.cli.completion import complete_agent
-from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import InvalidUsage, run_async
-from trimast.cli.leader import connect_to_leader_or_follower, job_client
-from trimast.cli.output import Row, json_option, print_rows
+from trimast.cli.connection import masters_options, open_api
+from trimast.cli.errors import InvalidUsage
+from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import printable
-from trimast.model.units import duration_ms
-from trimast.net.grpc_channel import batches
+from trimast.net.api_client import ApiClient, Document, quote_name
 
 OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted")
 COLUMNS = (
@@ -25,11 +21,22 @@ COLUMNS = (
 
 @click.command()
 @masters_options
+@click.option("--state", help="Only agents in this state, such as active or unreachable.")
+@click.option(
+    "--label", "labels", multiple=True, metavar="KEY[=VALUE]", help="Only with this attribute."
+)
 @json_option
-def agents(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+def agents(
+    master: str | None,
+    directory: Path | None,
+    timeout_s: float,
+    state: str | None,
+    labels: tuple[str, ...],
+    as_json: bool,
+) -> None:
     """List agents."""
-    masters = resolve_masters(master, directory, timeout_s)
-    rows = run_async(lambda: agent_rows(masters))
+    with open_api(master, directory, timeout_s) as api:
+        rows = list(api.list("/v1/agents", state=state, label=labels))
     distrusted = [row for row in rows if row["distrusted"]]
     empty_message = "no agents; add one: trimast join --help"
     print_rows(
@@ -42,22 +49,6 @@ def agents(master: str | None, directory: Path | None, timeout_s: float, as_json
     if distrusted and not as_json:
         agent_id = distrusted[0]["id"]
         click.echo(f"if these claims are correct, run: trimast agent trust {agent_id}", err=True)
-
-
-async def agent_rows(masters: Masters, agent_id: str = "") -> list[Row]:
-    """Return a row for each agent, or only for `agent_id` if it is given."""
-    request = cluster_pb2.ListAgentsRequest(ask_leader=True, agent_id=agent_id)
-    async with connect_to_leader_or_follower(masters) as leader:
-        call = leader.ListAgents(request)
-        return [
-            {name: getattr(row, name) for name in COLUMNS}
-            async for batch in batches(call, idle_timeout_s=masters.timeout_s)
-            for row in batch.agents
-            if agent_id in ("", row.id)
-        ]
-
-
-POLL_S: Final = 1.0
 
 
 @click.command()
@@ -80,16 +71,20 @@ def drain(
     Other tasks run until they finish or the deadline passes. AGENT is an id, or a hostname if only
     one agent runs on that host.
     """
+    from trimast.model.units import duration_ms  # `trimast agents` must start fast.
+
     try:
         deadline_ms = None if deadline is None else duration_ms(deadline)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--deadline") from None
-    masters = resolve_masters(master, directory, timeout_s)
-    agent_id = _drain(masters, agent, activate=False, deadline_ms=deadline_ms)
-    click.echo(f"{agent_id} accepts no new tasks; see: trimast agents", err=True)
-    while waits and (tasks := _count_tasks(masters, agent_id)):
-        click.echo(f"tasks remaining: {tasks}", err=True)
-        time.sleep(POLL_S)
+    with open_api(master, directory, timeout_s) as api:
+        agent_id = _resolve(api, agent)
+        api.write("POST", f"{_path(agent_id)}/drain", {"deadline_ms": deadline_ms})
+        click.echo(f"{agent_id} accepts no new tasks; see: trimast agents", err=True)
+        if waits:
+            counts = (each["agent"]["tasks"] for each in api.watch(_path(agent_id)))
+            for tasks, _ in groupby(takewhile(bool, counts)):
+                click.echo(f"tasks remaining: {tasks}", err=True)
 
 
 @click.command()
@@ -97,8 +92,9 @@ def drain(
 @masters_options
 def activate(agent: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Let a drained agent accept tasks again."""
-    masters = resolve_masters(master, directory, timeout_s)
-    agent_id = _drain(masters, agent, activate=True, deadline_ms=None)
+    with open_api(master, directory, timeout_s) as api:
+        agent_id = _resolve(api, agent)
+        api.write("POST", f"{_path(agent_id)}/activate")
     click.echo(f"{agent_id} accepts tasks", err=True)
 
 
@@ -110,13 +106,12 @@ def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s:
 
     Its tasks are reported as gone, and job instances are rescheduled on other agents.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    with open_api(master, directory, timeout_s) as api:
 
-    async def send() -> None:
-        async with job_client(masters) as client:
-            await client.remove_agent(agent_id)
+        def find_outcome() -> Document:
+            return False if list(api.list("/v1/agents", name=agent_id)) else {}
 
-    run_async(send)
+        api.write("DELETE", _path(agent_id), find_outcome=find_outcome)
     click.echo(f"{agent_id} has been removed", err=True)
 
 
@@ -140,35 +135,21 @@ def trust(
     An agent with a certificate is limited to the values of its first registration. With --resources
     or --attributes, only the given values change, regardless of what the agent claims.
     """
-    masters = resolve_masters(master, directory, timeout_s)
-
-    async def send() -> jobs_pb2.TrustAgentReply:
-        async with job_client(masters) as client:
-            return await client.trust_agent(agent_id, resources, attributes)
-
-    trusted = run_async(send)
-    what = f"{trusted.resources} and {trusted.attributes or 'no attributes'}"
+    with open_api(master, directory, timeout_s) as api:
+        wanted = {"resources": resources, "attributes": attributes}
+        trusted = api.write("POST", f"{_path(agent_id)}/trust", wanted)
+    what = f"{trusted['resources']} and {trusted['attributes'] or 'no attributes'}"
     click.echo(f"{agent_id} is trusted with {printable(what)}", err=True)
 
 
-def _drain(masters: Masters, agent: str, *, activate: bool, deadline_ms: int | None) -> str:
-    """Drain or activate an agent, and return its id."""
-    rows = run_async(lambda: agent_rows(masters))
-    named = [
-        row["id"] for row in rows if row["hostname"] == agent and row["state"] != "unreachable"
-    ]
-    if len(named) > 1:
-        raise InvalidUsage(f"{agent} has several agents; choose one: {', '.join(named)}")
-    agent_id = named[0] if named else agent
-
-    async def send() -> None:
-        async with job_client(masters) as client:
-            await client.drain(agent_id, activate=activate, deadline_ms=deadline_ms)
-
-    run_async(send)
-    return agent_id
+def _resolve(api: ApiClient, agent: str) -> str:
+    """Return the id of the agent with this id or host name."""
+    rows = list(api.list("/v1/agents", name=agent))
+    ids = [row["id"] for row in rows if row["state"] != "unreachable" or len(rows) == 1]
+    if len(ids) > 1:
+        raise InvalidUsage(f"{agent} has several agents; choose one: {', '.join(ids)}")
+    return str(ids[0]) if ids else agent
 
 
-def _count_tasks(masters: Masters, agent_id: str) -> int:
-    rows = run_async(lambda: agent_rows(masters, agent_id))
-    return sum(row["tasks"] for row in rows)
+def _path(agent_id: str) -> str:
+    return f"/v1/agents/{quote_name(agent_id)}"

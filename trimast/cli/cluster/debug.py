@@ -1,28 +1,28 @@
 """`trimast debug`: writes a support bundle with the status, logs and metrics of a cluster."""
 
-import asyncio
 import json
 import re
 import tarfile
 import time
-from collections.abc import Awaitable
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
 
-import aiohttp
 import click
 
 from trimast.auth.identity_directory import write_private
-from trimast.cli.cluster.agents import agent_rows
-from trimast.cli.cluster.status import RequestFailed, diagnosis_to_json, examine, fetch
+from trimast.cli.cluster.status import diagnosis_to_json, examine, fetch
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.machines.directories import machine
-from trimast.model.status import MASTER_STATUS_PATH, RECENT_LOG_PATH
+from trimast.model.status import RECENT_LOG_PATH
+from trimast.net.api_client import MASTER_STATUS_PATH
 from trimast.net.http_peer import HttpPeer
 from trimast.process.build import build_version
 
+THREADS: Final = 16
 LOG_TAIL_BYTES: Final = 1024 * 1024
 _AGENT_FILES: Final = {
     "log.txt": RECENT_LOG_PATH,
@@ -71,7 +71,7 @@ def debug(
     if output.exists():
         raise InvalidUsage(f"{output} exists already; choose another --output")
     bundle = Bundle()
-    run_async(lambda: bundle.collect(masters, agents_max))
+    bundle.collect(masters, agents_max)
     bundle.add_local_logs(directory)
     write_private(output, bundle.to_archive(output.name.removesuffix(".tar.gz")))
     click.echo(f"wrote {output} with {len(bundle.files)} files")
@@ -91,8 +91,8 @@ class Bundle:
         self.files = {"version.txt": f"{build_version()}\n".encode()}
         self.errors: list[str] = []
 
-    async def collect(self, masters: Masters, agents_max: int) -> None:
-        diagnosis = await self._attempt("status.json", examine(masters))
+    def collect(self, masters: Masters, agents_max: int) -> None:
+        diagnosis = self._attempt("status.json", examine, masters)
         if diagnosis is None:
             return
         self._add_json("status.json", diagnosis_to_json(diagnosis))
@@ -107,17 +107,15 @@ class Bundle:
                 sources.append(("jobs.json", peer, "/jobs?completed=1"))
         if not diagnosis.quorum:
             self.errors.append("agents, jobs: no master leads")
-        elif (agents := await self._attempt("agents.json", agent_rows(masters))) is not None:
+        elif (agents := self._attempt("agents.json", _list_agents, masters)) is not None:
             self._add_json("agents.json", agents)
             # Agents that have lost their connection are the most interesting ones.
             order = {"disconnected": 0, "unreachable": 2}
             for agent in sorted(agents, key=lambda row: order.get(row["state"], 1))[:agents_max]:
                 peer, name = masters.agent_at(agent["http"]), agent["id"].replace("/", "_")
                 sources += [(f"agents/{name}/{n}", peer, p) for n, p in _AGENT_FILES.items()]
-        async with aiohttp.ClientSession() as session:
-            bodies = await asyncio.gather(
-                *(self._attempt(name, fetch(session, peer, path)) for name, peer, path in sources)
-            )
+        with ThreadPoolExecutor(THREADS) as pool:
+            bodies = list(pool.map(lambda each: self._attempt(each[0], fetch, *each[1:]), sources))
         for (name, _, _), body in zip(sources, bodies, strict=True):
             if body is not None:
                 self.files[name] = body
@@ -144,14 +142,19 @@ class Bundle:
                 archive.addfile(entry, BytesIO(redacted))
         return buffer.getvalue()
 
-    async def _attempt(self, name: str, work: Awaitable[Any]) -> Any:
+    def _attempt(self, name: str, work: Callable[..., Any], *arguments: Any) -> Any:
         """Return the result of `work`, or record its failure and return None."""
         try:
             with cli_errors():
-                return await work
-        except (Failed, RequestFailed) as error:
+                return work(*arguments)
+        except Failed as error:
             self.errors.append(f"{name}: {error}")
             return None
 
     def _add_json(self, name: str, document: Any) -> None:
         self.files[name] = json.dumps(document, indent=2).encode()
+
+
+def _list_agents(masters: Masters) -> list[Any]:
+    with masters.api() as api:
+        return list(api.list("/v1/agents"))

@@ -126,5 +126,5 @@ async def _batches(
 
 async def _addresses(masters: Masters) -> list[str]:
     """Return the HTTP addresses of the reachable masters."""
-    rows = await master_rows(masters)
+    rows = await asyncio.to_thread(master_rows, masters)
     return [row["http"] for row in rows if row["state"] != "unreachable" and row["http"]]

@@ -4,8 +4,7 @@ from pathlib import Path
 
 import click
 
-from trimast.cli.connection import masters_options, resolve_masters
-from trimast.cli.errors import cli_errors
+from trimast.cli.connection import masters_options, open_api
 from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
 from trimast.net.api_client import ApiClient, Document, quote_name
@@ -22,8 +21,7 @@ def frameworks(
     master: str | None, directory: Path | None, timeout_s: float, completed: bool, as_json: bool
 ) -> None:
     """List frameworks."""
-    masters = resolve_masters(master, directory, timeout_s)
-    with cli_errors(), masters.api() as api:
+    with open_api(master, directory, timeout_s) as api:
         rows = list(api.list("/v1/frameworks", completed=completed))
     print_rows(
         rows,
@@ -50,8 +48,7 @@ def teardown(
     framework_id: str, master: str | None, directory: Path | None, timeout_s: float
 ) -> None:
     """Remove a framework and kill its tasks. The framework cannot subscribe again."""
-    masters = resolve_masters(master, directory, timeout_s)
-    with cli_errors(), masters.api() as api:
+    with open_api(master, directory, timeout_s) as api:
         tear_down(api, framework_id)
     click.echo(f"{framework_id} has been removed", err=True)
 
@@ -77,7 +74,6 @@ OFFER_COLUMNS = ("id", "state", "framework_id", "agent_id", "resources")
 @json_option
 def offers(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
     """List offers that have been neither accepted nor declined."""
-    masters = resolve_masters(master, directory, timeout_s)
-    with cli_errors(), masters.api() as api:
+    with open_api(master, directory, timeout_s) as api:
         rows = list(api.list("/v1/offers"))
     print_rows(rows, OFFER_COLUMNS, as_json=as_json, empty_message="no outstanding offers")

@@ -1,5 +1,6 @@
 """`trimast master add|remove|replace|list`: changes the set of masters."""
 
+import asyncio
 import json
 from pathlib import Path
 from typing import Final
@@ -145,7 +146,7 @@ def _change(
 
 
 async def _rows(masters: Masters) -> list[Row]:
-    states = {row["id"]: row["state"] for row in await master_rows(masters)}
+    states = {row["id"]: row["state"] for row in await asyncio.to_thread(master_rows, masters)}
     async with connect_to_leader(masters) as leader:
         reply = await leader.ListMembers(
             cluster_pb2.ListMembersRequest(), timeout=masters.timeout_s

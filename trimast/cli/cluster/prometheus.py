@@ -78,7 +78,7 @@ def prometheus(
     certificate, which is valid for as long as the cluster's certificate authority.
     """
     masters = resolve_masters(master, directory, timeout_s)
-    diagnosis = run_async(lambda: examine(masters))
+    diagnosis = examine(masters)
     addresses = [each.http for each in diagnosis.masters]
     output = output_dir or (clusters_directory() / ".prometheus" / diagnosis.cluster).absolute()
     own = masters.own_identity()

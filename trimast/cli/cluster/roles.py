@@ -1,22 +1,19 @@
 """`trimast role` and `trimast usage`: the shares of roles, and past resource usage."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from operator import itemgetter
 from pathlib import Path
 from typing import Final
 
 import click
 
-from protos.trimast.v1 import cluster_pb2
 from trimast.cli.completion import complete_role
-from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import run_async
-from trimast.cli.leader import connect_to_leader_or_follower, job_client
+from trimast.cli.connection import masters_options, open_api
 from trimast.cli.output import Row, json_option, print_rows
-from trimast.model.framework import ROLE_SETTINGS
 from trimast.model.resource_syntax import NO_QUANTITIES
 from trimast.model.resources import NOTHING
 from trimast.model.units import duration_ms
-from trimast.net.grpc_channel import batches
+from trimast.net.api_client import quote_name
 
 COLUMNS: Final = (
     *("name", "weight", "limit", "guarantee", "used", "offered", "reserved", "frameworks"),
@@ -43,8 +40,8 @@ def list_roles(master: str | None, directory: Path | None, timeout_s: float, as_
 
     The numbers of a role include those of its descendants.
     """
-    masters = resolve_masters(master, directory, timeout_s)
-    rows = run_async(lambda: _role_rows(masters))
+    with open_api(master, directory, timeout_s) as api:
+        rows = list(api.list("/v1/roles"))
     columns: Sequence[str] = COLUMNS
     if not as_json:
         rows = [_format_tree_row(row) for row in rows]
@@ -76,8 +73,10 @@ def set_role(
     timeout_s: float,
 ) -> None:
     """Set the weight or quota of a role. Omitted settings are unchanged."""
-    masters = resolve_masters(master, directory, timeout_s)
-    _change(masters, name, {"weight": weight, "limit": limit, "guarantee": guarantee}, force)
+    given = {"weight": weight, "limit": limit, "guarantee": guarantee, "force": force}
+    with open_api(master, directory, timeout_s) as api:
+        settings = {key: value for key, value in given.items() if value is not None}
+        api.write("PUT", f"/v1/roles/{quote_name(name)}", settings)
 
 
 @role.command()
@@ -85,7 +84,8 @@ def set_role(
 @masters_options
 def remove(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Remove all settings of a role. Its frameworks and jobs keep running."""
-    _change(resolve_masters(master, directory, timeout_s), name, ROLE_SETTINGS, force=False)
+    with open_api(master, directory, timeout_s) as api:
+        api.write("DELETE", f"/v1/roles/{quote_name(name)}")
     click.echo(f"{name} has no settings", err=True)
 
 
@@ -94,20 +94,6 @@ def _format_tree_row(row: Row) -> Row:
     shown = {name: "" if value in _EMPTY else value for name, value in row.items()}
     indent = "  " * row["name"].count("/")
     return {**shown, "name": indent + row["name"], "weight": f"{row['weight']:g}"}
-
-
-async def _role_rows(masters: Masters) -> list[Row]:
-    async with job_client(masters) as client:
-        roles = await client.roles()
-    return [{name: getattr(row, name) for name in COLUMNS} for row in roles]
-
-
-def _change(masters: Masters, name: str, settings: Mapping[str, str | None], force: bool) -> None:
-    async def send() -> None:
-        async with job_client(masters) as client:
-            await client.set_role(name, force=force, **settings)
-
-    run_async(send)
 
 
 USAGE_COLUMNS = ("name", "cpu_hours", "mem_gib_hours", "gpu_hours")
@@ -131,19 +117,9 @@ def usage(
         since_ms = duration_ms(since)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--since") from None
-    masters = resolve_masters(master, directory, timeout_s)
-    rows = run_async(lambda: usage_rows(masters, since_ms, by))
+    with open_api(master, directory, timeout_s) as api:
+        found = api.list("/v1/usage", period_ms=since_ms, by=by)
+        rows = sorted(found, key=itemgetter("cpu_hours"), reverse=True)
     print_rows(
         rows, USAGE_COLUMNS, as_json=as_json, empty_message=f"nothing was used in the last {since}"
     )
-
-
-async def usage_rows(masters: Masters, since_ms: int, by: str) -> list[Row]:
-    request = cluster_pb2.ListUsageRequest(since_ms=since_ms, by=by)
-    async with connect_to_leader_or_follower(masters) as leader:
-        call = leader.ListUsage(request)
-        return [
-            {name: getattr(row, name) for name in USAGE_COLUMNS}
-            async for batch in batches(call, idle_timeout_s=masters.timeout_s)
-            for row in batch.usage
-        ]

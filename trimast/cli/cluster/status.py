@@ -1,38 +1,31 @@
 """`trimast status`: shows whether a cluster is healthy, and how to fix each problem."""
 
-import asyncio
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
-import aiohttp
 import click
 import msgspec
 
 from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
-from trimast.cli.cluster.masters import master_rows
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import Failed, LeaderMissing, run_async
+from trimast.cli.errors import Failed, LeaderMissing, cli_errors
 from trimast.cli.output import format_duration, json_option
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
-    MASTER_STATUS_PATH,
     BackupSummary,
     ClusterSummary,
     JobSummary,
     MasterStatus,
 )
 from trimast.model.strings import printable
-from trimast.net.http_peer import HttpPeer, detail_in
+from trimast.net.errors import ClusterError, error_from_response
+from trimast.net.http_peer import HttpPeer
 from trimast.process.clock import wall_ms
 
 RESPONSE_TIMEOUT_S: Final = 5.0
-
-
-class RequestFailed(Exception):
-    """A master or an agent did not respond with status 200. The message gives the reason."""
 
 
 @click.command()
@@ -51,7 +44,7 @@ def status(
         raise click.UsageError(f"this shows the cluster; did you mean `trimast job show {job}`?")
     masters = resolve_masters(master, directory, timeout_s)
     try:
-        diagnosis = run_async(lambda: examine(masters))
+        diagnosis = examine(masters)
     except Failed as error:
         if as_json:  # Scripts get a document in any case.
             problem = {"problem": error.message, "remedy": "start the masters: trimast start"}
@@ -67,49 +60,37 @@ def status(
     return Failed.exit_code if diagnosis.quorum else LeaderMissing.exit_code
 
 
-async def examine(masters: Masters) -> Diagnosis:
+def examine(masters: Masters) -> Diagnosis:
     """Ask all masters for their reports. Raises Failed if none of them sends one."""
-    rows = await master_rows(masters)
-    peers = [masters.master_at(row["http"]) for row in rows if row["state"] != "unreachable"]
-    async with aiohttp.ClientSession() as session:
-        results = await asyncio.gather(*(_report(session, peer) for peer in peers))
-        now_ms = wall_ms()
-        reports = {each.id: each for each in results if isinstance(each, MasterStatus)}
-        if not reports:
-            if results:
-                raise Failed(f"no master reports its status: {results[0]}")
-            raise LeaderMissing(
-                f"no master responds at {', '.join(masters.addresses)}. Run `trimast start` on "
-                "their machines, or `trimast init --restore FILE` if their disks are lost"
-            )
-        try:
-            best = peers[results.index(best_informed(reports))]
-            body = await fetch(session, best, CLUSTER_STATUS_PATH)
-            summary = msgspec.json.decode(body, type=ClusterSummary)
-        except (RequestFailed, msgspec.DecodeError):
-            summary = None
+    with cli_errors():
+        documents = masters.api().poll_masters(is_patient=masters.is_patient)
+    now_ms = wall_ms()
+    by_address = msgspec.convert(documents, dict[str, MasterStatus])
+    if not by_address:
+        raise LeaderMissing(
+            f"no master responds at {', '.join(masters.addresses)}. Run `trimast start` on "
+            "their machines, or `trimast init --restore FILE` if their disks are lost"
+        )
+    reports = {each.id: each for each in by_address.values()}
+    address = next(at for at, each in by_address.items() if each is best_informed(reports))
+    try:
+        body = fetch(masters.master_at(address), CLUSTER_STATUS_PATH)
+        summary = msgspec.json.decode(body, type=ClusterSummary)
+    except (ClusterError, msgspec.DecodeError):
+        summary = None
     return diagnose(reports, summary, now_ms)
 
 
-async def _report(session: aiohttp.ClientSession, peer: HttpPeer) -> MasterStatus | Exception:
+def fetch(peer: HttpPeer, path: str) -> bytes:
+    """Return the body of one master's or agent's response to a GET, or raise ClusterError."""
     try:
-        body = await fetch(session, peer, MASTER_STATUS_PATH)
-        return msgspec.json.decode(body, type=MasterStatus)
-    except (RequestFailed, msgspec.DecodeError) as error:
-        return error
-
-
-async def fetch(session: aiohttp.ClientSession, peer: HttpPeer, path: str) -> bytes:
-    """Return the body of the response to a GET request, or raise RequestFailed."""
-    timeout = aiohttp.ClientTimeout(connect=RESPONSE_TIMEOUT_S, sock_read=RESPONSE_TIMEOUT_S)
-    try:
-        async with session.get(peer.url(path), timeout=timeout, **peer.options) as response:
-            body = await response.read()
-    except (aiohttp.ClientError, OSError, TimeoutError) as error:
-        raise RequestFailed(f"{peer}: {str(error) or 'timeout'}") from error
+        with peer.connect(RESPONSE_TIMEOUT_S) as connection:
+            response = connection.ask("GET", path, timeout_s=RESPONSE_TIMEOUT_S)
+    except (OSError, ValueError) as error:
+        raise ClusterError(f"{peer} does not respond: {error}") from error
     if response.status != 200:
-        raise RequestFailed(f"{peer}: {detail_in(body)}")
-    return body
+        raise error_from_response(response.status, response.body)
+    return response.body
 
 
 def diagnosis_to_json(diagnosis: Diagnosis) -> dict[str, Any]:

@@ -6,14 +6,11 @@ from pathlib import Path
 from typing import Final
 
 import click
-import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.cli.completion import complete_task
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import Failed, InvalidUsage, run_async
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.lazy_group import LazyGroup
-from trimast.cli.leader import send_to_leader
 from trimast.cli.output import Row
 from trimast.cli.task.agent_http import AgentUnreachable
 from trimast.cli.task.exec import attach, execute
@@ -29,7 +26,7 @@ from trimast.cli.task.lookup import (
 )
 from trimast.cli.task.output import TaskOutput
 from trimast.model.task_lifecycle import TERMINAL_STATES
-from trimast.net.failover import Outcome
+from trimast.net.api_client import Document, quote_name
 
 FOLLOW_POLL_S: Final = 0.25
 STATE_POLL_S: Final = 1.0
@@ -119,32 +116,18 @@ def kill(
     """Kill a task, without waiting for it to exit."""
     masters = resolve_masters(master, directory, timeout_s)
     row = _find_active_task(masters, task_id, framework_id)
-    run_async(lambda: _kill(masters, row, grace_s))
+    body = {"grace_ms": None if grace_s is None else round(grace_s * 1000)}
+
+    def find_outcome() -> Document:
+        return {} if has_ended(masters, row["id"], row["framework_id"]) else None
+
+    with cli_errors(), masters.api() as api:
+        api.write("POST", f"{_path(row)}/kill", body, find_outcome=find_outcome)
     click.echo(f"asked {task_id} to stop", err=True)
 
 
-async def _kill(masters: Masters, row: Row, grace_s: float | None) -> None:
-    request = cluster_pb2.OperatorKillTaskRequest(
-        framework_id=row["framework_id"], task_id=row["id"]
-    )
-    if grace_s is not None:
-        request.grace_ms = round(grace_s * 1000)
-
-    async def find_outcome(
-        channel: grpc.aio.Channel,
-    ) -> cluster_pb2.OperatorKillTaskReply | Outcome:
-        listing = cluster_pb2_grpc.ClusterStub(channel).ListTasks(
-            cluster_pb2.ListTasksRequest(framework_id=request.framework_id, task_id=request.task_id)
-        )
-        alive = {row.id async for batch in listing for row in batch.tasks}
-        has_ended = request.task_id not in alive
-        return cluster_pb2.OperatorKillTaskReply() if has_ended else Outcome.UNKNOWN
-
-    await send_to_leader(
-        masters,
-        lambda channel: cluster_pb2_grpc.ClusterStub(channel).KillTask(request),
-        find_outcome,
-    )
+def _path(row: Row) -> str:
+    return f"/v1/tasks/{quote_name(row['framework_id'])}/{quote_name(row['id'])}"
 
 
 @task.command("pause")
@@ -171,15 +154,10 @@ def resume(
 
 def _pause(masters: Masters, task_id: str, framework_id: str, *, paused: bool) -> None:
     row = _find_active_task(masters, task_id, framework_id)
-    request = cluster_pb2.OperatorPauseTaskRequest(
-        framework_id=row["framework_id"], task_id=row["id"], paused=paused
-    )
-    run_async(
-        lambda: send_to_leader(
-            masters, lambda channel: cluster_pb2_grpc.ClusterStub(channel).PauseTask(request)
-        )
-    )
-    click.echo(f"asked {task_id} to {'pause' if paused else 'resume'}", err=True)
+    action = "pause" if paused else "resume"
+    with cli_errors(), masters.api() as api:
+        api.write("POST", f"{_path(row)}/{action}")
+    click.echo(f"asked {task_id} to {action}", err=True)
 
 
 def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> Row:

@@ -1,15 +1,12 @@
 """`trimast tasks`: lists tasks."""
 
 from pathlib import Path
+from typing import Any
 
 import click
 
-from protos.trimast.v1 import cluster_pb2
-from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import run_async
-from trimast.cli.leader import connect_to_leader_or_follower
+from trimast.cli.connection import masters_options, open_api
 from trimast.cli.output import Row, completed_option, format_empty_listing, json_option, print_rows
-from trimast.net.grpc_channel import batches
 
 COLUMNS = (
     "id",
@@ -27,6 +24,7 @@ COLUMNS = (
     "gpus",
 )
 TABLE_COLUMNS = (*COLUMNS[:6], "gpus", *COLUMNS[6:8])
+_LIVE_STATES = ("staging", "starting", "running", "killing", "unreachable")
 
 
 @click.command()
@@ -34,19 +32,25 @@ TABLE_COLUMNS = (*COLUMNS[:6], "gpus", *COLUMNS[6:8])
 @click.option(
     "--framework", "framework_id", default="", metavar="ID", help="Only tasks of this framework."
 )
+@click.option("--agent", "agent_id", metavar="ID", help="Only tasks on this agent.")
+@click.option("--name", metavar="TEXT", help="Only tasks whose id or name contains this.")
+@click.option("--state", help="Only tasks in this state, such as running or failed.")
+@click.option("--owner", metavar="USER", help="Only tasks of this user.")
+@click.option("--label", multiple=True, metavar="KEY[=VALUE]", help="Only tasks with this label.")
 @completed_option
 @json_option
 def tasks(
     master: str | None,
     directory: Path | None,
     timeout_s: float,
-    framework_id: str,
     completed: bool,
     as_json: bool,
+    **filters: Any,
 ) -> None:
-    """List tasks."""
-    masters = resolve_masters(master, directory, timeout_s)
-    rows = run_async(lambda: task_rows(masters, framework_id, completed))
+    """List tasks. A terminal --state implies --completed."""
+    completed = completed or filters["state"] not in (None, *_LIVE_STATES)
+    with open_api(master, directory, timeout_s) as api:
+        rows = list(api.list("/v1/tasks", completed=completed, **filters))
     columns = COLUMNS if as_json else TABLE_COLUMNS
     if not as_json:
         rows = [_format_row(row) for row in rows]
@@ -56,28 +60,6 @@ def tasks(
     print_rows(
         rows, columns, as_json=as_json, empty_message=empty_message, optional_columns=("gpus",)
     )
-
-
-async def task_rows(
-    masters: Masters, framework_id: str, completed: bool, task_id: str = ""
-) -> list[Row]:
-    """Return a row for each task launch, or only for those of `task_id` if it is given."""
-    request = cluster_pb2.ListTasksRequest(
-        framework_id=framework_id, completed=completed, ask_leader=True, task_id=task_id
-    )
-    async with connect_to_leader_or_follower(masters) as leader:
-        call = leader.ListTasks(request)
-        return [
-            _row(row)
-            async for batch in batches(call, idle_timeout_s=masters.timeout_s)
-            for row in batch.tasks
-            if task_id in ("", row.id)
-        ]
-
-
-def _row(task: cluster_pb2.TaskRow) -> Row:
-    row = {name: getattr(task, name) for name in COLUMNS}
-    return {**row, "exit_code": task.exit_code if task.HasField("exit_code") else None}
 
 
 def _format_row(row: Row) -> Row:

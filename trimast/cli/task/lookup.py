@@ -9,12 +9,10 @@ import grpc
 import grpc.aio
 
 from protos.trimast.v1.jobs_pb2 import JobRow, ShowJobReply
-from trimast.cli.cluster.agents import agent_rows
 from trimast.cli.connection import Masters
-from trimast.cli.errors import Failed, run_async
+from trimast.cli.errors import Failed, cli_errors, run_async
 from trimast.cli.leader import job_client
 from trimast.cli.output import Row
-from trimast.cli.task.listing import task_rows
 from trimast.jobs.client import newest_task
 from trimast.jobs.outputs import list_files
 from trimast.jobs.poll import POLL_FIRST_S, next_interval_s
@@ -65,7 +63,7 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Row,
             f"Choose another with --framework: {format_framework_ids(launches[1:])}",
             err=True,
         )
-    agents = run_async(lambda: agent_rows(masters, row["agent_id"]))
+    agents = _list(masters, "/v1/agents", name=row["agent_id"])
     if not agents or not agents[0]["http"]:
         raise Failed(f"the agent of {task_id}, {row['agent_id']!r}, is no longer registered")
     return row, masters.agent_at(agents[0]["http"])
@@ -89,7 +87,7 @@ def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None
     if any(not row.task_id for row in shown.instances):
         raise waiting
     # The masters know only the newest tasks of each job, but agents keep the files of all.
-    registered = run_async(lambda: agent_rows(masters))
+    registered = _list(masters, "/v1/agents")
     agents = [masters.agent_at(row["http"]) for row in registered if row["http"]]
     for file in list_files(agents, shown.job, "stdout", {number}).files:
         if attempt in {None, str(file.attempt)}:
@@ -134,17 +132,22 @@ def wait_for_start(masters: Masters, instance: NotStarted) -> None:
 
 def has_ended(masters: Masters, task_id: str, framework_id: str) -> bool:
     """Return whether a task has terminated. A task that the masters no longer list has."""
-    rows = run_async(lambda: task_rows(masters, framework_id, False, task_id))
+    rows = _list(masters, "/v1/tasks", framework_id=framework_id, task_id=task_id)
     return all(row["state"] in TERMINAL_STATES for row in rows)
 
 
 def find_launches(masters: Masters, task_id: str, framework_id: str) -> list[Row]:
     """Return all launches with this task id, latest first. Any framework can reuse an id."""
-    found = run_async(lambda: task_rows(masters, framework_id, True, task_id))
+    found = _list(masters, "/v1/tasks", framework_id=framework_id, task_id=task_id, completed=True)
     if not found:
         where = f" in framework {framework_id}" if framework_id else ""
         raise Failed(f"no task {task_id!r} is known{where}; see: trimast tasks --completed")
     return sorted(found, key=lambda row: int(row["fence"]), reverse=True)
+
+
+def _list(masters: Masters, path: str, **query: object) -> list[Row]:
+    with cli_errors(), masters.api() as api:
+        return list(api.list(path, **query))
 
 
 def format_framework_ids(rows: list[Row]) -> str:

@@ -41,6 +41,8 @@ def reports(
             leader=leader,
             term=4,
             configuration=2,
+            epoch=3,
+            commit_index=100,
             applied_index=100,
             is_voter=True,
             error="" if leader else "this master knows no leader",
@@ -48,7 +50,12 @@ def reports(
             clock_ms=0,
             certificates={"own": 60 * DAY_MS, "authority": 3_000 * DAY_MS},
             members=[
-                MemberHealth(each, f"{each}:5050", errors.get(each, "") if name == leader else None)
+                MemberHealth(
+                    each,
+                    f"{each}:5050",
+                    f"{each}:5052",
+                    errors.get(each, "") if name == leader else None,
+                )
                 for each in IDS
             ],
         )

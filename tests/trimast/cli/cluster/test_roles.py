@@ -1,32 +1,16 @@
 """`trimast role ...` shows and changes the share of roles."""
 
-from typing import Any
-
-from protos.trimast.v1 import jobs_pb2, jobs_pb2_grpc
+from master.api.role_routes import Role
 from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
-
-
-class _Roles(jobs_pb2_grpc.JobsServicer):
-    def __init__(self) -> None:
-        self.changes: list[jobs_pb2.SetRoleRequest] = []
-
-    async def ListRoles(self, _request: Any, _context: Any) -> jobs_pb2.ListRolesReply:  # noqa: N802
-        names = ("eng", "eng/ml")
-        roles = [jobs_pb2.RoleRow(name=name, weight=2, limit="cpus:3") for name in names]
-        return jobs_pb2.ListRolesReply(roles=roles)
-
-    async def SetRole(  # noqa: N802
-        self, request: jobs_pb2.SetRoleRequest, _context: Any
-    ) -> jobs_pb2.SetRoleReply:
-        self.changes.append(request)
-        return jobs_pb2.SetRoleReply()
+from tests.trimast.framework.fake_master import FakeMaster, a_row, run
 
 
 def test_roles_are_listed_as_a_tree() -> None:
     async def story() -> None:
         master = FakeMaster()
-        master.jobs = _Roles()  # type: ignore[abstract]
+        master.api.responses["GET /v1/roles"] = [
+            a_row(Role, name=name, weight=2, limit="cpus:3") for name in ("eng", "eng/ml")
+        ]
         async with master:
             table = await trimast("role", "list", "--master", master.address)
             listed = await trimast("role", "list", "--master", master.address, "--json")
@@ -45,16 +29,14 @@ def test_roles_are_listed_as_a_tree() -> None:
 def test_only_named_settings_are_changed() -> None:
     async def story() -> None:
         master = FakeMaster()
-        master.jobs = roles = _Roles()  # type: ignore[abstract]
+        master.api.responses |= {"PUT /v1/roles/eng": {}, "DELETE /v1/roles/eng": {}}
         async with master:
             where = ("--master", master.address)
             assert (await trimast("role", "set", "eng", "--limit", "cpus:3", *where)).code == 0
             assert (await trimast("role", "remove", "eng", *where)).code == 0
-        assert roles.changes == [
-            jobs_pb2.SetRoleRequest(name="eng", limit="cpus:3", force=False),
-            jobs_pb2.SetRoleRequest(
-                name="eng", weight="1", limit="none", guarantee="none", force=False
-            ),
+        assert [each.body for each in master.api.received] == [
+            {"limit": "cpus:3", "force": False},
+            None,
         ]
 
     run(story())
@@ -63,10 +45,12 @@ def test_only_named_settings_are_changed() -> None:
 def test_use_is_listed() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
+            numbers = {"cpu_hours": 48.0, "mem_gib_hours": 0.0, "gpu_hours": 0.0}
+            master.api.responses["GET /v1/usage"] = [{"name": "user", **numbers}]
             address = ("--master", master.address)
             result = await trimast("usage", "--since", "2d", "--by", "user", *address, "--json")
             wrong = await trimast("usage", "--since", "week", *address)
-        numbers = {"cpu_hours": 48.0, "mem_gib_hours": 0.0, "gpu_hours": 0.0}
+        assert master.api.received[0].query.items() >= {("period_ms", "172800000"), ("by", "user")}
         assert result.document == [{"name": "user", **numbers}]
         assert wrong.code == 2
         assert "is not a valid duration (examples: 90s, 1h30m)" in wrong.err

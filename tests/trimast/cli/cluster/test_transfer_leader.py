@@ -2,11 +2,15 @@
 
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
+from trimast.net.http_server import json_error
+
+TRANSFER = "POST /v1/leader/transfer"
 
 
 def test_the_new_leader_is_printed() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
+            master.api.responses[TRANSFER] = lambda request: {"id": request.body["to"] or "m2"}
             anyone = await trimast("transfer-leader", "--master", master.address)
             chosen = await trimast("transfer-leader", "--to", "m3", "--master", master.address)
         assert (anyone.code, anyone.err) == (0, "m2 is the leader\n")
@@ -18,8 +22,9 @@ def test_the_new_leader_is_printed() -> None:
 def test_a_refusal_says_why() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
+            master.api.responses[TRANSFER] = json_error(404, "there is no such master")
             result = await trimast("transfer-leader", "--to", "unknown", "--master", master.address)
         assert result.code == 1
-        assert "NOT_FOUND: there is no such master" in result.err
+        assert "trimast: there is no such master" in result.err
 
     run(story())

@@ -1,23 +1,25 @@
 """task, framework and explain: commands for one task or framework."""
 
 import json
+from typing import Any
 
-from protos.trimast.v1 import cluster_pb2
+from master.views.rows import AgentRow, TaskRow
 from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
+from tests.trimast.framework.fake_master import FakeMaster, a_row, run
 
 
-def a_row(framework: str, state: str, fence: int = 1) -> cluster_pb2.TaskRow:
-    return cluster_pb2.TaskRow(id="t1", state=state, framework_id=framework, fence=fence)
+def a_task(framework: str, state: str, fence: int = 1) -> dict[str, Any]:
+    return a_row(TaskRow, id="t1", state=state, framework_id=framework, fence=fence)
 
 
 def test_a_task_is_killed_by_its_id() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            master.cluster.tasks += [a_row("f1", "finished"), a_row("f2", "running", 2)]
+            master.tasks += [a_task("f1", "finished"), a_task("f2", "running", 2)]
+            master.api.responses["POST /v1/tasks/f2/t1/kill"] = {}
             result = await trimast("task", "kill", "t1", "--master", master.address)
         assert (result.code, result.err) == (0, "asked t1 to stop\n")
-        assert master.cluster.killed == ["t1"]
+        assert master.api.received[-1].body == {"grace_ms": None}
 
     run(story())
 
@@ -25,12 +27,14 @@ def test_a_task_is_killed_by_its_id() -> None:
 def test_a_task_is_paused_and_resumed_by_its_id() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            master.cluster.tasks += [a_row("f1", "finished"), a_row("f2", "running", 2)]
+            master.tasks += [a_task("f1", "finished"), a_task("f2", "running", 2)]
+            routes = ["POST /v1/tasks/f2/t1/pause", "POST /v1/tasks/f2/t1/resume"]
+            master.api.responses |= {route: {} for route in routes}
             paused = await trimast("task", "pause", "t1", "--master", master.address)
             resumed = await trimast("task", "resume", "t1", "--master", master.address)
         assert (paused.code, paused.err) == (0, "asked t1 to pause\n")
         assert (resumed.code, resumed.err) == (0, "asked t1 to resume\n")
-        assert master.cluster.paused == [("t1", True), ("t1", False)]
+        assert [each.route for each in master.api.received if each.route in routes] == routes
 
     run(story())
 
@@ -39,11 +43,12 @@ def test_an_ambiguous_task_id_is_refused() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             to = ("--master", master.address)
+            master.api.responses["POST /v1/tasks/f1/t1/kill"] = {}
             unknown = await trimast("task", "kill", "t1", *to)
-            master.cluster.tasks += [a_row("f1", "running", 1), a_row("f2", "running", 2)]
+            master.tasks += [a_task("f1", "running", 1), a_task("f2", "running", 2)]
             unclear = await trimast("task", "kill", "t1", *to)
             clear = await trimast("task", "kill", "t1", "--framework", "f1", *to)
-            master.cluster.tasks[:] = [a_row("f1", "finished")]
+            master.tasks[:] = [a_task("f1", "finished")]
             late = await trimast("task", "kill", "t1", *to)
         assert (unknown.code, unclear.code, clear.code, late.code) == (1, 2, 0, 1)
         assert "no task 't1' is known" in unknown.err
@@ -56,11 +61,11 @@ def test_an_ambiguous_task_id_is_refused() -> None:
 def test_logs_of_a_task_without_a_connected_agent_fail_with_the_reason() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            master.cluster.tasks.append(a_row("f1", "finished"))
-            master.cluster.tasks[0].agent_id = "a1"
+            master.tasks.append(a_task("f1", "finished"))
+            master.tasks[0]["agent_id"] = "a1"
             gone = await trimast("task", "logs", "t1", "--master", master.address)
-            row = cluster_pb2.AgentRow(id="a1", state="unreachable", http="127.0.0.1:1")
-            master.cluster.agents.append(row)
+            row = a_row(AgentRow, id="a1", state="unreachable", http="127.0.0.1:1")
+            master.agents.append(row)
             away = await trimast("task", "logs", "t1", "--master", master.address)
         assert (gone.code, away.code) == (1, 1)
         assert "'a1', is no longer registered" in gone.err
@@ -85,8 +90,8 @@ def test_a_framework_is_torn_down_by_its_id() -> None:
 def test_paused_tasks_are_marked_in_the_listing_and_in_json() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            master.cluster.tasks.append(a_row("f1", "running"))
-            master.cluster.tasks[0].paused = True
+            master.tasks.append(a_task("f1", "running"))
+            master.tasks[0]["paused"] = True
             table = await trimast("tasks", "--master", master.address)
             as_json = await trimast("tasks", "--json", "--master", master.address)
         assert "running (paused)" in table.out
@@ -110,14 +115,14 @@ def test_a_kill_and_a_teardown_whose_answers_are_lost_are_not_repeated() -> None
     async def story() -> None:
         async with FakeMaster() as master:
             to = ("--master", master.address)
-            master.cluster.answers_to_lose = master.api.responses_to_lose = 1
+            master.api.responses_to_lose = 2
+            master.api.responses["POST /v1/tasks/f1/t1/kill"] = lambda _: master.tasks.clear()
             master.api.responses["DELETE /v1/frameworks/f1"] = {}
-            master.cluster.tasks += [a_row("f1", "running")]
+            master.tasks += [a_task("f1", "running")]
             killed = await trimast("task", "kill", "t1", *to)
             torn_down = await trimast("framework", "teardown", "f1", *to)
         assert (killed.code, torn_down.code) == (0, 0), killed.err + torn_down.err
-        assert master.cluster.killed == ["t1"]
-        routes = [each.route for each in master.api.received]
-        assert routes == ["DELETE /v1/frameworks/f1", "GET /v1/frameworks/f1"]
+        writes = [each.route for each in master.api.received if not each.route.startswith("GET")]
+        assert writes == ["POST /v1/tasks/f1/t1/kill", "DELETE /v1/frameworks/f1"]
 
     run(story())

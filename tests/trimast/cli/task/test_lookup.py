@@ -5,8 +5,9 @@ from typing import Any
 
 import pytest
 
-from protos.trimast.v1 import cluster_pb2, jobs_pb2, jobs_pb2_grpc
-from tests.trimast.framework.fake_master import FakeMaster, run
+from master.views.rows import AgentRow, TaskRow
+from protos.trimast.v1 import jobs_pb2, jobs_pb2_grpc
+from tests.trimast.framework.fake_master import FakeMaster, a_row, run
 from trimast.cli.connection import Masters
 from trimast.cli.task.lookup import NotStarted, has_ended, locate_task, wait_for_start
 
@@ -42,7 +43,7 @@ def test_a_waiting_instance_costs_one_question_at_a_time() -> None:
             row, agent = await asyncio.to_thread(locate_task, masters, "job.3", "")
         assert (row["id"], agent.address, jobs.rows) == ("job.3.0", "a:1", [])
         # Once before and once after the wait; never all tasks, and no agents.
-        assert master.cluster.asked_for_leader == ["tasks job.3", "tasks job.3"]
+        assert [each.query.get("task_id") for each in master.api.received] == ["job.3", "job.3"]
 
     run(story())
 
@@ -51,14 +52,15 @@ def test_a_task_and_its_agent_are_asked_for_by_their_ids() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             for name in ("1", "2"):
-                master.cluster.agents.append(cluster_pb2.AgentRow(id=f"a{name}", http=f"a{name}:1"))
-                master.cluster.tasks.append(
-                    cluster_pb2.TaskRow(id=f"t{name}", state="running", agent_id=f"a{name}")
+                master.agents.append(a_row(AgentRow, id=f"a{name}", http=f"a{name}:1"))
+                master.tasks.append(
+                    a_row(TaskRow, id=f"t{name}", state="running", fence=1, agent_id=f"a{name}")
                 )
             masters = Masters((master.address,), timeout_s=10)
             row, agent = await asyncio.to_thread(locate_task, masters, "t2", "")
             assert (row["id"], agent.address) == ("t2", "a2:1")
             assert not await asyncio.to_thread(has_ended, masters, "t2", "")
-        assert master.cluster.asked_for_leader == ["tasks t2", "agents a2", "tasks t2"]
+        queries = [each.query for each in master.api.received]
+        assert [each.get("task_id") or each["name"] for each in queries] == ["t2", "a2", "t2"]
 
     run(story())

@@ -1,0 +1,157 @@
+"""The routes for agents."""
+
+from dataclasses import dataclass
+
+from master.api.pages import Listing
+from master.api.router import ApiError, Body, Call, Count, has_labels, route
+from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
+from master.registry.records import AgentRecord, Drain
+from master.views.details import ReservationRow, VolumeRow, reservation_rows, volume_rows
+from master.views.rows import AgentRow, agent_row, agent_state_of
+from trimast.model.access import Verb
+from trimast.model.agent import AgentTraits
+from trimast.model.attributes import attributes_from_text, format_attributes
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import AgentId
+from trimast.model.resource_syntax import resources_from_text
+from trimast.process.clock import wall_ms
+
+
+@dataclass(frozen=True, slots=True)
+class AgentDetails:
+    """An agent with its reserved resources.
+
+    Attributes:
+        agent: The agent, as in the list of agents.
+        reservations: The resources that are reserved for each role.
+        volumes: Its persistent volumes.
+    """
+
+    agent: AgentRow
+    reservations: list[ReservationRow]
+    volumes: list[VolumeRow]
+
+
+class DrainRequest(Body, frozen=True):
+    """How to drain an agent.
+
+    Attributes:
+        deadline_ms: The time after which its remaining tasks are killed. By default, they finish.
+    """
+
+    deadline_ms: Count | None = None
+
+
+class Trust(Body, frozen=True):
+    """The resources and attributes that an agent may claim.
+
+    Attributes:
+        resources: Its maximum resources, such as `cpus:8;mem:16000`.
+        attributes: Its attributes, such as `rack:r1;zone:a`.
+    """
+
+    resources: str = ""
+    attributes: str = ""
+
+
+class AgentRoutes:
+    @route("GET", "/v1/agents", Verb.VIEW)
+    async def list_agents(
+        self, call: Call, *, name: str = "", state: str = "", label: tuple[str, ...] = ()
+    ) -> Listing[AgentRow]:
+        """List agents, ordered by id.
+
+        Args:
+            name: Only the agents with this id or host name.
+            state: Only the agents in this state.
+            label: Only the agents with these attributes, each as `KEY` or `KEY=VALUE`.
+        """
+        state_of = agent_state_of(call.state)
+
+        def matches(agent: AgentRecord) -> bool:
+            return (
+                name in ("", agent.agent_id, agent.info.hostname)
+                and state in ("", state_of(agent))
+                and has_labels(((each.name, each.text) for each in agent.info.attributes), label)
+            )
+
+        return Listing(
+            list(call.registry.agents.values()),
+            key=lambda agent: f"{len(agent.agent_id):04}{agent.agent_id}",
+            row=lambda agent: agent_row(call.registry, agent, state_of(agent)),
+            matches=matches,
+        )
+
+    @route("GET", "/v1/agents/{agent_id}", Verb.VIEW)
+    async def show_agent(self, call: Call, agent_id: str) -> AgentDetails:
+        """Show an agent with its reservations and volumes.
+
+        Args:
+            agent_id: The id of the agent.
+        """
+        agent, registry = _find(call, agent_id), call.registry
+        return AgentDetails(
+            agent_row(registry, agent, agent_state_of(call.state)(agent)),
+            reservation_rows(registry, agent.agent_id),
+            volume_rows(registry, agent.agent_id),
+        )
+
+    @route("POST", "/v1/agents/{agent_id}/drain", Verb.OPERATE)
+    async def drain_agent(self, call: Call, agent_id: str, body: DrainRequest) -> None:
+        """Stop scheduling tasks on an agent, and migrate its services to other agents.
+
+        Args:
+            agent_id: The id of the agent.
+        """
+        drain = Drain(None if body.deadline_ms is None else wall_ms() + body.deadline_ms)
+        await call.commit(DrainAgent(_find(call, agent_id).agent_id, drain))
+
+    @route("POST", "/v1/agents/{agent_id}/activate", Verb.OPERATE)
+    async def activate_agent(self, call: Call, agent_id: str) -> None:
+        """Let a drained agent accept tasks again.
+
+        Args:
+            agent_id: The id of the agent.
+        """
+        await call.commit(DrainAgent(_find(call, agent_id).agent_id, None))
+
+    @route("DELETE", "/v1/agents/{agent_id}", Verb.OPERATE)
+    async def remove_agent(self, call: Call, agent_id: str) -> None:
+        """Remove an unreachable agent permanently. Its tasks are reported as gone.
+
+        Args:
+            agent_id: The id of the agent.
+        """
+        await call.commit(RemoveAgent(AgentId(agent_id)))
+
+    @route("POST", "/v1/agents/{agent_id}/trust", Verb.OPERATE)
+    async def trust_agent(self, call: Call, agent_id: str, body: Trust) -> Trust:
+        """Set the resources and attributes that an agent may claim, and return them.
+
+        An empty value stays unchanged. If both are empty, the agent is trusted with everything that
+        it currently claims.
+
+        Args:
+            agent_id: The id of the agent.
+        """
+        identity = call.registry.access.identities.get((IdentityKind.AGENT, agent_id))
+        known = (None if identity is None else identity.trusted) or AgentTraits()
+        if not (body.resources or body.attributes):
+            known = _find(call, agent_id).claimed_info.traits
+        try:
+            trusted = AgentTraits(
+                known.hostname,
+                resources_from_text(body.resources) if body.resources else known.resources,
+                attributes_from_text(body.attributes) if body.attributes else known.attributes,
+            )
+        except ValueError as error:
+            raise ApiError(400, str(error)) from None
+        await call.commit(TrustAgent(AgentId(agent_id), trusted))
+        return Trust(str(trusted.resources), format_attributes(trusted.attributes))
+
+
+def _find(call: Call, agent_id: str) -> AgentRecord:
+    found = call.registry.agents.get(AgentId(agent_id))
+    if found is None:
+        raise ApiError(404, f"no agent {agent_id!r} is registered; see: trimast agents")
+    return found

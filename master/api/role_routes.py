@@ -1,0 +1,129 @@
+"""The routes for the weights and quotas of roles, and for past resource usage."""
+
+from dataclasses import dataclass
+from typing import Annotated
+
+import msgspec
+
+from master.api.pages import Listing
+from master.api.router import ApiError, Call, Count, route
+from master.registry.roles import RoleSpec, change_from_fields
+from master.views.roles import RoleRow, role_rows, validate_guarantees, validate_names
+from master.views.usage import UsageBy, UsageRow, usage_rows
+from trimast.model.access import Verb
+from trimast.model.framework import ROLE_SETTINGS
+from trimast.process.clock import wall_ms
+from trimast.process.event_loop import Slice, rest
+
+
+@dataclass(frozen=True, slots=True)
+class Role:
+    """A role. Its amounts include those of its descendants, and look like `cpus:8;mem:1024`.
+
+    Attributes:
+        name: The name. The names of its children start with this name and a slash.
+        weight: Its relative share: weight 2 gets twice as much as weight 1.
+        limit: The limit of its quota. Omitted resources are unlimited.
+        guarantee: The resources that its quota guarantees.
+        used: The resources of its tasks and executors.
+        offered: The resources that are offered to its frameworks.
+        reserved: The resources that are reserved for it, whether used or not.
+        frameworks: The number of its frameworks.
+        waiting_jobs: The number of its jobs with waiting instances.
+        set_by: The user who last changed its settings, or "".
+    """
+
+    name: str
+    weight: float
+    limit: str
+    guarantee: str
+    used: str
+    offered: str
+    reserved: str
+    frameworks: int
+    waiting_jobs: int
+    set_by: str
+
+
+class RoleRoutes:
+    @route("GET", "/v1/roles", Verb.VIEW)
+    async def list_roles(self, call: Call, *, name: str = "") -> Listing[Role]:
+        """List the roles that are configured or in use. Each role is followed by its descendants.
+
+        Args:
+            name: Only this role and its descendants.
+        """
+        return Listing(
+            role_rows(call.registry, call.state),
+            key=lambda row: row.settings.name.replace("/", " "),  # Names contain no spaces.
+            row=_describe,
+            matches=lambda row: not name or f"{row.settings.name}/".startswith(f"{name}/"),
+        )
+
+    @route("PUT", "/v1/roles/{name:.+}", Verb.ADMIN)
+    async def set_role(self, call: Call, name: str, body: Annotated[str, RoleSpec]) -> None:
+        """Change the weight or quota of a role. Omitted settings stay unchanged.
+
+        Args:
+            name: The name of the role, such as eng/ml.
+        """
+        try:
+            settings = msgspec.json.decode(body, type=dict)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise ApiError(400, f"the body is invalid: {error}") from None
+        await _change(call, name, settings)
+
+    @route("DELETE", "/v1/roles/{name:.+}", Verb.ADMIN)
+    async def reset_role(self, call: Call, name: str) -> None:
+        """Remove all settings of a role. Its frameworks and jobs keep running.
+
+        Args:
+            name: The name of the role, such as eng/ml.
+        """
+        await _change(call, name, dict(ROLE_SETTINGS))
+
+    @route("GET", "/v1/usage", Verb.VIEW)
+    async def list_usage(
+        self, call: Call, *, period_ms: Count = 7 * 86_400_000, by: UsageBy = UsageBy.ROLE
+    ) -> Listing[UsageRow]:
+        """List the resources that were used in a period, ordered by name.
+
+        Args:
+            period_ms: The length of the period that ends now. Its first day counts in full.
+            by: What to sum the usage by.
+        """
+        now_ms, rows, part = wall_ms(), [], Slice()
+        for row in usage_rows(call.registry, max(0, now_ms - period_ms), now_ms, by):
+            if row is not None:
+                rows.append(row)
+            if part.is_over:
+                await rest()
+                part = Slice()
+        return Listing(rows, key=lambda row: f"/{row.name}", row=lambda row: row)
+
+
+async def _change(call: Call, name: str, settings: dict[str, object]) -> None:
+    try:
+        command = change_from_fields(name, settings)
+    except ValueError as error:
+        raise ApiError(400, str(error)) from None
+    problem = validate_names(call.registry, command) or validate_guarantees(call.registry, command)
+    if problem is not None:
+        raise ApiError(409, f"{problem}; `force` sets it anyway")
+    await call.commit(command)
+
+
+def _describe(row: RoleRow) -> Role:
+    settings = row.settings
+    return Role(
+        name=settings.name,
+        weight=settings.weight_milli / 1000,
+        limit=str(settings.limit),
+        guarantee=str(settings.guarantee),
+        used=str(row.allocated),
+        offered=str(row.offered),
+        reserved=str(row.reserved),
+        frameworks=len(row.all_frameworks),
+        waiting_jobs=row.waiting_jobs,
+        set_by=settings.set_by,
+    )
