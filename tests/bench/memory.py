@@ -60,7 +60,9 @@ def of_checkout(checkout: str, directory: Path, rest_s: float) -> AtRest:
     # Processes that compile it themselves keep some of the memory that this takes.
     for name in PROGRAMS:
         subprocess.run([sys.executable, "-P", "-c", f"import {name}"], env=environment, check=True)
-    subprocess.run([*command, "up", *place], env=environment, check=True, capture_output=True)
+    subprocess.run(
+        [*command, "up", "--agents=3", *place], env=environment, check=True, capture_output=True
+    )
     try:
         time.sleep(rest_s)
         cluster = load(directory)

@@ -14,7 +14,13 @@ from trimast.auth.known_clusters import (
     known_clusters,
     master_in,
 )
-from trimast.local.cluster_file import BadClusterFile, ClusterFile, default_directory, load
+from trimast.local.cluster_file import (
+    BadClusterFile,
+    ClusterFile,
+    default_directory,
+    is_local_cluster,
+    load,
+)
 from trimast.model.addresses import split_host_port
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
@@ -80,7 +86,9 @@ def choose_cluster(
         elif identity := os.environ.get(IDENTITY_VARIABLE):
             return _from_known(KnownCluster("", Path(identity)))
     if masters and not name:
-        return FoundCluster(masters, identity=next(filter(None, map(directory_for, masters)), None))
+        certificate = next(filter(None, map(directory_for, masters)), None)
+        is_local = certificate is None and is_local_cluster(masters)
+        return FoundCluster(masters, is_local, identity=certificate)
     found = _only_candidate(name or os.environ.get(CLUSTER_VARIABLE, ""))
     return replace(found, masters=masters, http={}) if masters else found
 
@@ -94,7 +102,7 @@ def _only_candidate(name: str) -> FoundCluster:
     if len(matching) == 1:
         return matching[0]
     if not name and not known:
-        return FoundCluster((ADDRESS_DEFAULT,), is_guess=True)
+        return FoundCluster((ADDRESS_DEFAULT,), is_local_cluster([ADDRESS_DEFAULT]), is_guess=True)
     if not matching:
         remedy = "start it with `trimast up`" if name == LOCAL else "see `trimast login`"
         names = ", ".join(each.name for each in known) or "none"

@@ -4,11 +4,13 @@ import json
 import os
 import uuid
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.local.processes import ProcessIdentity, is_alive
+from trimast.local.processes import ProcessIdentity, is_alive, own_local_directories
+from trimast.model.addresses import is_loopback, split_host_port
 
 FILE_NAME: Final = "cluster.json"
 TARGETS_NAME: Final = "targets.json"
@@ -51,7 +53,7 @@ class Agent:
 
     Attributes:
         id: its name in this cluster. The masters know it by `agent_id`.
-        resources: a resource string, or "" for an equal share of the machine.
+        resources: a resource string, or "" for the whole machine.
     """
 
     id: str
@@ -154,6 +156,17 @@ def load(directory: Path) -> ClusterFile | None:
         )
     except (KeyError, TypeError) as error:
         raise BadClusterFile(f"{path} is not a cluster file: {error!r}") from error
+
+
+def is_local_cluster(addresses: Sequence[str]) -> bool:
+    """Return whether the addresses name masters that this user has started with `trimast up`."""
+    ports = {port for host, port in map(split_host_port, addresses) if is_loopback(host)}
+    for directory in set(own_local_directories()) if ports else ():
+        with suppress(BadClusterFile):
+            masters = cluster.masters if (cluster := load(directory)) else ()
+            if any(split_host_port(a)[1] in ports for m in masters for a in (m.grpc, m.http)):
+                return True
+    return False
 
 
 def save(cluster: ClusterFile) -> None:

@@ -35,7 +35,8 @@ from trimast.local.processes import (
 from trimast.local.startup import StartFailed, start_member, wait_until_serving
 from trimast.model.listen_policy import REFUSED_BY_BROWSERS
 
-MEMBERS_DEFAULT: Final = 3
+MASTERS_DEFAULT: Final = 3
+AGENTS_DEFAULT: Final = 1
 START_TIMEOUT_S: Final = 60.0
 GRACE_S: Final = 10.0
 KILL_WAIT_S: Final = 5.0
@@ -70,7 +71,7 @@ async def bring_up(
 
     Args:
         masters, agents, resources: None keeps the current value. A new cluster defaults to 3
-            masters and 3 agents, each agent with an equal share of the machine.
+            masters and 1 agent. By default, each agent offers the whole machine.
         allow_users: Unix users besides root and the owner; None keeps the current value.
 
     Raises:
@@ -206,8 +207,8 @@ def _prepare_cluster(
     if cluster is not None:
         _check_restartable(cluster, masters)
         return _on_free_ports(_with_agents(cluster, agents, resources))
-    masters = MEMBERS_DEFAULT if masters is None else masters
-    agents = MEMBERS_DEFAULT if agents is None else agents
+    masters = MASTERS_DEFAULT if masters is None else masters
+    agents = AGENTS_DEFAULT if agents is None else agents
     usual = default_ports(masters, agents) if directory == default_directory() else None
     ports = usual or free_ports(3 * masters + agents, Random())
     return plan_cluster(directory, ports, masters, agents, resources or "")

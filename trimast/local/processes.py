@@ -148,6 +148,18 @@ def servers_under(directory: Path) -> Iterator[ProcessIdentity]:
         yield from _running(module, directory)
 
 
+def own_local_directories() -> Iterator[Path]:
+    """Yield the directory of each running master that this user has started with `trimast up`."""
+    for entry in os.scandir("/proc"):
+        with contextlib.suppress(OSError, ValueError, IndexError):
+            if entry.name.isdigit() and entry.stat().st_uid == os.geteuid():
+                arguments = Path(entry.path, "cmdline").read_bytes().split(b"\0")
+                directory = arguments[arguments.index(b"--local-dir") + 1]
+                # In another network namespace, the same addresses belong to another cluster.
+                if os.readlink(f"{entry.path}/ns/net") == os.readlink("/proc/self/ns/net"):
+                    yield Path(os.fsdecode(directory))
+
+
 def launchers_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the launchers of the agents whose data is in this directory."""
     yield from _running(LAUNCHER_MODULE, directory)  # Started without a keeper.

@@ -70,7 +70,7 @@ def agent_arguments(cluster: ClusterFile, agent: Agent) -> list[str]:
         *("--hostname", "127.0.0.1", "--http-host", "127.0.0.1"),
         *("--http-port", _port(agent.http), "--resources", agent.resources),
         *("--ports", cluster.task_ports(agent)),
-        *("--agents-on-machine", str(len(cluster.agents)), "--gpus", _gpus_of(cluster, agent)),
+        *("--gpus", _gpus_of(cluster, agent)),
         *("--ready-file", str(_ready_file(cluster, agent))),
         *_allow_users(cluster),
         *_settings_of(cluster),

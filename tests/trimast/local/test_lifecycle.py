@@ -61,10 +61,10 @@ def test_a_stopped_cluster_can_get_other_agents(tmp_path: Path) -> None:
         bring_down(tmp_path)
 
 
-def test_three_agents_do_not_offer_the_whole_machine_three_times(tmp_path: Path) -> None:
+def test_each_agent_offers_the_whole_machine(tmp_path: Path) -> None:
     cluster = plan_cluster(tmp_path, range(20_001, 20_007), masters=1, agents=3, resources="")
     arguments = startup.agent_arguments(cluster, cluster.agents[0])
-    assert arguments[arguments.index("--agents-on-machine") + 1] == "3"
+    assert "--agents-on-machine" not in arguments
 
 
 def test_a_cluster_can_be_deleted_without_files_of_its_user(tmp_path: Path) -> None:

@@ -170,7 +170,7 @@ def _choose_cluster(options: Options) -> Iterator[Masters]:
         raise InvalidUsage("--temporary cannot be combined with --master or --dir")
     directory = Path(tempfile.mkdtemp(prefix="trimast-drill-"))
     try:
-        run_async(lambda: bring_up(directory, resources=TEMPORARY_CLUSTER_RESOURCES))
+        run_async(lambda: bring_up(directory, agents=3, resources=TEMPORARY_CLUSTER_RESOURCES))
         try:
             yield resolve_masters(None, directory, options.timeout_s)
         finally:

@@ -11,10 +11,12 @@ from trimast.auth.known_clusters import known_clusters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.jobs.masters import CLUSTER_VARIABLE, LOCAL
 from trimast.local.cluster_file import BadClusterFile, ClusterFile, Master
+from trimast.local.differences import describe_differences
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import (
+    AGENTS_DEFAULT,
     GRACE_S,
-    MEMBERS_DEFAULT,
+    MASTERS_DEFAULT,
     START_TIMEOUT_S,
     NoFreePort,
     StartFailed,
@@ -77,18 +79,18 @@ def _check_resources(_ctx: click.Context, _option: click.Parameter, text: str | 
 @click.option(
     "--masters",
     type=click.IntRange(1, MASTERS_MAX),
-    help=f"Number of masters; 3 tolerate the loss of one.  [default: {MEMBERS_DEFAULT}]",
+    help=f"Number of masters; 3 tolerate the loss of one.  [default: {MASTERS_DEFAULT}]",
 )
 @click.option(
     "--agents",
     type=click.IntRange(0, AGENTS_MAX),
-    help=f"Number of agents.  [default: {MEMBERS_DEFAULT}]",
+    help=f"Number of agents.  [default: {AGENTS_DEFAULT}]",
 )
 @click.option(
     "--agent-resources",
     "resources",
     callback=_check_resources,
-    help='Resources of each agent, such as "cpus:4;mem:2048".  [default: a share of the machine]',
+    help='Resources of each agent, such as "cpus:4;mem:2048".  [default: the whole machine]',
 )
 @click.option(
     "--allow-users",
@@ -113,7 +115,8 @@ def up(
     """Start a local cluster, or restart a stopped one with its data.
 
     A restart may change the number of agents, but not the number of masters. The command returns
-    when there is a leader and all agents are registered.
+    when there is a leader and all agents are registered, and says how the cluster differs from one
+    on several machines.
     """
     with local_cluster_errors():
         cluster = run_async(
@@ -130,6 +133,8 @@ def up(
         print(json.dumps(cluster.to_json_output()))
     else:
         _describe(cluster)
+    for difference in describe_differences(cluster):
+        click.echo(f"note: {difference}", err=True)
     others = ", ".join(each.name for each in known_clusters())
     if others and directory == default_directory():
         click.echo(
@@ -201,11 +206,11 @@ def revive_dead(directory: Path, timeout_s: float) -> None:
 
 
 def _describe(cluster: ClusterFile) -> None:
-    masters, agents = len(cluster.masters), len(cluster.agents)
-    print(
-        f"{masters} masters and {agents} agents are running; data and logs are in "
-        f"{cluster.directory}"
+    masters, agents = (
+        f"{len(members)} {noun}{'' if len(members) == 1 else 's'}"
+        for noun, members in (("master", cluster.masters), ("agent", cluster.agents))
     )
+    print(f"{masters} and {agents} are running; data and logs are in {cluster.directory}")
     url, *others = (f"http://{master.http}" for master in cluster.masters)
     print(f"  web UI: {url}" + (f"; if m1 fails: {' or '.join(others)}" if others else ""))
     is_default = cluster.directory == default_directory()
