@@ -77,6 +77,7 @@ class InstanceRow:
         exit_code: The exit code, once the instance has exited.
         agent_http: The agent's `host:port`, or "" if it has no HTTP server.
         gpus: The numbers of the instance's GPUs.
+        restart_reason: Why the previous attempt terminated, or "" if there was none.
     """
 
     number: int
@@ -88,6 +89,7 @@ class InstanceRow:
     agent_http: str = ""
     ports: tuple[int, ...] = ()
     gpus: str = ""
+    restart_reason: str = ""
 
 
 def job_rows(registry: RegistryState, *, completed: bool) -> Iterator[JobRow]:
@@ -308,7 +310,8 @@ def _open_row(
     task = registry.tasks.get(TaskKey(JOBS, task_id))
     if not instance.is_running or task is None:
         message = instance.last_failure if instance.failures else ""
-        return InstanceRow(number, task_id, "waiting", AgentId(""), message)
+        reason = instance.restart_reason
+        return InstanceRow(number, task_id, "waiting", AgentId(""), message, restart_reason=reason)
     state = "stopping" if instance.stopping else str(registry.state_of(task)).lower()
     if state == "running" and task.info.health_check is not None:
         state = _health_of(task)
@@ -324,6 +327,7 @@ def _open_row(
         agent_http=agent_http,
         ports=ports,
         gpus=task.gpus,
+        restart_reason=instance.restart_reason,
     )
 
 

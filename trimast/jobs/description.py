@@ -87,6 +87,7 @@ def _is_paths(value: Any) -> bool:
 
 _CLIENT_RULES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "name": (lambda value: isinstance(value, str), "a string"),
+    "cwd": (lambda value: isinstance(value, str), "a string"),
     "env": (_is_environment, "a mapping of names to strings"),
     "uris": (lambda value: _is_list_of(value, str | dict), "a list of strings or mappings"),
     "files": (_is_paths, "a list of paths such as ['run.sh', 'data/']"),

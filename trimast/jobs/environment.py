@@ -5,7 +5,6 @@ This applies to local clusters, whose agents see the same files as the user.
 
 import os
 from collections.abc import Mapping
-from shlex import quote
 from typing import Any, Final
 
 from trimast.jobs.description import validate_utf8
@@ -21,12 +20,22 @@ _EXCLUDED_PREFIXES: Final = ("TRIMAST_", "MESOS_", "SSH_", "XDG_SESSION_")
 def resolve_client_fields(fields: Mapping[str, Any], *, is_local: bool) -> Mapping[str, Any]:
     """Return the job without its client-side fields.
 
+    A relative `cwd` starts at the current directory, unless the job brings its own files.
+
     Args:
         is_local: the cluster is local, so `inherit_environment` may apply.
     """
     rest = {name: value for name, value in fields.items() if name not in {"files", "clean"}}
-    is_isolated = any(fields.get(name) for name in ("clean", "files", "image", "user"))
-    return inherit_environment(rest) if is_local and not is_isolated else rest
+    if inherits_environment(fields, is_local=is_local):
+        return inherit_environment(rest)
+    if fields.get("cwd") and not any(fields.get(name) for name in ("files", "uris", "image")):
+        rest["cwd"] = resolve_cwd(fields)
+    return rest
+
+
+def inherits_environment(fields: Mapping[str, Any], *, is_local: bool) -> bool:
+    """Return whether the job runs in the submitter's directory and environment."""
+    return is_local and not any(fields.get(name) for name in ("clean", "files", "image", "user"))
 
 
 def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -34,14 +43,29 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
 
     Services and cron jobs get only PATH, since a change to any other variable would restart them.
     """
-    directory, command = os.getcwd(), fields["command"]
-    if isinstance(command, str):
-        command = f"cd {quote(directory)} || exit\n{command}"
-    else:
-        command = ["env", "-C", directory, *command]
     is_long_lived = fields.get("service") or fields.get("cron")
     variables = {"PATH": os.environ.get("PATH", os.defpath)} if is_long_lived else _environment()
-    return {**fields, "command": command, "env": {**variables, **(fields.get("env") or {})}}
+    inherited = {name: _escape(fields, value) for name, value in variables.items()}
+    return {**fields, "cwd": resolve_cwd(fields), "env": {**inherited, **(fields.get("env") or {})}}
+
+
+def resolve_cwd(fields: Mapping[str, Any]) -> str:
+    """Return the job's `cwd` as an absolute path, starting at the current directory."""
+    given: str = fields.get("cwd") or ""
+    if os.path.isabs(given):
+        return given
+    here = _escape(fields, os.getcwd())
+    return here if given in {"", "."} else os.path.join(here, given)
+
+
+def is_job_array(fields: Mapping[str, Any]) -> bool:
+    """Return whether the masters will substitute an item for `{}` in this job."""
+    return bool(fields.get("items") or fields.get("array")) or fields.get("count") not in (None, 1)
+
+
+def _escape(fields: Mapping[str, Any], text: str) -> str:
+    """Protect a `{}` that the user has not written from being taken for a placeholder."""
+    return text.replace("{}", "{{}}") if is_job_array(fields) else text
 
 
 def _environment() -> dict[str, str]:

@@ -1,21 +1,28 @@
-"""Parses and formats durations such as `1h30m`, and memory sizes such as `2G`."""
+"""Parses and formats durations such as `1h30m` or `2:00:00`, and memory sizes such as `2G`."""
 
 import re
 from typing import Final
 
 _UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _PART: Final = r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(ms|s|m|h|d)"
-DURATION_PATTERN: Final = f"(?:{_PART}){{1,5}}"
+_SIXTIETHS: Final = "(?::[0-5]?[0-9])"
+_CLOCK: Final = f"[0-9]{{1,9}}(?:{_SIXTIETHS}{{1,2}}|-[0-9]{{1,2}}{_SIXTIETHS}{{0,2}})"
+"""The forms of Slurm: M:S, H:M:S, D-H, D-H:M and D-H:M:S."""
+DURATION_PATTERN: Final = f"(?:(?:{_PART}){{1,5}}|{_CLOCK})"
 
 
 def duration_ms(text: str) -> int:
-    """Parse a duration such as `90s` or `1h30m`, and return it in milliseconds.
+    """Parse a duration such as `90s`, `1h30m` or `2:00:00`, and return it in milliseconds.
 
     Raises:
         ValueError: the string is not a duration.
     """
     if re.fullmatch(DURATION_PATTERN, text.strip()) is None:
-        raise ValueError(f"{text[:40]!r} is not a valid duration (examples: 90s, 1h30m)")
+        raise ValueError(f"{text[:40]!r} is not a valid duration (examples: 90s, 1h30m, 2:00:00)")
+    if ":" in text or "-" in text:
+        numbers = re.split("[-:]", text)
+        units = "dhms"[: len(numbers)] if "-" in text else "hms"[-len(numbers) :]
+        return sum(int(each) * _UNIT_MS[unit] for each, unit in zip(numbers, units, strict=True))
     return sum(round(float(number) * _UNIT_MS[unit]) for number, unit in re.findall(_PART, text))
 
 
@@ -29,8 +36,8 @@ def duration_text(milliseconds: int) -> str:
 
 AMOUNT_MAX: Final = 999_999_999
 """Limit of each scalar resource of an instance."""
-SIZE_PATTERN: Final = r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(?:([MGTmgt])(?:i?B|i)?)?"
-_UNIT_MIB: Final = {"M": 1, "G": 1024, "T": 1024 * 1024}
+SIZE_PATTERN: Final = r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(?: ?([KMGTkmgt])(?:i?[Bb]|i)?)?"
+_UNIT_MIB: Final = {"K": 1 / 1024, "M": 1, "G": 1024, "T": 1024 * 1024}
 
 
 def parse_size_mib(text: str) -> float:

@@ -56,6 +56,7 @@ INSTANCE_ROW: Final = row(
         "agent_http": "`host:port` of the agent, or an empty string if it has no HTTP server.",
         "ports": "Assigned ports, as in the environment variables PORT, PORT1, …",
         "gpus": "Indexes of the assigned GPUs, such as 0,2.",
+        "restart_reason": "Why the previous attempt terminated, or an empty string.",
     },
 )
 JOB_DETAILS: Final = row(

@@ -59,6 +59,7 @@ class Instance(Value):
         version: The job's version when the newest task was started.
         is_prefetched: Whether the newest task is waiting on its agent for another one to finish.
         last_failure: How a service instance last failed. It is relevant while there are `failures`.
+        restart_reason: Why the previous attempt terminated, or "" if there was none.
     """
 
     attempt: int
@@ -72,6 +73,7 @@ class Instance(Value):
     forgiven: int = 0
     is_prefetched: bool = False
     last_failure: str = ""
+    restart_reason: str = ""
 
     @property
     def has_done_its_work(self) -> bool:

@@ -29,6 +29,17 @@ from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
 RESULTS_MAX: Final = 100
 MESSAGE_CHARS_MAX: Final = 300
+_STOP_MESSAGES: Final = {
+    StopReason.LOST: "its agent was lost",
+    StopReason.DRAINED: "its agent was drained",
+    StopReason.MOVED: "a user moved it to another agent",
+    StopReason.PREEMPTED: "it was preempted by a job with a higher priority or a guarantee",
+    StopReason.RESTARTED: "a user restarted it",
+    StopReason.CANCELLED: "its job was cancelled",
+    StopReason.UPDATED: "its job was updated",
+    StopReason.GANG: "another instance of its gang had to restart",
+    StopReason.DONE: "an earlier attempt has succeeded",
+}
 
 
 class UpdateInstanceStatuses(JobCommand):
@@ -119,6 +130,9 @@ def _finish_attempt(
     if finished.outcome is AttemptOutcome.INVALID and job.info.is_service and not job.is_updating:
         job = replace(job, held=update.message or "its task is invalid")
     step = next_step(job.info, number, instance, finished)
+    message = _describe_termination(instance, update)
+    if isinstance(step, Instance) and not instance.is_prefetched:
+        step = replace(step, restart_reason=message[:MESSAGE_CHARS_MAX])
     if step is Result.DONE:
         success = Success(number, attempt, task.agent_id)
         successes = (*job.successes, success)[-RESULTS_MAX:]
@@ -126,11 +140,10 @@ def _finish_attempt(
     elif job.cancelled or number >= job.info.count:
         job = job.without_result(number)
     elif step is Result.FAILED:
-        message = update.message or str(update.state)
         failure = Failure(number, attempt, task.agent_id, at_ms, message, _exit_code(update))
         job = fail(job, failure, is_invalid=finished.outcome is AttemptOutcome.INVALID)
     elif job.info.is_service and step.failures > instance.failures:
-        step = replace(step, last_failure=(update.message or str(update.state))[:MESSAGE_CHARS_MAX])
+        step = replace(step, last_failure=message[:MESSAGE_CHARS_MAX])
     is_wanted = not job.cancelled and number < job.info.count
     waiting = step if isinstance(step, Instance) and is_wanted else None
     state.jobs.set_instance(name, number, waiting)
@@ -140,6 +153,14 @@ def _finish_attempt(
         stopped = stop_all(state, job, StopReason.GANG)
     state.jobs.put(job, at_ms)
     return stopped
+
+
+def _describe_termination(instance: Instance, update: StatusUpdate) -> str:
+    """Return why an attempt has terminated. The agent does not know who ordered a kill."""
+    if instance.stopping is not None:
+        return _STOP_MESSAGES[instance.stopping]
+    message = update.message or str(update.state)
+    return f"a user killed it: {message}" if update.state is TaskState.KILLED else message
 
 
 def _finish_replaced_attempt(
@@ -254,6 +275,7 @@ def _replace_lost(
         state.jobs.set_instance(job.info.name, number, None)
         return job.without_result(number)
     if isinstance(step, Instance):
+        step = replace(step, restart_reason=_STOP_MESSAGES[StopReason.LOST])
         state.jobs.set_instance(job.info.name, number, step)
         return job
     assert step is Result.FAILED

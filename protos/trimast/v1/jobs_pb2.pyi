@@ -284,6 +284,7 @@ class InstanceRow(_message.Message):
     AGENT_HTTP_FIELD_NUMBER: _builtins.int
     PORTS_FIELD_NUMBER: _builtins.int
     GPUS_FIELD_NUMBER: _builtins.int
+    RESTART_REASON_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     task_id: _builtins.str
     state: _builtins.str
@@ -295,6 +296,8 @@ class InstanceRow(_message.Message):
     """The agent's host:port; "" if it has no HTTP server."""
     gpus: _builtins.str
     """The numbers of its GPUs, like 0,2."""
+    restart_reason: _builtins.str
+    """Why the previous attempt terminated; "" if there was none."""
     @_builtins.property
     def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The ports of the instance, as in its variables PORT, PORT1, ..."""
@@ -311,10 +314,11 @@ class InstanceRow(_message.Message):
         agent_http: _builtins.str = ...,
         ports: _abc.Iterable[_builtins.int] | None = ...,
         gpus: _builtins.str = ...,
+        restart_reason: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_exit_code", b"_exit_code", "exit_code", b"exit_code"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_exit_code", b"_exit_code", "agent_http", b"agent_http", "agent_id", b"agent_id", "exit_code", b"exit_code", "gpus", b"gpus", "message", b"message", "number", b"number", "ports", b"ports", "state", b"state", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_exit_code", b"_exit_code", "agent_http", b"agent_http", "agent_id", b"agent_id", "exit_code", b"exit_code", "gpus", b"gpus", "message", b"message", "number", b"number", "ports", b"ports", "restart_reason", b"restart_reason", "state", b"state", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__exit_code: _TypeAlias = _typing.Literal["exit_code"]  # noqa: Y015
     _WhichOneofArgType__exit_code: _TypeAlias = _typing.Literal["_exit_code", b"_exit_code"]  # noqa: Y015

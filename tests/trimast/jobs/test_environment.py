@@ -4,7 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from trimast.jobs.environment import inherit_environment
+from trimast.jobs.environment import inherit_environment, resolve_client_fields
+from trimast.model.jobs.info import run_info
+from trimast.model.jobs.parser import job_from_fields
 
 
 @pytest.fixture(autouse=True)
@@ -16,17 +18,27 @@ def _a_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_the_command_runs_in_the_current_directory(tmp_path: Path) -> None:
-    directory = f"{tmp_path}/my work"
-    assert inherit_environment({"command": ["./run", "1"]})["command"] == [
-        "env",
-        "-C",
-        directory,
-        "./run",
-        "1",
-    ]
-    assert (
-        inherit_environment({"command": "./run"})["command"] == f"cd '{directory}' || exit\n./run"
-    )
+    job = inherit_environment({"command": ["./run", "1"]})
+    assert (job["command"], job["cwd"]) == (["./run", "1"], f"{tmp_path}/my work")
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_a_relative_directory_starts_here_unless_the_job_brings_files(
+    tmp_path: Path, is_local: bool
+) -> None:
+    job = {"command": "run", "cwd": "data"}
+    assert resolve_client_fields(job, is_local=is_local)["cwd"] == f"{tmp_path}/my work/data"
+    assert resolve_client_fields({**job, "files": ["data"]}, is_local=is_local)["cwd"] == "data"
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_braces_in_inherited_variables_are_not_placeholders(
+    monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    monkeypatch.setenv("MINE", "{} {{}}")
+    job = job_from_fields(inherit_environment({"command": "run", "count": count}))
+    command = run_info(job, 0, 0, job.template).command
+    assert dict(command.environment)["MINE"] == "{} {{}}"
 
 
 def test_tasks_get_the_environment_but_nothing_of_the_terminal(

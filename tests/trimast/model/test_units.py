@@ -24,7 +24,7 @@ def test_durations_have_a_unit(text: str, milliseconds: int) -> None:
 
 @pytest.mark.parametrize("text", ["", "5", "5 min", "-1s", "1w", "s", "1h30"])
 def test_other_texts_are_refused(text: str) -> None:
-    with pytest.raises(ValueError, match=r"is not a valid duration \(examples: 90s, 1h30m\)"):
+    with pytest.raises(ValueError, match=r"is not a valid duration \(examples: 90s, 1h30m, "):
         duration_ms(text)
 
 

@@ -23,10 +23,34 @@ JOB_OPTIONS: Final = (
         metavar="NAME[=VALUE]",
     ),
     JobOption(
+        "--cwd",
+        "cwd",
+        "Working directory on the agent.  [default: the sandbox; on a local cluster, your "
+        "current directory]",
+        metavar="DIRECTORY",
+    ),
+    JobOption(
+        "--output",
+        "output",
+        "File on the agent that also receives stdout and stderr, relative to the working "
+        "directory. Example: 'logs/{}.out'.",
+        metavar="PATH",
+    ),
+    JobOption(
+        "--error", "error", "File that receives stderr instead of the file output.", metavar="PATH"
+    ),
+    JobOption(
         "--user",
         "user",
         "User that runs the command.  [default: chosen by the agent]",
         metavar="USER",
+    ),
+    JobOption(
+        "--label",
+        "labels",
+        "Labels of the tasks. Can be repeated.",
+        kind="mapping",
+        metavar="NAME=VALUE",
     ),
     JobOption(
         "--uri",
@@ -59,9 +83,12 @@ JOB_OPTIONS: Final = (
         metavar="SIZE",
     ),
     JobOption(
+        "--gpus", "gpus", "GPUs of each instance.  [default: 0]", kind="integer", bounds=(0, 1000)
+    ),
+    JobOption(
         "--resources",
         "resources",
-        "Other resources of each instance. Example: 'gpus:1;disk:1000'.",
+        "Other resources of each instance. Example: 'disk:1000'.",
         metavar="LIST",
     ),
     JobOption(
@@ -74,10 +101,18 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--count",
         "count",
-        "Number of instances, at most 10000 for a service. {} in the command is replaced by the"
-        " number of each instance.  [default: the number of items, or 1]",
+        "Number of instances, at most 10000 for a service. If there are several, {} in the "
+        "command, env, cwd and output is replaced by the number of each instance.  [default: "
+        "the number of items, or 1]",
         kind="integer",
         bounds=(1, 1000000),
+    ),
+    JobOption(
+        "--array",
+        "array",
+        "Run one instance per index, which replaces {}. A range may have a step (0-100:10), and"
+        " a final %4 runs at most 4 instances at a time. Example: '1-30,45'.",
+        metavar="INDEXES",
     ),
     JobOption(
         "--max-parallel",
@@ -117,7 +152,7 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--time-limit",
         "time_limit",
-        "Time limit of each attempt. Example: '1h30m'.  [default: no limit]",
+        "Time limit of each attempt, such as 1h30m or 2:00:00.  [default: no limit]",
         metavar="DURATION",
     ),
     JobOption(

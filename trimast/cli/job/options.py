@@ -46,7 +46,8 @@ class JobOption(NamedTuple):
                 settings |= {"type": kind, "multiple": True}
             case "mapping":
                 settings |= {"type": click.UNPROCESSED, "multiple": True}
-                settings["help"] += " NAME alone takes the value from your environment."
+                if self.field == "env":
+                    settings["help"] += " NAME alone takes the value from your environment."
             case "string" | "integer or string":
                 pass
         return click.Option([self.flag, self.parameter], **settings)
@@ -65,8 +66,11 @@ class JobOption(NamedTuple):
 
     def _parse_pair(self, text: str) -> tuple[str, str]:
         name, equals, value = text.partition("=")
-        if not name:
+        if not name or not (equals or self.field == "env"):
             raise click.BadParameter(f"{text!r} should look like NAME=VALUE", param_hint=self.flag)
         if not equals and name not in os.environ:
-            raise click.BadParameter(f"{name} is not set in your environment", param_hint=self.flag)
+            hint = "" if name.isidentifier() else "; to write stderr to a file, use --error"
+            raise click.BadParameter(
+                f"{name} is not set in your environment{hint}", param_hint=self.flag
+            )
         return name, value if equals else os.environ[name]

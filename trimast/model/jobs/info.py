@@ -3,6 +3,8 @@
 A job has `count` instances, numbered from 0. Each attempt to run an instance is a task.
 """
 
+import posixpath
+from shlex import quote
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -14,7 +16,7 @@ from trimast.model.ids import JOBS as JOBS
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.cron import Cron
-from trimast.model.jobs.placeholders import substitute_item
+from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
 from trimast.model.ports import as_resources, ports_in, variable_of
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo, network_of
@@ -24,6 +26,11 @@ ITEM: Final = "TRIMAST_ITEM"
 """The variable with the item of an instance."""
 PEERS: Final = "TRIMAST_PEERS"
 """The variable with the addresses of all instances of a gang."""
+STDIN: Final = "TRIMAST_STDIN"
+"""The variable that tells the agent to keep the stdin of a task open."""
+OUTPUT: Final = "TRIMAST_OUTPUT"
+ERROR: Final = "TRIMAST_ERROR"
+"""The variables that tell the agent to which files it copies the output of a task."""
 
 
 class Constraint(Value):
@@ -96,6 +103,9 @@ class JobInfo(Value):
         update: how a service changes to a new version.
         is_filled_in: `{}` in the command stands for the item of the instance, or for its number.
         health_port: index of the port that the health check probes; None: that of the template.
+        cwd: the working directory; "" is the sandbox.
+        output, error: files that receive a copy of the output, relative to `cwd`; "" for none.
+        has_stdin: a client writes to the stdin of the task, through its agent.
     """
 
     name: JobName
@@ -119,6 +129,10 @@ class JobInfo(Value):
     update: UpdatePace
     cron: Cron | None
     is_filled_in: bool
+    cwd: str
+    output: str
+    error: str
+    has_stdin: bool
 
     def runs_like(self, other: "JobInfo") -> bool:
         """Return whether both jobs have the same tasks, so that none has to be replaced."""
@@ -130,7 +144,8 @@ class JobInfo(Value):
 
 def _task_fields(job: JobInfo) -> dict[str, Any]:
     names = ("template", "items", "is_filled_in", "ports", "health_port")
-    return {name: getattr(job, name) for name in names}
+    of_process = ("cwd", "output", "error", "has_stdin")
+    return {name: getattr(job, name) for name in (*names, *of_process)}
 
 
 class InstanceId(Value):
@@ -212,6 +227,41 @@ def _command_of(
     if number < len(job.items):
         own.append((ITEM, job.items[number]))
     if job.is_filled_in:
-        command = substitute_item(command, job.items[number] if job.items else str(number))
+        command = substitute_item(command, _item_of(job, number))
+    if job.cwd:
+        command = _in_directory(job, command, _fill_in(job, number, job.cwd))
+    if job.has_stdin:
+        own.append((STDIN, "1"))
+    for name, path in ((OUTPUT, job.output), (ERROR, job.error)):
+        if path:
+            own.append((name, output_path(job, number, path)))
     own += [(variable_of(position), str(port)) for position, port in enumerate(ports)]
     return replace(command, environment=(*command.environment, *own))
+
+
+def _item_of(job: JobInfo, number: int) -> str:
+    return job.items[number] if job.items else str(number)
+
+
+def _fill_in(job: JobInfo, number: int, text: str) -> str:
+    return substitute(text, _item_of(job, number)) if job.is_filled_in else text
+
+
+def output_path(job: JobInfo, number: int, path: str) -> str:
+    """Return an output file of an instance, as an absolute path or relative to its sandbox."""
+    path = substitute_slurm_patterns(path, job.name, _item_of(job, number), is_array=job.count > 1)
+    return _fill_in(job, number, posixpath.join(job.cwd, path))
+
+
+def _in_directory(job: JobInfo, command: CommandInfo, directory: str) -> CommandInfo:
+    """Return a command that changes the directory itself, and so with the task's permissions."""
+    if command.shell:
+        return replace(command, value=f"cd -- {quote(directory)} || exit\n{command.value}")
+    container = job.template.container
+    has_image = container is not None and container.image is not None
+    # The `env` of BusyBox has no -C, and every `env` takes a program with "=" for a variable.
+    if has_image or "=" in command.value:
+        prefix: tuple[str, ...] = ("/bin/sh", "-c", 'cd -- "$0" && exec "$@"', directory)
+    else:
+        prefix = ("/usr/bin/env", "-C", directory)
+    return replace(command, value=prefix[0], arguments=(*prefix, *command.arguments))

@@ -7,6 +7,7 @@ from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.container import ContainerInfo, ImageInfo, Network
 from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.cron import Cron, check_cron
 from trimast.model.jobs.info import Constraint, Dependency, JobInfo, UpdatePace
@@ -19,6 +20,7 @@ from trimast.model.jobs.spec import (
     JobSpec,
     UriSpec,
     parse_duration_or_never,
+    parse_terminal_size,
 )
 from trimast.model.jobs.validation import check_job
 from trimast.model.ports import variable_of
@@ -45,13 +47,15 @@ def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
     template = _build_template(spec, health)
     with field_errors("constraints"):
         constraints = tuple(map(constraint_from_text, spec.constraints))
-    items = tuple(map(str, spec.items or ()))
+    items, array_limit = _build_items(spec)
+    is_array = bool(items) or (spec.count or 1) > 1
+    cwd = spec.cwd or ""
     job = JobInfo(
         name=JobName(spec.name or ""),
         template=template,
         count=spec.count or len(items) or 1,
         items=items,
-        max_parallel=spec.max_parallel or COUNT_MAX,
+        max_parallel=min(spec.max_parallel or COUNT_MAX, array_limit or COUNT_MAX),
         is_service=spec.service,
         retries=spec.retries if isinstance(spec.retries, int) else None,
         max_failed=COUNT_MAX if spec.max_failed is None else spec.max_failed,
@@ -71,10 +75,24 @@ def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
         update=UpdatePace(spec.update.max_parallel, duration_ms(spec.update.min_healthy_time)),
         cron=None if spec.cron is None else build_cron(spec.cron),
         # A single command may use `{}` for itself, as `find -exec` does.
-        is_filled_in=bool(items or spec.count) and has_placeholder(template.command),
+        is_filled_in=is_array and has_placeholder(template.command, cwd, spec.output, spec.error),
+        cwd=cwd,
+        output=spec.output,
+        error=spec.error,
+        has_stdin=spec.stdin,
     )
     check_job(job)
     return job
+
+
+def _build_items(spec: JobSpec) -> tuple[tuple[str, ...], int | None]:
+    """Return the items, and the limit of parallel instances that `array` sets."""
+    if spec.array is None:
+        return tuple(map(str, spec.items or ())), None
+    if spec.items or spec.count:
+        raise ValueError(f"array: cannot be combined with `{'items' if spec.items else 'count'}`")
+    indexes, limit = parse_array(spec.array)
+    return tuple(map(str, indexes)), limit
 
 
 def _build_template(spec: JobSpec, health: HealthCheck | None) -> TaskInfo:
@@ -97,7 +115,7 @@ def _build_template(spec: JobSpec, health: HealthCheck | None) -> TaskInfo:
         ),
         kill_grace_ms=None if spec.kill_grace is None else duration_ms(spec.kill_grace),
         labels=tuple(spec.labels.items()),
-        container=_build_container(spec.image, spec.network),
+        container=_build_container(spec),
         health_check=health,
         max_completion_ms=None if spec.time_limit is None else duration_ms(spec.time_limit),
     )
@@ -111,13 +129,19 @@ def _build_resources(spec: JobSpec) -> Resources:
     with field_errors("resources"):
         given = spec.resources
         other = resources_from_text(given) if isinstance(given, str) else scalars(given)
-    return scalars({"cpus": spec.cpus, "mem": memory}) + other
+    if spec.gpus and other.amounts.scalar_milli("gpus"):
+        raise ValueError("gpus: is also given in `resources`; remove one of them")
+    gpus = {"gpus": spec.gpus} if spec.gpus else {}
+    return scalars({"cpus": spec.cpus, "mem": memory, **gpus}) + other
 
 
-def _build_container(image: str, network: Network) -> ContainerInfo | None:
-    if image:
-        return ContainerInfo(image=ImageInfo(image, network=network))
-    return None if network is Network.HOST else ContainerInfo(network=network)
+def _build_container(spec: JobSpec) -> ContainerInfo | None:
+    terminal = None if spec.terminal is None else parse_terminal_size(spec.terminal)
+    if spec.image:
+        return ContainerInfo(image=ImageInfo(spec.image, network=spec.network), terminal=terminal)
+    if spec.network is Network.HOST and terminal is None:
+        return None
+    return ContainerInfo(network=spec.network, terminal=terminal)
 
 
 def _build_uri(given: str | UriSpec) -> Uri:

@@ -9,20 +9,33 @@ from msgspec.structs import replace
 from trimast.model.command import CommandInfo
 
 _PLACEHOLDER: Final = re.compile(r"\{\{\}\}|\{\}")
+_SLURM_PATTERN: Final = re.compile("%([0-9]?)([%Aajx])")
 
 
-def has_placeholder(command: CommandInfo) -> bool:
-    """Return whether `substitute_item` would change the command."""
-    return any(_PLACEHOLDER.search(text) for text in (command.value, *command.arguments))
+def has_placeholder(command: CommandInfo, *paths: str) -> bool:
+    """Return whether substituting an item would change the command or one of the paths."""
+    values = (value for _, value in command.environment)
+    return any(map(_PLACEHOLDER.search, (command.value, *command.arguments, *values, *paths)))
+
+
+def substitute(text: str, item: str) -> str:
+    """Return the string with the item in place of each `{}`."""
+    if "{}" not in text:
+        return text
+    return _PLACEHOLDER.sub(lambda found: item if found[0] == "{}" else "{}", text)
 
 
 def substitute_item(command: CommandInfo, item: str) -> CommandInfo:
     """Return the command with the item substituted. In a shell command, the item is quoted."""
-    shown = quote(item) if command.shell else item
-
-    def fill(text: str) -> str:
-        return _PLACEHOLDER.sub(lambda found: shown if found[0] == "{}" else "{}", text)
-
     return replace(
-        command, value=fill(command.value), arguments=tuple(map(fill, command.arguments))
+        command,
+        value=substitute(command.value, quote(item) if command.shell else item),
+        arguments=tuple(substitute(text, item) for text in command.arguments),
+        environment=tuple((name, substitute(value, item)) for name, value in command.environment),
     )
+
+
+def substitute_slurm_patterns(path: str, job: str, item: str, *, is_array: bool) -> str:
+    """Return an output path with the patterns of `sbatch --output` replaced, such as `%A_%3a`."""
+    values = {"%": "%", "A": job, "x": job, "a": item, "j": f"{job}_{item}" if is_array else job}
+    return _SLURM_PATTERN.sub(lambda found: values[found[2]].zfill(int(found[1] or 0)), path)

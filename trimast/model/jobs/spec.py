@@ -8,12 +8,14 @@ the tables in docs/jobs.md are generated: run `python -m tests.job_reference` af
 # msgspec copies empty defaults for each instance.
 # ruff: noqa: RUF012
 
+import re
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
 from trimast.model.command import SCHEMES, URIS_MAX
 from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.jobs.arrays import ARRAY_PATTERN, parse_array
 from trimast.model.jobs.choices import COUNT_MAX, PORTS_MAX, Network, Overlap, Strategy
 from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
 from trimast.model.jobs.validation import AFTER_MAX, GANG_MAX, SERVICE_COUNT_MAX
@@ -46,6 +48,19 @@ def parse_duration_or_never(text: str) -> int | None:
     return None if text == NEVER else parse_duration(text)
 
 
+_TERMINAL_PATTERN: Final = "([0-9]{1,4})x([0-9]{1,4})"
+
+
+def parse_terminal_size(text: str) -> tuple[int, int]:
+    """Return the rows and columns of a size such as `80x24`. Raises ValueError."""
+    found = re.fullmatch(_TERMINAL_PATTERN, text)
+    if found is None:
+        raise ValueError(f"{text[:40]!r} is not a valid terminal size (example: 80x24)")
+    return int(found[2]), int(found[1])
+
+
+TerminalSize = Annotated[str, string_format(f"^{_TERMINAL_PATTERN}$", parse_terminal_size, "80x24")]
+Array = Annotated[str, string_format(f"^{ARRAY_PATTERN}$", parse_array, "1-30,45")]
 Duration = Annotated[str, string_format(f"^{DURATION_PATTERN}$", parse_duration, "90s", "1h30m")]
 DurationOrNever = Annotated[
     str, string_format(f"^({NEVER}|{DURATION_PATTERN})$", parse_duration_or_never, "90s", NEVER)
@@ -176,10 +191,43 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         dict[str, str],
         doc("Environment variables.", metavar="NAME[=VALUE]", example={"DEBUG": "1"}),
     ] = {}
+    cwd: Annotated[
+        str | None,
+        doc(
+            "Working directory on the agent.",
+            metavar="DIRECTORY",
+            unset="the sandbox; on a local cluster, your current directory",
+        ),
+    ] = None
+    output: Annotated[
+        str,
+        doc(
+            "File on the agent that also receives stdout and stderr, relative to the working"
+            " directory.",
+            metavar="PATH",
+            example="logs/{}.out",
+        ),
+    ] = ""
+    error: Annotated[
+        str, doc("File that receives stderr instead of the file `output`.", metavar="PATH")
+    ] = ""
+    stdin: Annotated[
+        bool, doc("Keep stdin open for a client to write to, as `trimast run` does.", option=None)
+    ] = False
+    terminal: Annotated[
+        TerminalSize | None,
+        doc(
+            "Run in a terminal of this size, as `trimast run --tty` does.",
+            option=None,
+            example="80x24",
+        ),
+    ] = None
     user: Annotated[
         str | None, doc("User that runs the command.", metavar="USER", unset="chosen by the agent")
     ] = None
-    labels: Annotated[dict[str, str], doc("Labels of the tasks.", option=None)] = {}
+    labels: Annotated[
+        dict[str, str], doc("Labels of the tasks.", option="label", metavar="NAME=VALUE")
+    ] = {}
     uris: Annotated[
         Annotated[list[str | UriSpec], Meta(extra_json_schema={"maxItems": URIS_MAX})],
         doc("Files and archives to download into the sandbox.", option="uri", metavar="URL"),
@@ -203,9 +251,10 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         Annotated[float, Meta(ge=1, le=AMOUNT_MAX)] | Size,
         doc("Memory of each instance.", unit="MiB", metavar="SIZE", example="2G"),
     ] = 32
+    gpus: Annotated[Annotated[int, Meta(ge=0, le=1_000)], doc("GPUs of each instance.")] = 0
     resources: Annotated[
         str | dict[str, Annotated[float, Meta(ge=0, le=AMOUNT_MAX)]],
-        doc("Other resources of each instance.", metavar="LIST", example="gpus:1;disk:1000"),
+        doc("Other resources of each instance.", metavar="LIST", example="disk:1000"),
     ] = ""
     ports: Annotated[
         Annotated[int, Meta(ge=0, le=PORTS_MAX)],
@@ -217,14 +266,24 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     count: Annotated[
         Count | None,
         doc(
-            f"Number of instances, at most {SERVICE_COUNT_MAX} for a service. `{{}}` in the command"
-            " is replaced by the number of each instance.",
+            f"Number of instances, at most {SERVICE_COUNT_MAX} for a service. If there are"
+            " several, `{}` in the command, `env`, `cwd` and `output` is replaced by the number of"
+            " each instance.",
             unset="the number of items, or 1",
+        ),
+    ] = None
+    array: Annotated[
+        Array | None,
+        doc(
+            "Run one instance per index, which replaces `{}`. A range may have a step (`0-100:10`),"
+            " and a final `%4` runs at most 4 instances at a time.",
+            metavar="INDEXES",
+            example="1-30,45",
         ),
     ] = None
     items: Annotated[
         Annotated[list[str | int | float], Meta(min_length=1)] | None,
-        doc("One value per instance, which replaces `{}` in the command.", option=None),
+        doc("One value per instance, which replaces `{}`.", option=None),
     ] = None
     max_parallel: Annotated[
         Count | None, doc("Maximum number of instances that run at a time.", unset="no limit")
@@ -254,7 +313,8 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         ),
     ] = None
     time_limit: Annotated[
-        Duration | None, doc("Time limit of each attempt.", unset="no limit", example="1h30m")
+        Duration | None,
+        doc("Time limit of each attempt, such as `1h30m` or `2:00:00`.", unset="no limit"),
     ] = None
     kill_grace: Annotated[
         Duration | None, doc("Time between SIGTERM and SIGKILL.", unset="the agent's setting")

@@ -5,7 +5,7 @@ from typing import Final
 from trimast.model.command import URIS_MAX, validate_uri
 from trimast.model.container import Network
 from trimast.model.framework import ROLE_CHARS_MAX, validate_role
-from trimast.model.jobs.info import ITEM, JobInfo
+from trimast.model.jobs.info import ITEM, JobInfo, output_path
 from trimast.model.jobs.names import NAME_CHARS_MAX, TIME_CHARS, validate_job_name
 from trimast.model.jobs.placeholders import substitute_item
 from trimast.model.ports import PORTS
@@ -15,6 +15,7 @@ from trimast.model.task import network_of, validate_task_settings
 ITEMS_BYTES_MAX: Final = 900 * 1024
 AFTER_MAX: Final = 100
 SERVICE_COUNT_MAX: Final = 10_000
+PATH_BYTES_MAX: Final = 4095
 SHOWN_CHARS: Final = 40
 """How many characters of an invalid string an error message shows."""
 GANG_MAX: Final = 200
@@ -46,6 +47,7 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
     _check_ports(job)
     _check_command(job)
+    _check_paths(job)
     error = validate_task_settings(job.template)
     if error is not None:
         raise ValueError(error)
@@ -67,6 +69,29 @@ def _check_ports(job: JobInfo) -> None:
         raise ValueError("ports: cannot be combined with the network `none`")
     if any(name == PORTS for name, _ in job.template.resources.ranges):
         raise ValueError("ports: cannot be combined with fixed ports in `resources`")
+
+
+def _check_paths(job: JobInfo) -> None:
+    for field, path in (("cwd", job.cwd), ("output", job.output), ("error", job.error)):
+        if "\0" in path or len(path.encode()) > PATH_BYTES_MAX:
+            raise ValueError(f"{field}: {path[:SHOWN_CHARS]!r} is not a valid path")
+    container = job.template.container
+    for field, path in (("output", job.output), ("error", job.error)):
+        if not path:
+            continue
+        if container is not None and container.image is not None:
+            raise ValueError(
+                f"{field}: cannot be combined with `image`; redirect the output in the command"
+            )
+        if container is not None and container.terminal is not None:
+            raise ValueError(f"{field}: cannot be combined with a terminal")
+        first = output_path(job, 0, path)
+        is_shared = job.count > 1 and first.startswith("/") and first != "/dev/null"
+        if is_shared and first == output_path(job, 1, path):
+            raise ValueError(
+                f"{field}: the instances would overwrite each other's file; put {{}} into the path,"
+                " as in out-{}.txt"
+            )
 
 
 def _check_command(job: JobInfo) -> None:

@@ -1,0 +1,84 @@
+"""Jobs take values as users of Slurm and Docker write them."""
+
+import re
+from typing import Any
+
+import pytest
+
+from trimast.model.command import CommandInfo
+from trimast.model.jobs.info import ERROR, ITEM, OUTPUT, JobInfo, run_info
+from trimast.model.jobs.parser import job_from_fields
+
+
+def job_with(**fields: Any) -> JobInfo:
+    return job_from_fields({"name": "job", "command": ["echo", "{}"], **fields})
+
+
+def command_of(job: JobInfo, number: int = 0) -> CommandInfo:
+    return run_info(job, number, 0, job.template).command
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [
+        ("1h30m", 5_400),
+        ("90:30", 5_430),
+        ("2:00:00", 7_200),
+        ("1-12", 129_600),
+        ("1-12:30", 131_400),
+        ("1-12:00:05", 129_605),
+    ],
+)
+def test_a_time_limit_has_the_forms_of_slurm(text: str, seconds: int) -> None:
+    assert job_with(time_limit=text).template.max_completion_ms == seconds * 1000
+
+
+@pytest.mark.parametrize("text", ["16gb", "16G", "16GiB", "16 GB", "16384", "16777216k"])
+def test_memory_has_a_unit_in_any_case(text: str) -> None:
+    assert job_with(memory=text).template.resources == job_with(memory=16_384).template.resources
+
+
+def test_gpus_are_a_resource() -> None:
+    assert job_with(gpus=2).template.resources == job_with(resources="gpus:2").template.resources
+
+
+def test_each_instance_of_an_array_sees_its_index() -> None:
+    job = job_with(array="45,1-5:2,3%2", env={"SEED": "s{}"})
+    assert (job.items, job.count, job.max_parallel) == (("1", "3", "5", "45"), 4, 2)
+    command = command_of(job, 3)
+    variables = dict(command.environment)
+    assert (command.arguments, variables["SEED"], variables[ITEM]) == (("echo", "45"), "s45", "45")
+
+
+def test_braces_are_not_special_for_a_count_of_one() -> None:
+    assert command_of(job_with(count=1)).arguments == ("echo", "{}")
+    assert command_of(job_with(array="7")).arguments == ("echo", "7")
+
+
+def test_output_files_are_relative_to_the_working_directory() -> None:
+    command = command_of(job_with(array="7-8", cwd="/w/{}", output="%x_%3a.out", error="/e/%j%%"))
+    variables = dict(command.environment)
+    assert (variables[OUTPUT], variables[ERROR]) == ("/w/7/job_007.out", "/e/job_7%")
+    assert command.arguments == ("/usr/bin/env", "-C", "/w/7", "echo", "7")
+
+
+@pytest.mark.parametrize(
+    ("fields", "error"),
+    [
+        ({"time_limit": "1:60:00"}, "time_limit: '1:60:00' is not a valid duration"),
+        ({"time_limit": "9999999h"}, "time_limit: must be at most 365d"),
+        ({"array": "1-"}, "array: '1-' is not a list of indexes"),
+        ({"array": "5-1"}, "array: the range 5-1 must ascend"),
+        ({"array": "1-5:0"}, "array: the range 1-5:0 must ascend, with a step"),
+        ({"array": "1-5%0"}, "array: the limit after % must be at least 1"),
+        ({"array": "0-999999999"}, "array: must have at most 100000 indexes"),
+        ({"array": "1-2", "count": 2}, "array: cannot be combined with `count`"),
+        ({"gpus": 1, "resources": "gpus:1"}, "gpus: is also given in `resources`"),
+        ({"count": 2, "output": "/out"}, "output: the instances would overwrite"),
+        ({"image": "alpine", "output": "out"}, "output: cannot be combined with `image`"),
+        ({"cwd": "a\0"}, "cwd: 'a\\x00' is not a valid path"),
+    ],
+)
+def test_an_error_names_the_field(fields: dict[str, Any], error: str) -> None:
+    with pytest.raises(ValueError, match=re.escape(error)):
+        job_with(**fields)
