@@ -110,7 +110,7 @@ AGENT_ROUTES: Final = Routes(
         ("/(health|ready|version)(/.*)?", "", None),
         ("/files/debug(/.*)?", "", Verb.VIEW),  # Lists only what the user may read.
         ("/(sandbox|jobs|files)/.*", "", Verb.LOGS),
-        ("/(exec|attach)/.*", "", Verb.EXEC),
+        ("/(exec|attach|stdin)/.*", "", Verb.EXEC),
         # Calls that read files or run commands are checked by their handlers.
         ("/api/v1(/.*)?", "", Verb.VIEW),
         ("/(state|flags|help|metrics|containers|monitor|system|logging)(/.*)?", "", Verb.VIEW),

@@ -18,6 +18,7 @@ from agent.launcher.bridge import join_bridge
 from agent.launcher.launch import Launch, launch_of_child
 from agent.launcher.messages import Restrictions, StartTask, User
 from agent.launcher.namespaces import enter_new_namespaces
+from agent.launcher.relay import run_behind_relay
 from agent.launcher.restrictions import (
     drop_privileges,
     leave_keyring,
@@ -116,7 +117,8 @@ class Spawner:
             own_tmp = order.own_tmp if self._can_own_shm else ""
             wanted = order.terminal
             # Listen before the process drops its privileges.
-            listener = None if wanted is None else listen_for_agents(wanted.socket)
+            served = wanted or order.streams
+            listener = listen_for_agents(served.socket) if served and served.socket else None
             if order.bridge is not None:
                 join_bridge(order.bridge)
             enter_new_namespaces(
@@ -129,6 +131,8 @@ class Spawner:
             self._set_up(order)
             if wanted is not None and listener is not None:
                 run_in_terminal((wanted.rows, wanted.columns), listener, errors)
+            elif order.streams is not None:
+                run_behind_relay(order.streams, listener, errors)
             try:
                 os.execvpe(_find_program(order), order.arguments, order.environment)
             except FileNotFoundError as error:

@@ -72,6 +72,21 @@ class Terminal:
     columns: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class Streams:
+    """What a relay does with the standard streams of a task; see `relay.py`.
+
+    Attributes:
+        socket: The path of the socket through which agents send input, or "" for no input.
+        output: The file for a copy of stdout, and of stderr unless `error` is set; "" for none.
+        error: The file for a copy of stderr, or "" for none.
+    """
+
+    socket: str = ""
+    output: str = ""
+    error: str = ""
+
+
 # Orders, from the agent.
 
 
@@ -87,10 +102,11 @@ class StartTask(Value, tag=True):
     Attributes:
         user: None for the launcher's own user.
         cgroup: The name of the task's cgroup, or "" for none.
-        terminal, bridge: None for a task without one. Without a terminal, it has no input.
+        terminal, bridge: None for a task without one.
         own_shm: True for a private /dev/shm, if the launcher can provide it.
         own_tmp: A directory to mount as /tmp and /var/tmp if possible, or "" for none.
         predecessor: The launch that must succeed first, or None to start immediately.
+        streams: None for a task that has no input, and writes only to `stdout` and `stderr`.
     """
 
     launch: LaunchId
@@ -109,6 +125,7 @@ class StartTask(Value, tag=True):
     own_tmp: str = ""
     predecessor: LaunchId | None = None
     bridge: Bridge | None = None
+    streams: Streams | None = None
 
 
 class CancelStart(Value, tag=True):

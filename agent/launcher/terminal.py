@@ -87,7 +87,7 @@ def run_in_terminal(size: tuple[int, int], listener: socket.socket, errors: int)
     os.close(errors)
     os.set_blocking(terminal, False)
     TerminalServer(terminal, listener, pidfd_open(task)).serve()
-    _exit_like(task)
+    exit_like(wait_for_exit(task))
 
 
 def set_size(terminal: int, rows: int, columns: int) -> None:
@@ -212,8 +212,13 @@ class TerminalServer:
         attached.connection.close()
 
 
-def _exit_like(task: int) -> NoReturn:
-    code = os.waitstatus_to_exitcode(os.waitpid(task, 0)[1])
+def wait_for_exit(child: int) -> int:
+    """Return the exit code of a child, or the negated number of the signal that killed it."""
+    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+
+def exit_like(code: int) -> NoReturn:
+    """Terminate this process with a result of `wait_for_exit`."""
     if code < 0:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         if -code != signal.SIGKILL:

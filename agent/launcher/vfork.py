@@ -201,6 +201,7 @@ def can_vfork(order: StartTask) -> bool:
         and not closes_devices
         and order.user is None
         and order.terminal is None
+        and order.streams is None
         and order.bridge is None
         and not wanted.rlimits
         and not wanted.namespaces

@@ -16,7 +16,7 @@ from agent.core.limits import bounds_of
 from agent.core.users import CLIENT
 from agent.launcher.bridge import Bridge
 from agent.launcher.cgroups.interface import Bounds
-from agent.launcher.messages import Restrictions, StartTask, WatchTask
+from agent.launcher.messages import Restrictions, StartTask, Streams, WatchTask
 from agent.launcher.wire import MESSAGE_BYTES_MAX
 from agent.runtime.command_line import (
     CannotStart,
@@ -33,7 +33,7 @@ from agent.sandbox.sandboxes import OPEN, PRIVATE, TMP, Sandboxes, open_to_conta
 from agent.sandbox.volumes import Volumes
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
-from trimast.model.jobs.info import PEERS
+from trimast.model.jobs.info import ERROR, OUTPUT, PEERS, STDIN
 from trimast.model.resource_kind import volumes_in
 from trimast.model.value import Value
 
@@ -156,6 +156,7 @@ class LaunchPreparer:
             None if size is None else self._terminals.order(launch, size),
             own_shm=not self._isolation.share_dev_shm,
             predecessor=order.predecessor,
+            streams=None if size else self._streams(launch, variables, has_image=has_image),
         )
         if container is None or container.image is None:
             if has_allocated_uid and user is not None:
@@ -164,6 +165,17 @@ class LaunchPreparer:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
         return self._for_container(order, start, shared, bounds)
+
+    def _streams(
+        self, launch: LaunchId, variables: dict[str, str], *, has_image: bool
+    ) -> Streams | None:
+        """Return what the task's variables request of a relay. Raises CannotStart, OSError."""
+        output, error = variables.get(OUTPUT, ""), variables.get(ERROR, "")
+        if has_image and (output or error):
+            # The relay would open the files as the user of podman, not as that of the task.
+            raise CannotStart(f"a task with an image cannot have {OUTPUT} or {ERROR}")
+        socket = self._terminals.input_socket(launch) if variables.get(STDIN) else ""
+        return Streams(socket, output, error) if socket or output or error else None
 
     def _with_gpus(self, order: StartProcess, start: StartTask) -> StartTask:
         machine = self._isolation.gpus

@@ -1,4 +1,4 @@
-"""Attaches to the terminals of tasks, which the launcher provides."""
+"""Connects to the terminals and the input relays of tasks, which the launcher provides."""
 
 import asyncio
 import os
@@ -7,12 +7,14 @@ from pathlib import Path
 from typing import Final
 
 from agent.launcher.messages import Terminal
+from agent.launcher.relay import INPUT_HEADER, INPUT_RECEIPT
 from agent.launcher.terminal import input_frame, resize_frame
 from agent.runtime.isolation import cgroup_name
 from agent.runtime.pipes import END_OF_INPUT, read_some
 from trimast.model.ids import LaunchId
 
 CHUNK_BYTES: Final = 32 * 1024
+_INPUT_SUFFIX: Final = ".stdin"
 
 
 class AttachedTerminal:
@@ -40,6 +42,12 @@ class AttachedTerminal:
     def end_input(self) -> None:
         self._writer.write(input_frame(END_OF_INPUT))
 
+    async def finish(self) -> None:
+        """Wait until the terminal has taken all input, so that later input cannot overtake it."""
+        self._writer.write_eof()
+        while await self.read():
+            pass
+
     def close(self) -> None:
         self._writer.close()
 
@@ -61,20 +69,52 @@ class Terminals:
         Args:
             size: Rows and columns.
         """
+        return Terminal(self._new_socket(cgroup_name(launch)), *size)
+
+    def input_socket(self, launch: LaunchId) -> str:
+        """Return the socket path of a task's input relay. Called in threads. Raises OSError."""
+        return self._new_socket(cgroup_name(launch) + _INPUT_SUFFIX)
+
+    def _new_socket(self, name: str) -> str:
         self._was_used = True
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        return Terminal(str(self._directory.absolute() / cgroup_name(launch)), *size)
+        return str(self._directory.absolute() / name)
 
     async def attach(self, launch: LaunchId) -> AttachedTerminal | None:
         """Connect to a task's terminal. Return None if the task has none."""
+        connection = await self._connect(cgroup_name(launch))
+        return None if connection is None else AttachedTerminal(*connection)
+
+    async def send_input(
+        self, launch: LaunchId, offset: int, data: bytes, *, is_last: bool
+    ) -> tuple[int, bool] | None:
+        """Pass input to a task's relay, and wait until the task has read it.
+
+        Returns:
+            The fields of `INPUT_RECEIPT`, or None if the task has no relay.
+
+        Raises:
+            OSError, EOFError: The task has terminated, or a newer request has replaced this one.
+        """
+        connection = await self._connect(cgroup_name(launch) + _INPUT_SUFFIX)
+        if connection is None:
+            return None
+        reader, writer = connection
+        try:
+            writer.write(INPUT_HEADER.pack(offset, len(data), is_last) + data)
+            received, is_closed = INPUT_RECEIPT.unpack(await reader.readexactly(INPUT_RECEIPT.size))
+        finally:
+            writer.transport.abort()
+        return received, is_closed
+
+    async def _connect(self, name: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
         try:
             # A socket path is limited to 107 bytes, but a directory path to 4095.
             directory = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except FileNotFoundError:
             return None
         try:
-            path = f"/proc/self/fd/{directory}/{cgroup_name(launch)}"
-            return AttachedTerminal(*await asyncio.open_unix_connection(path))
+            return await asyncio.open_unix_connection(f"/proc/self/fd/{directory}/{name}")
         except OSError:
             return None  # There is no socket, or the task has just terminated.
         finally:
@@ -84,5 +124,7 @@ class Terminals:
         """Delete the socket of a task that has terminated."""
         if not self._was_used:
             return
-        with suppress(OSError):  # Most tasks have no terminal.
-            os.unlink(f"{self._directory}/{cgroup_name(launch)}")
+        path = f"{self._directory}/{cgroup_name(launch)}"
+        for suffix in ("", _INPUT_SUFFIX):
+            with suppress(OSError):  # Most tasks have no socket.
+                os.unlink(path + suffix)

@@ -168,6 +168,8 @@ def _parse_number(name: str, text: str, minimum: int, maximum: int) -> int:
 
 
 OUTPUT_BYTES_MAX: Final = 1024 * 1024
+CHANGES_WAIT_S: Final = 5.0
+CHANGES_POLL_S: Final = 0.02
 
 SIZE_HEADER: Final = "Trimast-File-Bytes"
 DROPPED_HEADER: Final = "Trimast-File-Dropped-Bytes"
@@ -183,6 +185,9 @@ def add_sandbox_routes(
     files are available as `stdout.1` and so on. A task id can be reused, so `?fence=52` selects a
     launch; the default is the newest. `GET /sandbox/<framework>/<task>` lists the fences of all
     launches that have a sandbox here and that the user may read, newest first.
+
+    `GET /sandbox/<framework>/<task>/changes?seen=VERSION` is a blocking query: it returns the
+    versions of stdout and stderr as soon as they differ from `seen`, or after `CHANGES_WAIT_S`.
 
     Args:
         rotation: The lock of the log rotation, which changes offsets in files.
@@ -223,9 +228,34 @@ def add_sandbox_routes(
         readable = [fence for fence, path in found if path and validate_read_access(path) is None]
         return web.json_response({"fences": readable})
 
+    async def changes(request: web.Request) -> web.Response:
+        try:
+            fence = _parse_output_number(request, "fence", 0, OFFSET_MAX) or None
+        except BadQuery as error:
+            return json_error(400, str(error))
+        sandbox = sandboxes.find(_key(request), fence)
+        if sandbox is None:
+            return json_error(404, "this agent has no sandbox for this task")
+        version = ""
+        for _ in range(round(CHANGES_WAIT_S / CHANGES_POLL_S)):
+            version = ",".join(_version_of(f"{sandbox}/{name}") for name in ("stdout", "stderr"))
+            if version != request.query.get("seen"):
+                break
+            await asyncio.sleep(CHANGES_POLL_S)
+        return web.json_response({"version": version})
+
     app.router.add_get("/sandbox/{framework_id}/{task_id}", launches)
+    app.router.add_get("/sandbox/{framework_id}/{task_id}/{file:changes}", changes)
     file = r"{file:(?:stdout|stderr)(?:\.[0-9]{1,4})?}"
     app.router.add_get("/sandbox/{framework_id}/{task_id}/" + file, output)
+
+
+def _version_of(path: str) -> str:
+    try:
+        info = os.lstat(path)
+    except OSError:
+        return ""
+    return f"{info.st_size}-{info.st_mtime_ns}"
 
 
 def _key(request: web.Request) -> TaskKey:

@@ -64,10 +64,16 @@ class ExecChecks:
         self._is_allowed = is_allowed
         self._in_container = in_container
 
-    def require_running_task(self, request: web.Request) -> tuple[Task, Path]:
-        """Return the task that the request path names, and its sandbox. Raises ExecRefused."""
+    def require_running_task(
+        self, request: web.Request, *, needs_exec: bool = True
+    ) -> tuple[Task, Path]:
+        """Return the task that the request path names, and its sandbox. Raises ExecRefused.
+
+        Args:
+            needs_exec: False for a request that cannot make the task run anything.
+        """
         reason = None
-        if not self._is_allowed:
+        if needs_exec and not self._is_allowed:
             reason = "this agent's --allow-exec does not permit commands in tasks"
         elif "Origin" in request.headers:
             reason = "web pages must not run commands in tasks"

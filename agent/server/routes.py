@@ -31,6 +31,7 @@ from agent.sandbox.job_files import add_job_files_route
 from agent.sandbox.log_rotation import LogRotation
 from agent.sandbox.sandboxes import Sandboxes
 from agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHandler
+from agent.server.input_routes import InputHandler
 from agent.server.metrics import AgentMetrics
 from agent.server.usage_routes import add_task_usage_route, add_usage_routes
 from trimast.mesos.facts import AGENT
@@ -133,6 +134,7 @@ def add_routes(
     execs, count = containerizer.exec_processes, metrics.count_command
     ExecHandler(checks, execs, count).mount(app)
     TerminalHandler(checks, containerizer.terminals, execs, count).mount(app)
+    InputHandler(checks, containerizer.terminals).mount(app)
     return ExecutorApi(
         state,
         executors,

@@ -17,6 +17,7 @@ from agent.runtime.uids import IMAGE_UIDS
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Rlimit, Volume
 from trimast.model.ids import LaunchId
+from trimast.model.jobs.info import STDIN
 from trimast.model.resource_kind import volumes_in
 
 SANDBOX: Final = "/mnt/mesos/sandbox"
@@ -110,6 +111,7 @@ def run_arguments(
         ),
         f"--workdir={SANDBOX}",
         *(["--tty", "--interactive"] if container.terminal is not None else []),
+        *(["--interactive"] if dict(order.task.command.environment).get(STDIN) else []),
         *rules.run_args,
         *_program(order.task.command, image),
     ]
