@@ -36,7 +36,13 @@ def warn_about(submission: "SubmitJobReply") -> None:
 def find_remedy(message: str, exit_code: int) -> str | None:
     """Return the remedy for a failed task, or None if none is known."""
     if message.startswith("Disk usage"):
-        return f"{message}: request more, as in --resources disk:20000"
+        return "request more disk space, as in --resources disk:20000"
+    if message.startswith("Memory limit exceeded"):
+        return "request more memory, as in --memory 2G"
+    if "exceeded its maximum run time" in message:
+        return "it has reached its time limit; allow more time, as in --time-limit 2h"
+    if "output file" in message:
+        return "the task's user must be allowed to write the file on the agent"
     if exit_code != COMMAND_NOT_FOUND and "No such file or directory" not in message:
         return None
     return (

@@ -58,6 +58,12 @@ class ShortConnection:
         self._file.close()
         self._socket.close()
 
+    def is_closed(self) -> bool:
+        """Return whether the server has closed this idle connection."""
+        poll = select.poll()
+        poll.register(self._socket, select.POLLIN)
+        return bool(poll.poll(0))
+
     def ask(self, method: str, path: str, body: bytes = b"", *, timeout_s: float) -> HttpResponse:
         """Send a request and return the response.
 

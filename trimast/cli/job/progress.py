@@ -1,6 +1,6 @@
 """Waits for a job, and shows its output or its progress meanwhile."""
 
-import sys
+import re
 import time
 from typing import Final
 
@@ -9,16 +9,17 @@ import click
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
 from trimast.cli.job.http_client import HttpJobClient
+from trimast.cli.job.task_input import TaskInput
+from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.cli.output import Row
-from trimast.cli.task.agent_http import AgentUnreachable
-from trimast.cli.task.output import TaskOutput
-from trimast.jobs.errors import find_remedy
+from trimast.jobs.errors import COMMAND_NOT_FOUND, find_remedy
 from trimast.jobs.poll import long_poll_waits_s
-from trimast.model.ids import JOBS
 from trimast.model.strings import printable, printable_lines
 
 EXPLAIN_AFTER_S: Final = 3.0
 """Time without a running instance after which the reason is printed."""
+FAILURES_SHOWN: Final = 5
+_OWN_EXIT: Final = re.compile(r"Command exited with status [0-9]+")
 
 
 class JobWatch:
@@ -26,7 +27,8 @@ class JobWatch:
 
     Args:
         cancels: cancel the job if the wait is interrupted or stdout is closed.
-        is_quiet: print nothing.
+        is_quiet: print nothing but the reasons why tasks were stopped.
+        task_input: what to send to the task of a single-instance job.
 
     Attributes:
         ended: the job and its instances, once the job has finished.
@@ -40,6 +42,7 @@ class JobWatch:
         *,
         cancels: bool = False,
         is_quiet: bool = False,
+        task_input: TaskInput | None = None,
     ) -> None:
         self._masters = masters
         self._client = client
@@ -47,7 +50,12 @@ class JobWatch:
         self._cancels = cancels
         self._is_quiet = is_quiet
         self.ended: Row = {}
-        self._outputs: dict[str, list[TaskOutput]] = {}
+        self._input = task_input
+        self._streams: TaskStreams | None = None
+        """Those of the attempt that is running."""
+        self._followed: set[str] = set()
+        self._is_incomplete = False
+        self._is_unreachable = False
         self._shown = ""
         self._last_explanation: list[str] = []
 
@@ -60,12 +68,23 @@ class JobWatch:
             if self._cancels:
                 self._client.cancel(self._name, "interrupted")
             raise
+        except InputFailed as error:
+            self._client.cancel(self._name, "its input could not be forwarded")
+            raise Failed(f"{self._name} was cancelled: {error}") from None
         except Exception:
             click.echo(f"trimast: {self._name} continues; see: trimast jobs", err=True)
             raise
-        return _exit_code(self.ended)
+        self._report_result(self.ended)
+        return _exit_code(self.ended) or int(self._is_incomplete)
 
     def _wait(self) -> Row:
+        try:
+            return self._poll()
+        finally:
+            if self._streams is not None:
+                self._streams.stop()
+
+    def _poll(self) -> Row:
         waits_s, explained_s = long_poll_waits_s(), time.monotonic()
         while True:
             shown = self._client.show(self._name, next(waits_s))
@@ -79,44 +98,65 @@ class JobWatch:
 
     def _on_progress(self, shown: Row) -> None:
         job = shown["job"]
-        if self._is_quiet:
-            return
         if job["count"] > 1 or job["is_service"]:
-            self._show_counts(job)
+            if not self._is_quiet:
+                self._show_counts(job)
             return
-        ended = shown["successes"][-1:] or shown["failures"]
-        for row in (*shown["instances"], *ended):
-            if row["agent_http"]:
-                self._copy(row, is_last=job["ended_at_ms"] is not None)
-        if job["ended_at_ms"] is None:
-            return
-        for failure in shown["failures"]:
-            message, exit_code = failure["message"], failure["exit_code"] or 0
-            if message and exit_code <= 1:
-                click.echo(f"trimast: {printable_lines(message)}", err=True)
-            remedy = find_remedy(message, exit_code)
-            if remedy and not self._masters.is_local:
-                click.echo(f"trimast: {remedy}", err=True)
-
-    def _copy(self, row: Row, *, is_last: bool) -> None:
-        """Print what the task has written since the last call."""
-        task_id = row["task_id"]
-        if task_id not in self._outputs:
+        has_ended = job["ended_at_ms"] is not None
+        rows = shown["instances"] or shown["successes"][-1:] or shown["failures"][-1:]
+        row = rows[0] if rows else None
+        is_placed = row is not None and bool(row["agent_http"])
+        current = row["task_id"] if row is not None and is_placed else ""
+        if self._streams is not None and self._streams.task_id != current:
+            self._finish_attempt(is_last=has_ended and not is_placed)
+            if not has_ended and row is not None and row["restart_reason"]:
+                _print_message(f"restarting {self._name}: {row['restart_reason']}")
+        if row is not None and is_placed and current not in self._followed:
+            self._followed.add(current)
             agent = self._masters.agent_at(row["agent_http"])
-            self._outputs[task_id] = [
-                TaskOutput(agent, JOBS, task_id, name) for name in ("stdout", "stderr")
-            ]
-        for output, to in zip(self._outputs[task_id], (sys.stdout, sys.stderr), strict=True):
-            try:
-                while data := output.read():
-                    to.buffer.write(data)
-                    to.flush()
-            except AgentUnreachable as error:
-                if is_last:
-                    click.echo(f"trimast: the output may be incomplete: {error}", err=True)
-                return
-            except Failed:
-                return  # The task has not started yet.
+            self._streams = TaskStreams(agent, current, shows_output=not self._is_quiet)
+            if not has_ended:
+                self._streams.start(self._input)
+        if self._streams is None:
+            return
+        if has_ended:
+            self._finish_attempt(is_last=True)
+            return
+        self._streams.check()
+        if job["unreachable"] and not self._is_unreachable:
+            _print_message(f"the agent of {self._name} is unreachable; waiting for it to return")
+        self._is_unreachable = bool(job["unreachable"])
+
+    def _finish_attempt(self, *, is_last: bool) -> None:
+        """Print the rest of the output of the attempt that has terminated."""
+        assert self._streams is not None
+        streams, self._streams = self._streams, None
+        if self._is_unreachable and not is_last:
+            streams.stop()  # Do not make the next attempt wait for a timeout.
+        elif error := streams.finish():
+            _print_message(error)
+            self._is_incomplete = is_last
+
+    def _report_result(self, shown: Row) -> None:
+        """Print why the job has failed, unless its only command has simply exited."""
+        job, failures = shown["job"], shown["failures"]
+        if job["state"] == "done":
+            return
+        remedies: dict[str, None] = {}
+        for failure in failures[:FAILURES_SHOWN]:
+            message, exit_code = failure["message"], failure["exit_code"] or 0
+            if job["count"] > 1:
+                _print_message(f"{self._name}.{failure['number']}: {message}")
+            elif message and not _OWN_EXIT.fullmatch(message):
+                _print_message(message)
+            is_missing = exit_code == COMMAND_NOT_FOUND or "No such file" in message
+            remedy = find_remedy(message, exit_code)
+            if remedy and not (is_missing and self._masters.is_local):
+                remedies[remedy] = None
+        for remedy in remedies:
+            _print_message(remedy)
+        if job["why"] and all(job["why"] != failure["message"] for failure in failures):
+            _print_message(f"{self._name} was cancelled: {job['why']}")
 
     def _show_counts(self, job: Row) -> None:
         counts = f"{job['done']} of {job['count']} done, {job['running']} running"
@@ -136,6 +176,10 @@ class JobWatch:
         if lines != self._last_explanation and _is_waiting(self._client.show(self._name)["job"]):
             self._last_explanation = lines
             click.echo("\n".join(map(printable, lines)), err=True)
+
+
+def _print_message(text: str) -> None:
+    click.echo(f"trimast: {printable_lines(text)}", err=True)
 
 
 def _is_waiting(job: Row) -> bool:

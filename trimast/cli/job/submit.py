@@ -1,6 +1,7 @@
 """`trimast submit` and `trimast run`: queue a job, and optionally wait for it."""
 
 import json
+import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -14,9 +15,20 @@ from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_si
 from trimast.cli.job.http_client import HttpJobClient
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
+from trimast.cli.job.scripts import describe_directives, with_script
+from trimast.cli.job.spellings import JobCommand, list_options
+from trimast.cli.job.task_input import (
+    StreamInput,
+    TaskInput,
+    TerminalInput,
+    has_input,
+    has_pending_input,
+    terminal_size,
+)
 from trimast.jobs.description import FILE_NAME_HINT, new_name, validate_utf8
+from trimast.jobs.environment import inherits_environment, is_job_array
 from trimast.model.jobs.names import validate_job_name
-from trimast.model.strings import printable
+from trimast.model.strings import printable, printable_lines
 
 _NOT_FOR_RUN: Final = ("service", "update", "cron")
 """Fields of services and cron jobs, which `trimast run` cannot wait for."""
@@ -55,7 +67,7 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
 
 
 @add_job_options()
-@click.command()
+@click.command(cls=JobCommand)
 @click.option(
     "--each-line",
     type=click.File("rb"),
@@ -77,9 +89,12 @@ def submit(
     """Submit a job and print its name, without waiting for it.
 
     The masters start the job when resources are available, and keep it running after this command
-    exits. Instead of a command, you can pass a job file such as job.toml; see docs/jobs.md.
+    exits. Instead of a command, you can pass a script such as job.sh, which is uploaded if
+    necessary, or a job file such as job.toml; see docs/jobs.md. The usual options of sbatch and
+    docker run, such as --mem, --time and -e, are accepted too.
     """
-    if len(command) == 1 and command[0].endswith(".toml"):
+    is_job_file = len(command) == 1 and command[0].endswith(".toml")
+    if is_job_file:
         with cli_errors():
             fields = _from_file(Path(command[0]), options)
     else:
@@ -89,14 +104,33 @@ def submit(
     if waits and "cron" in fields:
         raise InvalidUsage("a cron job never finishes: submit it without --wait")
     masters = resolve_masters(master, directory, timeout_s)
+    if not is_job_file:
+        fields = _prepare_script(fields, is_local=masters.is_local)
+    _note_sandboxed_output(fields, is_local=masters.is_local)
     with cli_errors(), HttpJobClient(masters) as client:
         name = _submit(client, fields)
         if not waits:
             print(name)
             return
-        from trimast.cli.job.progress import JobWatch
-
         sys.exit(JobWatch(masters, client, name).wait())
+
+
+def _prepare_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
+    """Apply `with_script`, and warn about the `#SBATCH` lines of the script."""
+    if warning := describe_directives(fields["command"], list_options(submit)):
+        click.echo(f"trimast: {printable_lines(warning)}", err=True)
+    return with_script(fields, is_local=is_local)
+
+
+def _note_sandboxed_output(fields: Mapping[str, Any], *, is_local: bool) -> None:
+    """Say where a relative `output` is, if the user would look for it in the wrong place."""
+    path = str(fields.get("output") or "/")
+    if not (path[0] == "/" or fields.get("cwd") or inherits_environment(fields, is_local=is_local)):
+        click.echo(
+            f"trimast: {printable(path)} will be in the sandbox; get it with `trimast job fetch`."
+            " If the agents share this directory, pass --cwd .",
+            err=True,
+        )
 
 
 def _read_lines(file: BinaryIO) -> list[str]:
@@ -154,7 +188,9 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 @add_job_options(finite_only=True)
-@click.command(context_settings={"ignore_unknown_options": False})
+@click.command(cls=JobCommand, context_settings={"allow_interspersed_args": False})
+@click.option("--tty", "has_terminal", is_flag=True, help="Run in a terminal, as for a shell.")
+@click.option("-n", "--no-stdin", "ignores_stdin", is_flag=True, help="Do not read from stdin.")
 @masters_options
 @click.option("--json", "as_json", is_flag=True, help="Print the result of the job as JSON.")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- CMD ...")
@@ -162,18 +198,28 @@ def run(
     master: str | None,
     directory: Path | None,
     timeout_s: float,
+    has_terminal: bool,
+    ignores_stdin: bool,
     as_json: bool,
     command: tuple[str, ...],
     **options: Any,
 ) -> None:
     """Run a command on the cluster, print its output, and return its exit code.
 
-    With `--count`, show the progress of all instances and return the first nonzero exit code. An
-    instance killed by a signal counts as 128 + signal. The job is cancelled on Ctrl-C, or when the
+    As with ssh, stdin is forwarded to the command, and `trimast run --tty -- bash` opens a shell.
+    A command killed by a signal returns 128 + signal. The job is cancelled on Ctrl-C, or when the
     terminal or the output pipe closes.
+
+    With --count or --array, show the progress of all instances and return the first nonzero exit
+    code. The usual options of srun and docker run, such as --mem, --time and -it, are accepted too.
     """
     fields = build_job_fields(command, options)
     masters = resolve_masters(master, directory, timeout_s)
+    fields = _prepare_script(fields, is_local=masters.is_local)
+    _note_sandboxed_output(fields, is_local=masters.is_local)
+    task_input = _connect_input(fields, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
+    # Python would otherwise hold back its output until it has filled a buffer.
+    fields["env"] = {"PYTHONUNBUFFERED": "1", **fields.get("env", {})}
     if options["name"]:  # Each run is a separate job, even under the same name.
         fields["name"] = new_name([options["name"]])
     with cli_errors(), interrupt_on_signals(), HttpJobClient(masters) as client:
@@ -183,8 +229,35 @@ def run(
             with suppress(Failed), cli_errors():  # The masters may not have the job yet.
                 client.cancel(fields["name"], "interrupted")
             raise
-        watch = JobWatch(masters, client, name, cancels=True, is_quiet=as_json)
+        watch = JobWatch(
+            masters, client, name, cancels=True, is_quiet=as_json, task_input=task_input
+        )
         exit_code = watch.wait()
         if as_json:
             print(json.dumps(watch.ended))
     click.get_current_context().exit(exit_code)
+
+
+def _connect_input(
+    fields: dict[str, Any], *, has_terminal: bool, ignores_stdin: bool
+) -> TaskInput | None:
+    """Return the input of the task, if it has any, and add what that needs to the job's fields."""
+    if is_job_array(fields):
+        if has_terminal:
+            raise InvalidUsage("--tty needs a single instance: omit --count and --array")
+        if not ignores_stdin and has_pending_input():
+            click.echo(
+                "trimast: warning: stdin is not forwarded to the instances of a job array; "
+                "use --file, or `trimast submit --each-line -`",
+                err=True,
+            )
+        return None
+    reads_stdin = not ignores_stdin and has_input()
+    if has_terminal:
+        fields["terminal"] = "{}x{}".format(*terminal_size())
+        fields["env"] = {"TERM": os.environ.get("TERM", "xterm"), **fields.get("env", {})}
+        return TerminalInput(reads_stdin=reads_stdin)
+    if not reads_stdin:
+        return None
+    fields["stdin"] = True
+    return StreamInput()

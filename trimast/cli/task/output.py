@@ -3,11 +3,12 @@
 import itertools
 import time
 from collections.abc import Iterator
+from functools import partial
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from trimast.cli.errors import Failed
-from trimast.cli.task.agent_http import fetch_from_agent
+from trimast.cli.task.agent_http import AgentConnection, fetch_from_agent
 from trimast.net.http_peer import HttpPeer
 
 PIECE_BYTES: Final = 1024 * 1024
@@ -46,11 +47,19 @@ class TaskOutput:
     """
 
     def __init__(
-        self, agent: HttpPeer, framework_id: str, task_id: str, name: str, *, fence: int = 0
+        self,
+        agent: HttpPeer | AgentConnection,
+        framework_id: str,
+        task_id: str,
+        name: str,
+        *,
+        fence: int = 0,
     ) -> None:
         self.missed_bytes = 0
         parts = (framework_id, task_id, name)
-        self._agent = agent
+        self._fetch = (
+            partial(fetch_from_agent, agent) if isinstance(agent, HttpPeer) else agent.fetch
+        )
         self._path = "/sandbox/" + "/".join(quote(part, safe="") for part in parts)
         self._launch = {"fence": fence} if fence else {}
         self._position = 0
@@ -137,6 +146,6 @@ class TaskOutput:
 
     def _read(self, offset: int, length: int, suffix: str = "") -> Chunk:
         path = self._path + suffix
-        response = fetch_from_agent(self._agent, path, offset=offset, length=length, **self._launch)
+        response = self._fetch(path, offset=offset, length=length, **self._launch)
         size = int(response.headers.get(SIZE_HEADER, 0))
         return Chunk(response.body, size, int(response.headers.get(DROPPED_HEADER, 0)))

@@ -1,0 +1,118 @@
+"""Runs a script of this machine as `sbatch` does, and reports its `#SBATCH` lines."""
+
+import os
+import shlex
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from trimast.cli.job.spellings import NoEquivalent, translate
+from trimast.jobs.environment import inherits_environment, is_job_array, resolve_cwd
+
+_HEAD_BYTES: Final = 256 * 1024
+_DIRECTIVE: Final = "#SBATCH"
+_ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
+_SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
+
+
+def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
+    """Return a job that can run its program if that is a script here, and else the same job.
+
+    The script need not be executable, and is uploaded if the task would not find it.
+    """
+    program, *arguments = fields["command"]
+    text, job = _read_script(program), dict(fields)
+    if _ARRAY_INDEX in _read_script(_script_of(fields["command"])) and is_job_array(fields):
+        job["env"] = {_ARRAY_INDEX: "{}", **fields.get("env", {})}
+    is_shell_script = program.endswith((".sh", ".sbatch", ".slurm")) or _DIRECTIVE in text
+    if not text or not (text.startswith("#!") or is_shell_script) or _is_on_path(program):
+        return job
+    is_visible = inherits_environment(fields, is_local=is_local)
+    if not is_visible and _may_exist_on_agent(program, fields):
+        return job
+    shebang = text[2:].partition("\n")[0].strip() if text.startswith("#!") else ""
+    interpreter = shebang.split(maxsplit=1) or ["/bin/sh"]
+    path = os.path.abspath(program)
+    if is_visible:
+        return {**job, "command": [*interpreter, path if "cwd" in job else program, *arguments]}
+    uploaded = os.path.relpath(path)
+    uploaded = os.path.basename(path) if uploaded.startswith("../") else uploaded
+    job["files"] = [*fields.get("files", ()), program]
+    if "cwd" not in job:
+        return {**job, "command": [*interpreter, uploaded, *arguments]}
+    if not fields.get("files"):
+        job["cwd"] = resolve_cwd(fields)
+    line = f'exec {shlex.join(interpreter)} "$MESOS_SANDBOX/$0" "$@"'
+    return {**job, "command": ["/bin/sh", "-c", line, uploaded, *arguments]}
+
+
+def _is_on_path(program: str) -> bool:
+    paths = (os.path.join(directory, program) for directory in os.get_exec_path())
+    return "/" not in program and any(os.access(path, os.X_OK) for path in paths)
+
+
+def _may_exist_on_agent(program: str, fields: Mapping[str, Any]) -> bool:
+    """Return whether the user may mean a file that is installed on the agents, or fetched there."""
+    is_installed = os.path.isabs(program) and os.access(program, os.X_OK)
+    is_batch_script = program.endswith((".sh", ".sbatch", ".slurm")) and not fields.get("image")
+    return bool(fields.get("uris")) or (is_installed and not is_batch_script)
+
+
+def describe_directives(command: list[str], options: Mapping[str, bool]) -> str | None:
+    """Return a warning about the `#SBATCH` lines of a script, or None if it has none.
+
+    Args:
+        options: those of `trimast submit`; see `list_options`.
+    """
+    script = _script_of(command)
+    equivalents, notes = list[str](), list[str]()
+    for words in _directives_in(_read_script(script)):
+        try:
+            translated = list(translate(words, options))
+        except NoEquivalent as error:
+            notes.append(str(error))
+            continue
+        if all(each.partition("=")[0] in options for each in translated):
+            equivalents += translated
+        else:
+            notes.append(f"{shlex.join(words)} has no equivalent")
+    if not equivalents and not notes:
+        return None
+    if equivalents:
+        notes.insert(0, f"pass these options instead: {shlex.join(equivalents)}")
+    return "\n  ".join([f"warning: the {_DIRECTIVE} lines of {script} are ignored", *notes])
+
+
+def _directives_in(text: str) -> Iterator[list[str]]:
+    """Yield each option of the `#SBATCH` lines with its value."""
+    for line in text.splitlines():
+        if not line.startswith(_DIRECTIVE):
+            continue
+        try:
+            words = shlex.split(line.removeprefix(_DIRECTIVE), comments=True)
+        except ValueError:
+            words = line.split()[1:]
+        starts = [index for index, word in enumerate(words) if word.startswith("-") or not index]
+        for start, end in zip(starts, [*starts[1:], len(words)], strict=False):
+            name, *values = words[start:end]
+            # -e is --env on our command line, as in Docker.
+            yield (
+                [f"--error={name[2:] or ''.join(values)}"] if name[:2] == "-e" else [name, *values]
+            )
+
+
+def _script_of(command: list[str]) -> str:
+    """Return the program, or the script in a command such as `bash job.sh`."""
+    is_shell = len(command) > 1 and os.path.basename(command[0]) in _SHELLS
+    return command[is_shell]
+
+
+def _read_script(path: str) -> str:
+    """Return the beginning of a text file, or "" for anything else."""
+    try:
+        if not os.path.isfile(path):
+            return ""
+        with open(path, "rb") as file:
+            head = file.read(_HEAD_BYTES)
+    except OSError:
+        return ""
+    return "" if b"\0" in head else head.decode(errors="replace")

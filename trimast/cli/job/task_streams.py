@@ -1,0 +1,144 @@
+"""Connects this process to the standard streams of one attempt of a job.
+
+The connections go directly to the agent, so a failover of the masters does not interrupt them.
+"""
+
+import json
+import os
+import select
+from collections.abc import Callable
+from contextlib import closing, suppress
+from threading import Event, Lock, Thread
+from typing import Final
+from urllib.parse import quote
+
+from trimast.cli.errors import Failed
+from trimast.cli.job.task_input import TaskInput
+from trimast.cli.task.agent_http import AgentConnection, AgentUnreachable
+from trimast.cli.task.output import TaskOutput
+from trimast.model.ids import JOBS
+from trimast.net.http_peer import HttpPeer
+
+FIRST_PAUSE_S: Final = 0.02
+LONGEST_PAUSE_S: Final = 0.5
+
+
+class InputFailed(Exception):
+    """The task cannot get its complete input. The message gives the reason and the remedy."""
+
+
+class TaskStreams:
+    """Prints the output of a task as it is written, and forwards its input, in two threads."""
+
+    def __init__(self, agent: HttpPeer, task_id: str, *, shows_output: bool) -> None:
+        self.task_id = task_id
+        self._agent = agent
+        self._task_path = f"{quote(JOBS, safe='')}/{quote(task_id, safe='')}"
+        self._connection = AgentConnection(agent)
+        files = {1: "stdout", 2: "stderr"} if shows_output else {}
+        self._outputs = {
+            file: TaskOutput(self._connection, JOBS, task_id, name) for file, name in files.items()
+        }
+        self._input: TaskInput | None = None
+        self._copying = Lock()
+        self._stop = Event()
+        self._error: Exception | None = None
+
+    def start(self, task_input: TaskInput | None) -> None:
+        self._input = task_input
+        if self._outputs:
+            self._start_thread(self._follow)
+        if task_input is not None:
+            self._start_thread(self._forward)
+
+    def check(self) -> None:
+        """Raise the error that has stopped a thread, such as InputFailed or BrokenPipeError."""
+        if self._error is not None:
+            raise self._error
+
+    def stop(self) -> None:
+        """Tell the threads to exit, without waiting for them."""
+        self._stop.set()
+        if self._input is not None:
+            self._input.release()
+
+    def finish(self) -> str | None:
+        """Print the rest of the output. Return an error if the output is incomplete."""
+        self._stop.set()
+        try:
+            with self._copying, closing(self._connection):
+                if isinstance(self._error, OSError):
+                    raise self._error
+                while self._copy_once():
+                    pass
+        except AgentUnreachable as error:
+            return f"the output may be incomplete: {error}"
+        except Failed:
+            pass  # The task never had a sandbox.
+        finally:
+            self.stop()
+        if missed := sum(output.missed_bytes for output in self._outputs.values()):
+            return (
+                f"the output is incomplete: the agent deleted {missed} bytes before they were "
+                "read; write large results to a file, as with --output"
+            )
+        return None
+
+    def _start_thread(self, work: Callable[[AgentConnection], None]) -> None:
+        def run() -> None:
+            try:
+                with closing(AgentConnection(self._agent)) as connection:
+                    work(connection)
+            except Exception as error:  # `check` raises it in the main thread.
+                self._error = error
+
+        Thread(target=run, daemon=True).start()
+
+    def _follow(self, connection: AgentConnection) -> None:
+        version, pause_s = "", FIRST_PAUSE_S
+        # Most tasks that finish quickly do so within the first pause, and need no blocking query.
+        while not self._stop.wait(pause_s):
+            try:
+                response = connection.fetch(f"/sandbox/{self._task_path}/changes", seen=version)
+                self._catch_up()
+                version, pause_s = json.loads(response.body)["version"], 0
+            except Failed:  # The task has not started yet, or the agent is restarting.
+                pause_s = min(2 * pause_s or FIRST_PAUSE_S, LONGEST_PAUSE_S)
+
+    def _forward(self, connection: AgentConnection) -> None:
+        def wait_for_output() -> None:
+            """Keep a filter such as `cat` from writing faster than its output is read."""
+            with suppress(Failed):
+                self._catch_up()
+
+        assert self._input is not None
+        try:
+            self._input.forward(
+                connection, f"/stdin/{self._task_path}", self._stop, wait_for_output
+            )
+        except Failed as error:
+            raise InputFailed(error.message) from None
+
+    def _catch_up(self) -> None:
+        with self._copying:
+            while not self._stop.is_set() and self._copy_once():
+                pass
+
+    def _copy_once(self) -> bool:
+        """Print the next chunk of each stream. Return whether there was one."""
+        has_copied = False
+        for file, output in self._outputs.items():
+            if data := output.read():
+                _write_all(file, data)
+                has_copied = True
+        return has_copied
+
+
+def _write_all(file: int, data: bytes) -> None:
+    """Write without the buffers of `sys`, whose locks a daemon thread must not hold at exit."""
+    left = memoryview(data)
+    while left:
+        try:
+            left = left[os.write(file, left) :]
+        except BlockingIOError:  # Another process has made the shared file non-blocking.
+            select.select([], [file], [])
