@@ -23,6 +23,7 @@ from replication.transport.tls_channel import TlsFailure
 from replication.transport.wire import MalformedFrame, info_from_proto, info_to_proto, parse_frame
 from trimast.auth.local_users import LocalUsers
 from trimast.model.addresses import host_in
+from trimast.model.identity import IdentityKind
 from trimast.net.listener import open_listener
 
 if TYPE_CHECKING:
@@ -165,7 +166,8 @@ class Network:
         problem = self._validate_certificate(session)
         if problem is not None:
             refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=problem)
-            self._refuse(session, refusal, TlsFailure.WRONG_IDENTITY)
+            is_ours = self._reached_successor(session)
+            self._refuse(session, refusal, "not_a_member" if is_ours else TlsFailure.WRONG_IDENTITY)
         elif self._is_announcing(session):
             frame = pb.RaftFrame(announcement=info_to_proto(self._link_listener.info))
             session.send(frame.SerializeToString())
@@ -283,6 +285,15 @@ class Network:
         """Return whether this is a new master that has not been added yet, which is no error."""
         is_unknown = hello.replica_id not in self._contacts
         return is_unknown and info.address is not None and info.configuration == 0
+
+    def _reached_successor(self, session: Session) -> bool:
+        """Return whether another master of this cluster now has the address that was dialed."""
+        peer = session.peer_identity
+        return (
+            peer is not None
+            and (peer.cluster, peer.kind) == (self._config.cluster_id, IdentityKind.MASTER)
+            and session.dialed not in (None, peer.name)
+        )
 
     def _is_announcing(self, session: Session) -> bool:
         return session.dialed is not None and session.dialed < self._config.replica_id

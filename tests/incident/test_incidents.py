@@ -292,10 +292,14 @@ def test_three_of_five_masters_are_lost_for_good(site: Site) -> None:
         machine.run(guide.command("join -", TOKEN=token))
     assert names.isdisjoint(map(id_of, others))
 
+    site.alerts.check_quiet()
+
     # Against advice, a lost master is started with its old data. It does no harm.
     lost[0].power_on()
     lost[0].run(SETUP.command("start"), code=None)
+    site.alerts.wait_for("TrimastUnknownPeers")
     site.load.wait_for_progress()
+    lost[0].run(remedy("TrimastUnknownPeers").command("stop"))
     lost[0].power_off()
     site.settle(repeats_max=INSTANCES)
 

@@ -159,7 +159,7 @@ def test_a_wrong_client_certificate_is_reported_on_both_sides(
             "tls_unknown_authority", "self-signed", id="self-signed",
         ),
         pytest.param(
-            issued(master("c")), "tls_wrong_identity", "master/c, not for 'b'",
+            issued(master("c")), "not_a_member", "master/c, not for 'b'",
             id="other member",
         ),
         pytest.param(
