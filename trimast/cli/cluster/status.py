@@ -130,8 +130,9 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
     if summary is None:
         yield "Agents, jobs", "unknown until a master leads"
     else:
-        yield "Agents", _format_counts(summary.agents.states)
-        yield "Jobs", _format_jobs(summary.jobs)
+        outdated = "" if diagnosis.quorum else "when a master last led: "
+        yield "Agents", outdated + _format_counts(summary.agents.states)
+        yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)
     certificate = diagnosis.next_certificate
     if certificate is None:

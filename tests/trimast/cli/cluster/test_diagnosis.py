@@ -83,6 +83,11 @@ def test_a_healthy_cluster_fits_on_one_screen() -> None:
     assert document["agents"]["states"] == {"active": 3}
 
 
+def test_without_a_leader_agents_and_jobs_are_marked_as_outdated() -> None:
+    diagnosis = replace(diagnose(reports(), SUMMARY, 0), quorum=False)
+    assert "Agents        when a master last led: 3 active" in format_diagnosis(diagnosis, 0)
+
+
 def test_each_lost_master_lowers_the_failure_tolerance() -> None:
     down = "it is not connected to the leader"
     diagnosis = diagnose(reports(IDS[:3], m4=down, m5=down), SUMMARY, 0)
