@@ -1,7 +1,8 @@
 """A real Prometheus and Alertmanager, and a record of the alerts that reach the operator.
 
 All durations in the rules are divided by `SPEED`, but none is shorter than three scrapes.
-Trimast itself runs with its default settings.
+Trimast itself runs with its default settings. So on a machine that is too busy to restart a master
+in six seconds, planned restarts cause alerts.
 """
 
 import json

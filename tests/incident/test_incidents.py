@@ -225,7 +225,7 @@ def test_failing_work_is_reported(site: Site) -> None:
     site.alerts.wait_for("TrimastCronJobFails", name="report")
     _, advice = site.wait_for_problems("service api", "cron job report")
     logs = command_in(advice, "logs")
-    assert "no database" in "".join(site.laptop.run(f"{logs} 2>&1").out)
+    assert "no database" in site.laptop.run(f"{logs} 2>&1").out
     run = logs.split()[-1]
     assert "no database" in site.take_first_look("TrimastCronJobFails", NAME="report", RUN=run)
     site.laptop.run(remedy("TrimastServiceCrashLoops").command("cancel", NAME="api"))
@@ -308,9 +308,9 @@ def test_all_masters_and_their_disks_are_destroyed(site: Site) -> None:
     backup = f"{SHARED}/prod.backup"
     once = f"sh -c 'until [ -e {SHARED}/go ]; do sleep 1; done; echo ran >>{SHARED}/once'"
     site.laptop.run(f"trimast submit --name once --count 2 --max-parallel 1 -- {once}")
+    starts_before_backup = len(site.load.starts("batch"))
     site.laptop.run(BACK_UP.command("--out", FILE=backup))
     assert "intact" in site.laptop.run(BACK_UP.command("--check", **with_key(site, backup))).out
-    starts_in_backup = len(site.load.starts("batch"))
     (site.network.shared / "go").touch()
     site.laptop.run("trimast job wait once")
     site.laptop.run("trimast submit --name newer -- sleep 200000")
@@ -347,7 +347,7 @@ def test_all_masters_and_their_disks_are_destroyed(site: Site) -> None:
     assert any(map(runs_newer_task, site.agents))
 
     hold = section("backup-and-recovery", "The hold")
-    repeats_max = len(site.load.starts("batch")) - starts_in_backup + 2 * INSTANCES
+    repeats_max = len(site.load.starts("batch")) - starts_before_backup + INSTANCES
     site.laptop.run(hold.command("cancel", NAME="once"))
     site.laptop.run(hold.command("hold release"))
     wait_until(lambda: not any(map(runs_newer_task, site.agents)), "the newer task is killed")
@@ -372,10 +372,10 @@ def check_bad_backups_change_nothing(site: Site, machine: Machine, backup: str) 
     other.power_off()
     machine.read(f"head -c -100 {backup} >{truncated}")
     for key, file, error in (
-        (other_key, backup, "key"),
+        (other_key, backup, "key does not decrypt"),
         (site.recovery_key, truncated, "is damaged"),
-        (site.recovery_key, foreign, "staging"),
-        (other_key, foreign, "staging"),
+        (site.recovery_key, foreign, "another cluster"),
+        (other_key, foreign, "cluster staging, not of prod"),
     ):
         before = machine.read("find /var/lib")
         refusal = machine.run(RESTORE.command("init --restore", KEY=key, FILE=file), code=None)
