@@ -28,6 +28,7 @@ from master.api.job_requests import JobRequests, JobWaiters
 from master.api.job_routes import JobRoutes
 from master.api.job_service import JobService
 from master.api.master_routes import MasterRoutes
+from master.api.old_job_routes import JobRoutes as OldJobRoutes
 from master.api.openapi.operations import add_openapi_route
 from master.api.role_routes import RoleRoutes
 from master.api.router import Router, routes_of
@@ -273,12 +274,13 @@ async def run_master(config: MasterConfig) -> None:
         StatusRoutes(config, leader_check, health, addresses, certificates),
         AgentRoutes(),
         FrameworkRoutes(),
+        JobRoutes(waits),
         RoleRoutes(),
         TaskRoutes(),
     ]
     Router(leader_check, registry_log.state, operator_requests).mount(app, route_owners)
     add_openapi_route(app, [each for owner in route_owners for each in routes_of(type(owner))])
-    JobRoutes(leader_check, job_requests, waits).mount(app)
+    OldJobRoutes(leader_check, job_requests, waits).mount(app)
     supervision = Supervision(config.supervisor, own_id, config.local_dir)
     DrillRoutes(
         config.cluster,

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import structlog
@@ -63,7 +63,7 @@ class JobRequests:
         self._operator_requests = operator_requests
 
     async def submit(self, leader: ActiveLeader, description: str) -> JobName:
-        job = await read_input(len(description), _parse_job, description)
+        job = await read_input(len(description), parse_job, description)
         principal = current_principal()
         if job.role == DEFAULT_ROLE and principal.grant is not None:
             job = replace(job, role=principal.grant.default_role(principal.name))
@@ -182,7 +182,7 @@ class JobRequests:
             raise JobRefused(outcome.reason, outcome.detail)
 
 
-def _parse_job(description: str) -> JobInfo:
+def parse_job(description: str) -> JobInfo:
     """Parse and validate a job description, or raise JobRefused."""
     fields = parse_description(description)
     try:
@@ -243,27 +243,30 @@ def _check_round_trip(sent: TaskInfo, received: TaskInfo) -> None:
             raise ValueError(f"{each.name}: {before!r} would be read as {after!r}")
 
 
-WAIT_MAX_MS: Final = 10_000
-
-
 class JobWaiters:
     """The requests that wait for jobs to finish. Call `changed` after each job command."""
 
     def __init__(self, registry: RegistryState) -> None:
         self._registry = registry
-        self._waiting: dict[asyncio.Future[None], JobName] = {}
+        self._waiting: dict[asyncio.Future[None], set[JobName]] = {}
         self._is_due = False
 
-    async def wait_until_finished(self, name: JobName, wait_ms: int) -> None:
-        """Wait until the job has finished or is gone, for at most `wait_ms`."""
-        if wait_ms <= 0 or self._has_finished(name):
+    async def wait(self, names: Sequence[JobName], timeout_s: float, *, for_all: bool) -> None:
+        """Wait until all or any of the jobs have finished or are gone, or until the timeout."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + timeout_s
+        if not timeout_s or not (for_all or (names and all(map(self._is_open, names)))):
             return
-        finished = asyncio.get_running_loop().create_future()
-        self._waiting[finished] = name
-        try:
-            await asyncio.wait([finished], timeout=min(wait_ms, WAIT_MAX_MS) / 1000)
-        finally:
-            self._waiting.pop(finished, None)
+        groups = ({name} for name in filter(self._is_open, names)) if for_all else [set(names)]
+        for group in groups:
+            finished = loop.create_future()
+            self._waiting[finished] = group
+            try:
+                await asyncio.wait([finished], timeout=deadline_s - loop.time())
+            finally:
+                del self._waiting[finished]
+            if not finished.done():
+                return
 
     def changed(self) -> None:
         if self._waiting and not self._is_due:
@@ -272,10 +275,12 @@ class JobWaiters:
 
     def _wake(self) -> None:
         self._is_due = False
-        for finished, name in self._waiting.items():
-            if not finished.done() and self._has_finished(name):
+        ended = self._registry.jobs.finished.keys()
+        for finished, names in self._waiting.items():
+            # This iterates over the smaller collection, and at most 1,000 finished jobs are kept.
+            if not finished.done() and not ended.isdisjoint(names):
                 finished.set_result(None)
 
-    def _has_finished(self, name: JobName) -> bool:
+    def _is_open(self, name: JobName) -> bool:
         job = self._registry.jobs.records.get(name)
-        return job is None or job.ended_at_ms is not None
+        return job is not None and job.ended_at_ms is None

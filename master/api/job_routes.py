@@ -1,133 +1,361 @@
-"""The HTTP API for jobs and role settings. Followers redirect to the leader."""
+"""The routes for jobs and their instances."""
 
-import json
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
-from dataclasses import asdict
-from typing import Any
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import Annotated, Final, Literal
 
-from aiohttp import web
+import msgspec
+import structlog
+from msgspec.structs import replace
 
-from master.api.job_requests import (
-    DESCRIPTION_BYTES_MAX,
-    JobRefused,
-    JobRequests,
-    JobWaiters,
-    parse_description,
-)
-from master.api.router import redirect_to_leader
+from master.api.framework_routes import Explanation
+from master.api.job_requests import JobRefused, JobWaiters, parse_job
+from master.api.pages import ITEMS_MAX, Listing
+from master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
 from master.discovery.catalog import read_addresses
-from master.registry.jobs.submission import JobAction
-from master.server.grpc_status import http_status_of
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.server.operator_requests import LeadershipLost
-from master.views.job_rows import explanation, has_ended, job_details, job_rows, warnings_about
-from trimast.auth.identity_directory import MASTERS_HEADER
-from trimast.mesos.calls import read_body
-from trimast.model.framework import ROLE_SETTINGS
-from trimast.model.refusal import RefusalReason
-from trimast.net.http_server import json_error
+from master.registry.jobs.records import JobRecord, JobState, StopReason
+from master.registry.jobs.reports import StopInstances
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.views.job_rows import (
+    InstanceRow,
+    JobDetails,
+    JobRow,
+    explanation,
+    instance_row,
+    job_details,
+    job_row,
+    warnings_about,
+)
+from trimast.auth.principal import current_principal
+from trimast.model.access import Verb
+from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.ids import JobName
+from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
+from trimast.model.jobs.spec import JobSpec
+from trimast.model.refusal import Refused
+from trimast.process.event_loop import Slice, read_input, rest
 
-_Handler = Callable[[web.Request, ActiveLeader], Awaitable[Any]]
+log = structlog.get_logger()
+
+_Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX + TIME_CHARS)]
+_UNFINISHED: Final = (None, JobState.WAITING, JobState.RUNNING)
+
+
+@dataclass(frozen=True, slots=True)
+class Submission:
+    """An accepted job.
+
+    Attributes:
+        name: The name of the job.
+        is_changed: False if an identical job was already waiting or running.
+        warnings: Why no agent can ever run the job. It is empty if one can.
+    """
+
+    name: str
+    is_changed: bool
+    warnings: list[str]
+
+
+class JobActionRequest(Body, frozen=True):
+    """The details of an action.
+
+    Attributes:
+        reason: Why the job is held or cancelled. It is shown with the job.
+    """
+
+    reason: Annotated[str, msgspec.Meta(max_length=1_000)] = ""
+
+
+@dataclass(frozen=True, slots=True)
+class JobActionResult:
+    """The result of an action.
+
+    Attributes:
+        name: The name of the job, also if the request said `last`.
+        is_changed: False if there was nothing to do, as when a finished job is cancelled.
+    """
+
+    name: str
+    is_changed: bool
+
+
+class JobStatesRequest(Body, frozen=True):
+    """The jobs to look up.
+
+    Attributes:
+        names: The names of the jobs.
+        until: With `wait_ms`, whether to wait until any or until all of them have finished.
+    """
+
+    names: Annotated[list[_Name], msgspec.Meta(max_length=ITEMS_MAX)]
+    until: Literal["any", "all"] = "all"
+
+
+@dataclass(frozen=True, slots=True)
+class JobStates:
+    """The states of several jobs.
+
+    Attributes:
+        jobs: One item for each name, in the same order. It is null if there is no such job.
+    """
+
+    jobs: list[JobRow | None]
 
 
 class JobRoutes:
-    def __init__(self, leader_check: LeaderCheck, requests: JobRequests, waits: JobWaiters) -> None:
-        self._leader_check = leader_check
-        self._requests = requests
-        self._waits = waits
+    def __init__(self, waiters: JobWaiters) -> None:
+        self._waiters = waiters
 
-    def mount(self, app: web.Application) -> None:
-        app.router.add_get("/jobs", self._wrap(self._list))
-        app.router.add_post("/jobs", self._wrap(self._submit))
-        app.router.add_get("/jobs/{name}", self._wrap(self._show))
-        app.router.add_put("/jobs/{name}", self._wrap(self._control))
-        app.router.add_delete("/jobs/{name}", self._wrap(self._delete))
-        app.router.add_get("/jobs/{name}/explain", self._wrap(self._explain))
-        # GET /roles is the Mesos endpoint. Role names may contain slashes.
-        app.router.add_put("/roles/{name:.+}", self._wrap(self._set_role))
-        app.router.add_delete("/roles/{name:.+}", self._wrap(self._reset_role))
+    @route("GET", "/v1/jobs", Verb.VIEW)
+    async def list_jobs(
+        self,
+        call: Call,
+        *,
+        completed: bool = False,
+        name: _Name = "",
+        label: tuple[str, ...] = (),
+        state: JobState | None = None,
+        owner: str = "",
+    ) -> Listing[JobRow]:
+        """List jobs, in the order of their submission.
 
-    def _describe_masters(self) -> str:
-        masters = self._leader_check.directory.masters
-        return json.dumps({name: {"grpc": m.grpc, "http": m.http} for name, m in masters.items()})
+        Args:
+            completed: Include finished jobs.
+            name: Only jobs with this name, in which `*` stands for any text.
+            label: Only jobs with all these labels, each given as `KEY` or `KEY=VALUE`.
+            state: Only jobs in this state. The state of a finished job implies `completed`.
+            owner: Only the jobs of this user.
+        """
+        registry = call.registry
+        completed = completed or state not in _UNFINISHED
+        return Listing(
+            list(registry.jobs.records.values()),
+            key=lambda job: f"{job.index:016d}-{job.info.name}",
+            row=lambda job: job_row(registry, job),
+            matches=lambda job: (
+                (completed or job.ended_at_ms is None)
+                and owner in ("", job.owner)
+                and (state is None or state is registry.jobs.state_of(job))
+                and (not name or fnmatchcase(job.info.name, name))
+                and has_labels(job.info.template.labels, label)
+            ),
+        )
 
-    def _wrap(self, handler: _Handler) -> Callable[[web.Request], Awaitable[web.Response]]:
-        async def handle(request: web.Request) -> web.Response:
-            await self._wait(request)
-            leader = self._leader_check.leadership.leader
-            if leader is None:
-                return redirect_to_leader(self._leader_check, request)
-            if request.method == "GET" and not await self._leader_check.is_confirmed():
-                return redirect_to_leader(self._leader_check, request)
-            try:
-                result = await handler(request, leader)
-                return web.json_response(result, headers={MASTERS_HEADER: self._describe_masters()})
-            except JobRefused as refused:
-                return json_error(http_status_of(refused.reason), str(refused))
-            except LeadershipLost as lost:
-                return json_error(503, str(lost))
+    @route("POST", "/v1/jobs", Verb.RUN)
+    async def submit_job(
+        self,
+        call: Call,
+        body: Annotated[str, JobSpec],
+        *,
+        request_id: Annotated[str, msgspec.Meta(max_length=64)] = "",
+    ) -> Submission:
+        """Submit a job, or update the job of that name.
 
-        return handle
+        The same job never runs twice under one name. The name of a finished job is refused with
+        409 until that job is forgotten, unless the request only adds instances to it.
 
-    async def _wait(self, request: web.Request) -> None:
-        """Delay `GET /jobs/NAME?wait_ms=500` until the job has finished or the time has passed."""
-        wait_ms, leader = request.query.get("wait_ms", ""), self._leader_check.leadership.leader
-        if wait_ms.isdecimal() and leader is not None:
-            with suppress(JobRefused):
-                job = self._requests.find(leader, request.match_info["name"])
-                await self._waits.wait_until_finished(job.info.name, int(wait_ms))
+        Args:
+            request_id: A random string. If the response is lost, repeat the request with the same
+                id: it then succeeds without effect, even if the job has finished meanwhile.
+        """
+        try:
+            job = await read_input(len(body), parse_job, body)
+        except JobRefused as refused:
+            raise ApiError.from_refusal(refused.reason, str(refused)) from None
+        principal = current_principal()
+        if job.role == DEFAULT_ROLE and principal.grant is not None:
+            job = replace(job, role=principal.grant.default_role(principal.name))
+        state = call.leader.state
+        response = await call.commit(SubmitJob(job, request_id))
+        log.info("job_submitted", job=job.name, instances=job.count)
+        is_changed = not isinstance(response.outcome, Refused)
+        return Submission(job.name, is_changed, warnings_about(state, job.name))
 
-    async def _list(self, request: web.Request, leader: ActiveLeader) -> Any:
-        completed = request.query.get("completed", "") in {"1", "true"}
-        rows = job_rows(leader.state.registry, completed=completed)
-        return {"jobs": [asdict(row) for row in rows]}
+    @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
+    async def get_job_states(
+        self,
+        call: Call,
+        body: JobStatesRequest,
+        *,
+        wait_ms: Annotated[int, msgspec.Meta(ge=0, le=WAIT_MAX_MS)] = 0,
+    ) -> JobStates:
+        """Return the states of many jobs, optionally after waiting for them to finish.
 
-    async def _submit(self, request: web.Request, leader: ActiveLeader) -> Any:
-        name = await self._requests.submit(leader, await _read_description(request))
-        return {
-            "name": name,
-            "has_ended": has_ended(leader.state, name),
-            "warnings": warnings_about(leader.state, name),
-        }
+        Args:
+            wait_ms: How long to wait for `until`. An unknown job counts as finished.
+        """
+        last = _newest_own(call) if LAST in body.names else LAST
+        names = [JobName(last if name == LAST else name) for name in body.names]
+        await self._waiters.wait(names, wait_ms / 1000, for_all=body.until == "all")
+        rows, part = list[JobRow | None](), Slice()
+        for name in names:
+            job = call.registry.jobs.find(name)
+            rows.append(None if job is None else job_row(call.registry, job))
+            if part.is_over:
+                await rest()
+                part = Slice()
+        return JobStates(rows)
 
-    async def _show(self, request: web.Request, leader: ActiveLeader) -> Any:
-        job = self._requests.find(leader, request.match_info["name"])
-        registry = leader.state.registry
-        addresses = await read_addresses(registry, job.info.name)
-        return asdict(job_details(registry, job, addresses=addresses))
+    @route("GET", "/v1/jobs/{name}", Verb.VIEW)
+    async def show_job(self, call: Call, name: str, *, instance: Count | None = None) -> JobDetails:
+        """Show a job with its unfinished instances and its latest results.
 
-    async def _control(self, request: web.Request, leader: ActiveLeader) -> Any:
-        """Perform the action that the query names, as in `PUT /jobs/NAME?order=hold`."""
-        job = self._requests.find(leader, request.match_info["name"])
-        action, reason = request.query.get("order", ""), request.query.get("why", "")
-        await self._requests.control(leader, job.info.name, action, reason)
-        return {}
+        Args:
+            name: The name of the job, or `last` for the caller's newest job.
+            instance: Leave out all instances but the one with this number.
+        """
+        name = _find(call, name).info.name
+        addresses = await read_addresses(call.registry, name)
+        job = _find(call, name)
+        number = None if instance is None else _parse_number(job, str(instance))
+        return job_details(call.registry, job, number, addresses)
 
-    async def _delete(self, request: web.Request, leader: ActiveLeader) -> Any:
-        """Cancel a job, or forget it if it has finished."""
-        job = self._requests.find(leader, request.match_info["name"])
-        action = JobAction.CANCEL if job.ended_at_ms is None else JobAction.FORGET
-        await self._requests.control(leader, job.info.name, action, "")
-        return {"order": action.value}
+    @route("GET", "/v1/jobs/{name}/explanation", Verb.VIEW)
+    async def explain_job(self, call: Call, name: str) -> Explanation:
+        """Explain why a job is waiting.
 
-    async def _explain(self, request: web.Request, leader: ActiveLeader) -> Any:
-        job = self._requests.find(leader, request.match_info["name"])
-        return {"lines": explanation(leader.state, job)}
+        Args:
+            name: The name of the job, or `last`.
+        """
+        return Explanation(explanation(call.leader.state, _find(call, name)))
 
-    async def _set_role(self, request: web.Request, leader: ActiveLeader) -> Any:
-        settings = parse_description(await _read_description(request))
-        await self._requests.set_role(leader, request.match_info["name"], settings)
-        return {}
+    @route("POST", "/v1/jobs/{name}/cancel", Verb.CONTROL)
+    async def cancel_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
+        """Stop all instances of a job.
 
-    async def _reset_role(self, request: web.Request, leader: ActiveLeader) -> Any:
-        await self._requests.set_role(leader, request.match_info["name"], ROLE_SETTINGS)
-        return {}
+        Args:
+            name: The name of the job, or `last`.
+        """
+        return await _control(call, name, JobAction.CANCEL, body)
+
+    @route("POST", "/v1/jobs/{name}/hold", Verb.CONTROL)
+    async def hold_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
+        """Stop starting instances of a job. Running instances continue.
+
+        Args:
+            name: The name of the job, or `last`.
+        """
+        return await _control(call, name, JobAction.HOLD, body)
+
+    @route("POST", "/v1/jobs/{name}/release", Verb.CONTROL)
+    async def release_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
+        """Resume starting the instances of a held job.
+
+        Args:
+            name: The name of the job, or `last`.
+        """
+        return await _control(call, name, JobAction.RELEASE, body)
+
+    @route("POST", "/v1/jobs/{name}/retry", Verb.CONTROL)
+    async def retry_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
+        """Start the failed and cancelled instances of a job again.
+
+        Args:
+            name: The name of the job, or `last`.
+        """
+        return await _control(call, name, JobAction.RETRY, body)
+
+    @route("POST", "/v1/jobs/{name}/restart", Verb.CONTROL)
+    async def restart_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
+        """Restart the running instances of a job. A service gets a rolling restart.
+
+        Args:
+            name: The name of the job, or `last`.
+        """
+        return await _control(call, name, JobAction.RESTART, body)
+
+    @route("POST", "/v1/jobs/{name}/forget", Verb.CONTROL)
+    async def forget_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
+        """Remove a finished job, so that its name can be used again.
+
+        Args:
+            name: The name of the job, or `last`.
+        """
+        return await _control(call, name, JobAction.FORGET, body)
+
+    @route("GET", "/v1/jobs/{name}/instances/{number}", Verb.VIEW)
+    async def show_instance(self, call: Call, name: str, number: str) -> InstanceRow:
+        """Show the state of one instance.
+
+        Args:
+            name: The name of the job, or `last`.
+            number: The number of the instance, from 0.
+        """
+        job = _find(call, name)
+        return instance_row(call.registry, job, _parse_number(job, number))
+
+    @route("POST", "/v1/jobs/{name}/instances/{number}/cancel", Verb.CONTROL)
+    async def cancel_instance(self, call: Call, name: str, number: str) -> JobActionResult:
+        """Stop one instance, or keep it from starting. The other instances continue.
+
+        Args:
+            name: The name of the job, or `last`.
+            number: The number of the instance, from 0.
+        """
+        job = _find(call, name)
+        name, index = job.info.name, _parse_number(job, number)
+        if job.info.is_service or job.info.is_gang or job.schedule is not None:
+            raise ApiError(
+                409,
+                "a service, gang or cron job cannot continue without one of its instances; "
+                f"cancel all of it (trimast cancel {name}), or restart the instance elsewhere "
+                f"(trimast job move {name}.{index})",
+            )
+        if instance_row(call.registry, job, index).state in ("done", "failed", "cancelled"):
+            return JobActionResult(name, is_changed=False)
+        await call.commit(StopInstances(name, (index,), StopReason.WITHDRAWN))
+        return JobActionResult(name, is_changed=True)
+
+    @route("POST", "/v1/jobs/{name}/instances/{number}/move", Verb.CONTROL)
+    async def move_instance(self, call: Call, name: str, number: str) -> JobActionResult:
+        """Restart a running instance on another agent.
+
+        Args:
+            name: The name of the job, or `last`.
+            number: The number of the instance, from 0.
+        """
+        job = _find(call, name)
+        name, index = job.info.name, _parse_number(job, number)
+        instance = call.registry.jobs.instance(name, index)
+        await call.commit(StopInstances(name, (index,), StopReason.MOVED))
+        return JobActionResult(name, instance is not None and instance.is_running)
 
 
-async def _read_description(request: web.Request) -> str:
-    body = await read_body(request)
-    if len(body) > DESCRIPTION_BYTES_MAX:
-        raise JobRefused(RefusalReason.INVALID, "the description is too large")
-    return body.decode("utf-8", "replace")
+async def _control(
+    call: Call, name: str, action: JobAction, body: JobActionRequest
+) -> JobActionResult:
+    job = _find(call, name)
+    name = job.info.name
+    if action in (JobAction.RESTART, JobAction.HOLD) and job.ended_at_ms is not None:
+        raise ApiError(409, f"cannot {action} {name}: it has finished; see: trimast job retry")
+    if name not in call.registry.jobs.records:
+        if action is JobAction.RETRY:
+            raise ApiError(409, f"only the result of {name} is still known; submit it again")
+        return JobActionResult(name, is_changed=False)
+    response = await call.commit(ControlJob(name, action, body.reason))
+    log.info("job_action_requested", job=name, action=action, reason=body.reason)
+    return JobActionResult(name, not isinstance(response.outcome, Refused))
+
+
+def _find(call: Call, name: str) -> JobRecord:
+    job = call.registry.jobs.find(JobName(_newest_own(call) if name == LAST else name))
+    if job is not None:
+        return job
+    if name == LAST:
+        raise ApiError(404, f"`{LAST}` is your newest job, but you have none; see: trimast jobs")
+    raise ApiError(404, f"there is no job {name:.250}; see: trimast jobs --completed")
+
+
+def _newest_own(call: Call) -> str:
+    """Return the name of the caller's newest job that is not a run of a cron job, or `last`."""
+    user, jobs = current_principal().by, call.registry.jobs
+    own = (name for name, job in reversed(jobs.records.items()) if job.owner == user)
+    return next((name for name in own if not jobs.records[name].is_run), LAST)
+
+
+def _parse_number(job: JobRecord, text: str) -> int:
+    count = max(job.info.count, job.next)
+    if not (text.isascii() and text.isdecimal() and len(text) < 20 and int(text) < count):
+        known = "its only instance is 0" if count == 1 else f"its instances are 0 to {count - 1}"
+        raise ApiError(404, f"{job.info.name} has no instance {text:.20}; {known}")
+    return int(text)

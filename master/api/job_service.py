@@ -52,7 +52,7 @@ class JobService(jobs_pb2_grpc.JobsServicer):
     ) -> jobs_pb2.ShowJobReply:
         if request.wait_ms:
             job = await self._find(await self._leader(context), request.name, context)
-            await self._waits.wait_until_finished(job.info.name, request.wait_ms)
+            await self._waits.wait([job.info.name], request.wait_ms / 1000, for_all=True)
         leader = await self._confirmed_leader(context)
         job = await self._find(leader, request.name, context)
         number = request.number if request.HasField("number") else None

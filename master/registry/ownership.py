@@ -10,6 +10,7 @@ from typing import Final
 from master.registry.command import Command
 from master.registry.frameworks import RemoveFramework
 from master.registry.jobs.command import validate_start
+from master.registry.jobs.records import StopReason
 from master.registry.jobs.reports import StopInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from master.registry.state import RegistryState
@@ -59,7 +60,9 @@ def validate_access(
 
 def _starts_tasks(command: ControlJob | StopInstances) -> bool:
     """Return whether the command starts or restarts instances."""
-    return isinstance(command, StopInstances) or command.action in _STARTING
+    if isinstance(command, StopInstances):
+        return command.reason is not StopReason.WITHDRAWN
+    return command.action in _STARTING
 
 
 def owner_of_task(state: RegistryState, framework_id: FrameworkId, task_id: TaskId) -> str:

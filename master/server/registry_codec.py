@@ -107,14 +107,17 @@ class _StoredJob(Value):
     record: JobRecord
     failed: bytes
     again: bytes
+    withdrawn: bytes
 
     @classmethod
     def from_record(cls, job: JobRecord) -> "_StoredJob":
-        return cls(replace(job, failed=0, again=0), _to_bytes(job.failed), _to_bytes(job.again))
+        bit_sets = map(_to_bytes, (job.failed, job.again, job.withdrawn))
+        return cls(replace(job, failed=0, again=0, withdrawn=0), *bit_sets)
 
     def to_record(self) -> JobRecord:
-        failed, again = (int.from_bytes(bits, "little") for bits in (self.failed, self.again))
-        return replace(self.record, failed=failed, again=again)
+        stored = (self.failed, self.again, self.withdrawn)
+        failed, again, withdrawn = (int.from_bytes(bits, "little") for bits in stored)
+        return replace(self.record, failed=failed, again=again, withdrawn=withdrawn)
 
 
 def _to_bytes(bits: int) -> bytes:

@@ -40,10 +40,24 @@ class JobRow:
     """One job in a listing.
 
     Attributes:
+        name: The name of the job.
+        state: waiting, running, done, failed or cancelled.
+        count: The number of instances.
         running: The number of running instances, excluding unreachable ones.
         unreachable: The number of instances on unreachable agents. They may still be running.
-        waiting: The number of instances that have no result and are not running.
-        why: The reason for a hold, a cancellation or repeated failures, or a cron job's schedule.
+        waiting: The number of instances that are still to start.
+        done: The number of instances that have succeeded.
+        failed: The number of instances that have failed.
+        cancelled: The number of instances that were cancelled before they had a result.
+        priority: Jobs with a higher priority are scheduled first.
+        role: The role whose share of the cluster the job uses.
+        reason: Why the job is held, cancelled or failing, or when a cron job runs.
+        index: A unique number that increases with each job. Names can be reused.
+        owner: The user who submitted the job, or "".
+        submitted_at_ms: The submission time, in milliseconds since the Unix epoch.
+        ended_at_ms: The time at which the job finished, or null.
+        is_service: Whether the instances are restarted whenever they exit.
+        version: Increases with each change to what the instances run.
         outdated: The number of instances that run another version.
         is_held: Whether the job starts no instances until it is released.
     """
@@ -56,9 +70,10 @@ class JobRow:
     waiting: int
     done: int
     failed: int
+    cancelled: int
     priority: int
     role: str
-    why: str
+    reason: str
     index: int
     owner: str
     submitted_at_ms: int
@@ -74,6 +89,13 @@ class InstanceRow:
     """One instance of a job.
 
     Attributes:
+        number: The number of the instance, from 0.
+        task_id: The id of the latest attempt, or "" if it is not known.
+        state: waiting, staging, starting, running, unhealthy, stopping, unreachable, done, failed
+            or cancelled.
+        agent_id: The agent that runs the instance, or "".
+        message: The message of the latest status update.
+        ports: The assigned ports, as in the environment variables PORT, PORT1 and so on.
         exit_code: The exit code, once the instance has exited.
         agent_http: The agent's `host:port`, or "" if it has no HTTP server.
         gpus: The numbers of the instance's GPUs.
@@ -102,18 +124,21 @@ def job_rows(registry: RegistryState, *, completed: bool) -> Iterator[JobRow]:
 def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
     jobs, info = registry.jobs, job.info
     unreachable = registry.number_unreachable(info.name)
+    idle = job.unstarted + jobs.number_idle(info.name)
+    waiting = 0 if job.cancelled else idle
     return JobRow(
         name=info.name,
         state=jobs.state_of(job).value,
         count=info.count,
         running=jobs.number_running(info.name) - unreachable,
         unreachable=unreachable,
-        waiting=job.unstarted + jobs.number_idle(info.name),
+        waiting=waiting,
         done=job.done,
         failed=job.number_failed,
+        cancelled=idle - waiting + job.withdrawn.bit_count(),
         priority=info.priority,
         role=info.role,
-        why=_describe_state(registry, job),
+        reason=_describe_state(registry, job),
         index=job.index,
         owner=job.owner,
         submitted_at_ms=job.submitted_at_ms,
@@ -151,8 +176,23 @@ def open_instances(
         return [_open_row(registry, job, number, found[number]) for number in lowest]
     if only in found:
         return [_open_row(registry, job, only, found[only])]
-    is_new = bool(job.unstarted) and job.next <= only < job.info.count and not job.cancelled
+    is_new = bool(job.unstarted) and job.is_unstarted(only) and not job.cancelled
     return [InstanceRow(only, TaskId(""), "waiting", AgentId(""))] if is_new else []
+
+
+def instance_row(registry: RegistryState, job: JobRecord, number: int) -> InstanceRow:
+    """Return any one instance. Of all but the latest results, only the state is known."""
+    details = job_details(registry, job, number)
+    if details.instances:
+        return details.instances[0]
+    if job.failed >> number & 1:
+        state, rows = "failed", details.failures
+    elif number >= job.next or (job.again | job.withdrawn) >> number & 1:
+        state, rows = "waiting" if job.schedule and not job.cancelled else "cancelled", []
+    else:
+        state, rows = "done", details.successes
+    exit_code = 0 if state == "done" else None
+    return rows[-1] if rows else InstanceRow(number, TaskId(""), state, AgentId(""), "", exit_code)
 
 
 def failed_instances(registry: RegistryState, job: JobRecord) -> list[InstanceRow]:
@@ -187,13 +227,25 @@ def successful_instances(registry: RegistryState, job: JobRecord) -> list[Instan
 
 @dataclass(frozen=True, slots=True)
 class JobDetails:
-    """A job with its unfinished instances, its latest results and its addresses."""
+    """A job with its unfinished instances, its latest results and its addresses.
+
+    Attributes:
+        job: The job, as in the list of jobs.
+        instances: The unfinished instances with the lowest numbers, at most 100.
+        failures: The most recent failures, oldest first.
+        successes: The most recent successes, oldest first.
+        addresses: The `host:port` of each running, healthy instance.
+        labels: The labels of the job.
+        request_id: The `request_id` of the latest submission that took effect, or "".
+    """
 
     job: JobRow
     instances: list[InstanceRow]
     failures: list[InstanceRow]
     successes: list[InstanceRow]
     addresses: list[str]
+    labels: dict[str, str]
+    request_id: str
 
 
 def job_details(
@@ -215,6 +267,8 @@ def job_details(
         [row for row in failures if only in (None, row.number)],
         [row for row in successes if only in (None, row.number)],
         [each.first for each in addresses if only in (None, each.number)],
+        dict(job.info.template.labels),
+        job.request_id,
     )
 
 

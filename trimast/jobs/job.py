@@ -79,7 +79,7 @@ class Job:
         if shown.job.state != "done":
             failures = [f"{row.task_id}: {row.message}" for row in shown.failures[-3:]]
             remedies = {find_remedy(row.message, row.exit_code) for row in shown.failures}
-            reason = "; ".join(filter(None, (shown.job.why, *failures, *remedies)))
+            reason = "; ".join(filter(None, (shown.job.reason, *failures, *remedies)))
             raise JobFailed(f"{shown.job.name} {shown.job.state}: {reason}")
 
     @property

@@ -1,4 +1,4 @@
-"""The JSON schema of the body of `POST /jobs`, derived from `JobSpec`."""
+"""The JSON schema of the body of `POST /v1/jobs`, derived from `JobSpec`."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -8,6 +8,9 @@ import msgspec
 from master.api.openapi.schemas import Schema
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.specs import Spec, fields_of
+
+_NULL: Final = {"type": "null"}
+_ANNOTATIONS: Final = ("description", "default", "examples")
 
 
 def _build_schemas() -> Mapping[str, Schema]:
@@ -23,6 +26,7 @@ def _build_schemas() -> Mapping[str, Schema]:
         "description": fields_of(JobSpec)["name"].description,
         **schemas["JobSpec"]["properties"]["name"].pop("anyOf")[0],
     }
+    schemas["JobSpec"]["properties"]["name"].pop("default", None)
     return schemas
 
 
@@ -31,10 +35,18 @@ def _add_details(spec: type[Spec], properties: Mapping[str, dict[str, Any]]) -> 
         schema = properties[name]
         if field.doc.unit:
             schema["description"] += f" Unit: {field.doc.unit}."
+        if field.default is not msgspec.NODEFAULT and _NULL not in schema.get("anyOf", ()):
+            _allow_null(schema)
         # A generated client would send this default even where a different one applies.
         if field.doc.default_with or field.doc.unset:
             del schema["default"]
             schema["description"] += f" Default: {field.describe_default()}."
+
+
+def _allow_null(schema: dict[str, Any]) -> None:
+    """Describe that `load_spec` takes null for an absent field."""
+    rules = {key: schema.pop(key) for key in list(schema) if key not in _ANNOTATIONS}
+    schema["anyOf"] = [*(rules["anyOf"] if rules.keys() == {"anyOf"} else [rules]), _NULL]
 
 
 JOB_SCHEMAS: Final = _build_schemas()

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from master.api.openapi.job_description import JOB_SCHEMAS
 from master.api.openapi.responses import SCHEMAS
 from master.api.openapi.routes import ApiDescription
 from master.api.openapi.schemas import (
@@ -18,7 +19,6 @@ from master.api.openapi.schemas import (
     string,
 )
 from master.api.router import Route
-from master.registry.jobs.submission import JobAction
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.drill import DRILL_PATH, FREEZE_MAX_S, FREEZE_MIN_S
 from trimast.model.identity import IdentityKind
@@ -101,63 +101,10 @@ def _path(name: str, description: str) -> Mapping[str, Any]:
     return {"name": name, "in": "path", "required": True, "schema": string(description)}
 
 
-_NAME: Final = _path("name", "Name of the job, or `last` for the most recent job.")
+_NAME: Final = _path("name", "Name of the job.")
 _SIGNING: Final = string("A certificate signing request in PEM format.")
 
 JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
-    "/jobs": {
-        "get": _leader_operation(
-            "listJobs",
-            "List jobs.",
-            reference("Jobs"),
-            parameters=(_query("completed", string("`1` or `true` includes finished jobs.")),),
-        ),
-        "post": _leader_operation(
-            "submitJob",
-            "Submit or update a job. The request is idempotent: the same job does not run twice.",
-            reference("Submitted"),
-            400,
-            409,
-            body=reference("JobSpec"),
-        ),
-    },
-    "/jobs/{name}": {
-        "get": _leader_operation(
-            "showJob",
-            "Show a job with its instances.",
-            reference("JobDetails"),
-            404,
-            parameters=(
-                _NAME,
-                _query(
-                    "wait_ms",
-                    string("Wait at most this long for the job to finish before responding."),
-                ),
-            ),
-        ),
-        "put": _leader_operation(
-            "orderJob",
-            "Hold, release, cancel, retry, restart or forget a job.",
-            closed_object({}),
-            400,
-            404,
-            parameters=(
-                _NAME,
-                _query("order", choice("", [order.value for order in JobAction]), required=True),
-                _query("why", string("A reason, which is shown with the job.")),
-            ),
-        ),
-        "delete": _leader_operation(
-            "deleteJob",
-            "Cancel a job, or forget a finished job.",
-            closed_object(
-                {"order": choice("", [JobAction.CANCEL.value, JobAction.FORGET.value])}, "order"
-            ),
-            400,
-            404,
-            parameters=(_NAME,),
-        ),
-    },
     "/jobs/{name}/addresses": {
         "get": _operation(
             "listAddresses",
@@ -170,15 +117,6 @@ JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
                     "wait", string("Wait at most a minute for `version` to differ from this value.")
                 ),
             ),
-        )
-    },
-    "/jobs/{name}/explain": {
-        "get": _leader_operation(
-            "explainJob",
-            "Explain why a job is waiting.",
-            reference("Explanation"),
-            404,
-            parameters=(_NAME,),
         )
     },
 }
@@ -421,7 +359,7 @@ def description(routes: Iterable[Route] = ()) -> Mapping[str, Any]:
         "openapi": "3.1.0",
         "info": {"title": "Trimast", "version": VERSION, "description": ABOUT},
         "paths": {**PATHS, **derived.paths},
-        "components": {"schemas": {**SCHEMAS, **derived.schemas}},
+        "components": {"schemas": {**SCHEMAS, **derived.schemas, **JOB_SCHEMAS}},
     }
 
 

@@ -3,72 +3,19 @@
 from collections.abc import Mapping
 from typing import Final
 
-from master.api.openapi.job_description import JOB_SCHEMAS
 from master.api.openapi.schemas import (
     Schema,
     boolean,
     closed_object,
     integer,
-    reference,
     response_object,
     row,
     string,
     string_array,
 )
-from master.views.job_rows import InstanceRow, JobDetails, JobRow
 from master.views.restore_hold import HoldRow
 
 ERROR: Final = response_object(error=string("The problem and its remedy."))
-JOB_ROW: Final = row(
-    JobRow,
-    {
-        "name": "Name of the job.",
-        "state": "waiting, running, done, failed or cancelled.",
-        "count": "Number of instances.",
-        "running": "Number of running instances.",
-        "unreachable": "Number of instances on unreachable agents. They may still be running.",
-        "waiting": "Number of instances that have no result and are not running.",
-        "done": "Number of instances that have succeeded.",
-        "failed": "Number of instances that have failed.",
-        "priority": "Jobs with a higher priority are scheduled first.",
-        "role": "The role whose share of the cluster the job uses.",
-        "why": "Why the job is held, cancelled or failing, or when a cron job runs.",
-        "submitted_at_ms": "Submission time, in milliseconds since the Unix epoch.",
-        "ended_at_ms": "Finish time, in milliseconds since the Unix epoch; null if unfinished.",
-        "is_service": "Whether the instances are restarted whenever they exit.",
-        "version": "Increases with each change to what the instances run.",
-        "index": "A unique number that increases with each job. Names can be reused.",
-        "owner": "The user who submitted the job, or an empty string.",
-        "outdated": "Number of instances that run an earlier version.",
-        "is_held": "Whether the job starts no instances until it is released.",
-    },
-)
-INSTANCE_ROW: Final = row(
-    InstanceRow,
-    {
-        "number": "Instance number, starting at 0.",
-        "task_id": "Task id of the latest attempt.",
-        "state": "waiting, staging, starting, running, unhealthy, stopping, unreachable, failed or "
-        "done.",
-        "agent_id": "The agent that runs the instance, or an empty string.",
-        "message": "Message of the latest status update.",
-        "exit_code": "Exit code of a finished instance.",
-        "agent_http": "`host:port` of the agent, or an empty string if it has no HTTP server.",
-        "ports": "Assigned ports, as in the environment variables PORT, PORT1, …",
-        "gpus": "Indexes of the assigned GPUs, such as 0,2.",
-        "restart_reason": "Why the previous attempt terminated, or an empty string.",
-    },
-)
-JOB_DETAILS: Final = row(
-    JobDetails,
-    {
-        "job": "The job, as in the list of jobs.",
-        "instances": "The lowest-numbered instances that have no result yet.",
-        "failures": "The most recent failures, oldest first.",
-        "successes": "The most recent successes, oldest first.",
-        "addresses": "`host:port` of each running, healthy instance.",
-    },
-)
 ADDRESSES: Final = response_object(
     version=string("Changes whenever the addresses change."),
     addresses={
@@ -179,22 +126,8 @@ HOLD: Final = response_object(
 
 SCHEMAS: Final[Mapping[str, Schema]] = {
     "Hold": HOLD,
-    **JOB_SCHEMAS,
     "Error": ERROR,
-    "JobRow": JOB_ROW,
-    "InstanceRow": INSTANCE_ROW,
-    "JobDetails": JOB_DETAILS,
     "Addresses": ADDRESSES,
-    "Jobs": response_object(jobs={"type": "array", "items": reference("JobRow")}),
-    "Submitted": response_object(
-        name=string("Name of the job."),
-        has_ended=boolean(
-            "Whether the job was already submitted and has finished. It does not run again."
-        ),
-        warnings=string_array(
-            "Reasons why no agent can ever run the job. Empty if an agent could."
-        ),
-    ),
     "Explanation": response_object(lines=string_array("A human-readable explanation.")),
     "Roles": response_object(roles={"type": "array", "items": ROLE}),
     "RoleSettings": ROLE_SETTINGS,

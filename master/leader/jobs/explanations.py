@@ -68,7 +68,7 @@ def explain(
         holder_of: Describes the largest user of a resource on an agent, or returns "".
     """
     name, info = job.info.name, job.info
-    waiting = job.unstarted + retrying
+    waiting = 0 if job.cancelled else job.unstarted + retrying
     ports = f" and {pluralize(info.ports, 'port')}" if info.ports else ""
     away = f"{queue.unreachable} unreachable, " if queue.unreachable else ""
     yield (

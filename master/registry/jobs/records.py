@@ -36,6 +36,8 @@ class StopReason(StrEnum):
     """The attempt makes room for a job with a higher priority."""
     RESTARTED = "restarted"
     CANCELLED = "cancelled"
+    WITHDRAWN = "withdrawn"
+    """A user cancelled this instance alone, so it does not restart."""
     UPDATED = "updated"
     """The instance restarts with the new version of the job."""
     GANG = "gang"
@@ -130,8 +132,8 @@ class StableVersion(Value):
 class JobRecord(Value):
     """A job and its progress.
 
-    Instances below `next` are open, done, failed, or to be started `again`. A job array with a
-    million waiting instances therefore needs no more memory than a single instance.
+    Instances below `next` are open, done, failed, withdrawn, or to be started `again`. A job array
+    with a million waiting instances therefore needs no more memory than a single instance.
 
     Attributes:
         index: The log index of the submission.
@@ -161,6 +163,8 @@ class JobRecord(Value):
         met: Dependencies that succeeded and have since been removed.
         is_run: Whether a cron job submitted this job.
         is_enrolled: Whether the registry stores the owner's permissions; see `Entry`.
+        withdrawn: A bit set of the instances that were cancelled singly and are not open.
+        request_id: That of the latest `SubmitJob` that took effect.
     """
 
     info: JobInfo
@@ -189,6 +193,8 @@ class JobRecord(Value):
     met: tuple[JobName, ...] = ()
     is_run: bool = False
     is_enrolled: bool = False
+    withdrawn: int = 0
+    request_id: str = ""
 
     @property
     def result(self) -> "JobRecord":
@@ -221,7 +227,19 @@ class JobRecord(Value):
             lowest = again & -again
             again ^= lowest
             yield lowest.bit_length() - 1
-        yield from range(self.next, self.info.count)
+        new = range(self.next, self.info.count)
+        yield from (n for n in new if not self.withdrawn >> n & 1) if self.withdrawn else new
+
+    @property
+    def first_new(self) -> int:
+        """The lowest number that has neither been started nor withdrawn."""
+        later = self.withdrawn >> self.next
+        return self.next + (~later & (later + 1)).bit_length() - 1
+
+    @property
+    def number_skipped(self) -> int:
+        """How many instances from `next` on are withdrawn."""
+        return (self.withdrawn >> self.next).bit_count()
 
     @property
     def has_surplus(self) -> bool:
@@ -238,12 +256,23 @@ class JobRecord(Value):
         """Return the job with this instance marked as closed without a result."""
         return replace(self, again=self.again | 1 << number)
 
+    def withdrawing(self, number: int) -> "JobRecord":
+        """Return the job with this instance, which has no result and is not open, withdrawn."""
+        bit = 1 << number
+        return replace(self, again=self.again & ~bit, withdrawn=self.withdrawn | bit)
+
+    def is_unstarted(self, number: int) -> bool:
+        """Return whether this instance has no result and no open attempt, and is still to run."""
+        is_new = number >= self.next and not self.withdrawn >> number & 1
+        return number < self.info.count and (is_new or bool(self.again >> number & 1))
+
     @property
     def unstarted(self) -> int:
         """How many instances have no result and no open attempt."""
         if self.schedule is not None:
             return 0
-        return max(0, self.info.count - self.next) + self._again_wanted.bit_count()
+        new = max(0, self.info.count - self.next) - self.number_skipped
+        return new + self._again_wanted.bit_count()
 
     @property
     def _again_wanted(self) -> int:

@@ -36,6 +36,7 @@ _STOP_MESSAGES: Final = {
     StopReason.PREEMPTED: "it was preempted by a job with a higher priority or a guarantee",
     StopReason.RESTARTED: "a user restarted it",
     StopReason.CANCELLED: "its job was cancelled",
+    StopReason.WITHDRAWN: "a user cancelled it",
     StopReason.UPDATED: "its job was updated",
     StopReason.GANG: "another instance of its gang had to restart",
     StopReason.DONE: "an earlier attempt has succeeded",
@@ -137,6 +138,8 @@ def _finish_attempt(
         success = Success(number, attempt, task.agent_id)
         successes = (*job.successes, success)[-RESULTS_MAX:]
         job = replace(job, done=job.done + 1, successes=successes)
+    elif instance.stopping is StopReason.WITHDRAWN:
+        job = job.withdrawing(number)
     elif job.cancelled or number >= job.info.count:
         job = job.without_result(number)
     elif step is Result.FAILED:
@@ -144,7 +147,7 @@ def _finish_attempt(
         job = fail(job, failure, is_invalid=finished.outcome is AttemptOutcome.INVALID)
     elif job.info.is_service and step.failures > instance.failures:
         step = replace(step, last_failure=message[:MESSAGE_CHARS_MAX])
-    is_wanted = not job.cancelled and number < job.info.count
+    is_wanted = not (job.cancelled or job.withdrawn >> number & 1) and number < job.info.count
     waiting = step if isinstance(step, Instance) and is_wanted else None
     state.jobs.set_instance(name, number, waiting)
     stopped: list[TaskRecord] = []
@@ -199,7 +202,7 @@ def fail(job: JobRecord, failure: Failure, *, is_invalid: bool) -> JobRecord:
 
 
 class StopInstances(JobCommand):
-    """Stops the running attempts of instances, which restart unless the job was cancelled."""
+    """Stops the running attempts of instances, which restart unless they are cancelled."""
 
     job: JobName
     numbers: tuple[int, ...]
@@ -210,9 +213,17 @@ class StopInstances(JobCommand):
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         stopped: list[TaskRecord] = []
-        gives_up = self.reason is StopReason.LOST
+        is_withdrawn = self.reason is StopReason.WITHDRAWN
+        if is_withdrawn and (job.info.is_service or job.info.is_gang or job.schedule):
+            return refused(RefusalReason.INVALID, f"{self.job} can be cancelled only as a whole")
+        gives_up = is_withdrawn or self.reason is StopReason.LOST
         for number in self.numbers:
             instance = state.jobs.instance(self.job, number)
+            is_idle = job.is_unstarted(number) if instance is None else not instance.is_running
+            if is_withdrawn and is_idle:
+                state.jobs.set_instance(self.job, number, None)
+                job = job.withdrawing(number)
+                continue
             if instance is None or (instance.stopping is not None and not gives_up):
                 continue
             if not instance.is_running:
@@ -271,6 +282,9 @@ def _replace_lost(
     end = AttemptOutcome.KILLED if was_killed else AttemptOutcome.LOST
     lost = FinishedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     step = next_step(job.info, number, instance, lost)
+    if instance.stopping is StopReason.WITHDRAWN:
+        state.jobs.set_instance(job.info.name, number, None)
+        return job.withdrawing(number)
     if number >= job.info.count or job.cancelled:
         state.jobs.set_instance(job.info.name, number, None)
         return job.without_result(number)

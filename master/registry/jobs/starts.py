@@ -157,7 +157,7 @@ def open_instances(
         if instance is None:
             if job.again >> number & 1 and number < job.info.count:
                 job = replace(job, again=job.again & ~(1 << number))
-            elif number == job.next < job.info.count:
+            elif number == job.first_new < job.info.count:
                 job = replace(job, next=number + 1)
             else:
                 continue  # It has a result.

@@ -53,6 +53,10 @@ class JobsState:
     bytes_of: Counter[str] = field(default_factory=Counter)
     open_of: Counter[str] = field(default_factory=Counter)
 
+    def find(self, job: JobName) -> JobRecord | None:
+        """Return a job, or what is left of it in `past`."""
+        return self.records.get(job) or self.past.get(job)
+
     def instance(self, job: JobName, number: int) -> Instance | None:
         return self.instances.get(job, {}).get(number)
 
@@ -76,7 +80,9 @@ class JobsState:
             return JobState.RUNNING if self.number_running(name) else JobState.WAITING
         if record.cancelled:
             return JobState.CANCELLED
-        return JobState.FAILED if record.failed else JobState.DONE
+        if record.failed:
+            return JobState.FAILED
+        return JobState.CANCELLED if record.withdrawn else JobState.DONE
 
     # Changes
 
@@ -85,6 +91,7 @@ class JobsState:
         name = record.info.name
         open_instances = self.number_open(name)
         started = open_instances + record.done + record.number_failed + record.again.bit_count()
+        started += record.withdrawn.bit_count() - record.number_skipped
         assert record.next == started, f"{name}: {record.next} started, {started} accounted for"
         has_no_work_left = not (record.unstarted or record.schedule)
         has_finished = not open_instances and (bool(record.cancelled) or has_no_work_left)

@@ -32,14 +32,23 @@ class JobAction(StrEnum):
 
 
 class SubmitJob(JobCommand):
-    """Adds a job to the queue. Submitting the same job again changes nothing."""
+    """Adds a job to the queue. Submitting the same job again never runs it twice.
+
+    Attributes:
+        request_id: Lets a client repeat a request whose response was lost, or is "".
+    """
 
     info: JobInfo
+    request_id: str = ""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Submit idempotently, so that a client can retry if the response was lost."""
         name = self.info.name
+        if self._is_repeated(state):
+            return APPLIED
         known = state.jobs.records.get(name)
+        if known is not None and (error := _validate_reuse(state.jobs, known, self.info)):
+            return refused(RefusalReason.JOB_EXISTS, error)
         error = self.validate_capacity(state, commit.by, commit.budget)
         if error is not None:
             return refused(RefusalReason.OVERLOADED, error)
@@ -69,6 +78,7 @@ class SubmitJob(JobCommand):
                 schedule=schedule,
                 met=tuple(met),
                 is_enrolled=commit.is_enrolled,
+                request_id=self.request_id,
             )
             job = job.starting_at(state.restore.first_attempt)
             if state.jobs.running_on(name):
@@ -81,7 +91,12 @@ class SubmitJob(JobCommand):
             return APPLIED
         if known.info == self.info:
             return refused(RefusalReason.NOTHING_TO_DO, f"{name} has already been submitted")
+        known = replace(known, request_id=self.request_id)
         return change_job(state, known, self.info, commit.at_ms)
+
+    def _is_repeated(self, state: RegistryState) -> bool:
+        known = state.jobs.find(self.info.name) if self.request_id else None
+        return known is not None and known.request_id == self.request_id
 
     def validate_capacity(
         self, state: RegistryState, user: str, budget: JobBudget | None
@@ -90,11 +105,27 @@ class SubmitJob(JobCommand):
         known = state.jobs.records.get(self.info.name)
         if budget is None or (known is not None and known.info == self.info):
             return None
+        if self._is_repeated(state):
+            return None
         owner, size = user if known is None else known.owner, size_of_info(self.info)
         return validate_budget(state.jobs, owner, budget, size, is_new=known is None)
 
     def __str__(self) -> str:
         return f"submit job {self.info.name}"
+
+
+def _validate_reuse(jobs: JobsState, job: JobRecord, info: JobInfo) -> str | None:
+    """Return an error if nothing would run, because the job of this name is over."""
+    is_extended = info.count > job.info.count and info.runs_like(job.info)
+    if not job.cancelled and (job.ended_at_ms is None or is_extended):
+        return None
+    name, is_done = info.name, jobs.state_of(job) is JobState.DONE
+    retry = "" if is_done else f"; to repeat only what has not succeeded: trimast job retry {name}"
+    return (
+        f"there is a job {name} that {'was cancelled' if job.cancelled else 'has finished'}, so "
+        f"nothing was submitted; choose another name, or first run: trimast job forget {name}"
+        f"{retry}"
+    )
 
 
 def _highest_attempt(state: RegistryState, name: JobName) -> int:
@@ -158,14 +189,15 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
                 return job
             return replace(job, cancelled=job.cancelled or command.reason or "by an operator")
         case JobAction.RETRY:
-            if not (job.failed or job.cancelled):
+            if not (job.failed or job.cancelled or job.withdrawn):
                 return job
             if job.info.is_gang:
                 job = reset_gang(jobs, job)
             return replace(
                 job,
                 cancelled="",
-                again=job.again | job.failed,
+                again=job.again | job.failed | job.withdrawn & ((1 << job.next) - 1),
+                withdrawn=0,
                 failed=0,
                 failures=(),
                 first_attempt=job.highest_attempt + 1,
@@ -260,8 +292,6 @@ class FinishUpdate(JobCommand):
 
 def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
     name = info.name
-    if job.cancelled:
-        return f"{name} was cancelled; start it again first: trimast job retry {name}"
     hint = "choose a new name, or remove the job: trimast job forget"
     for attribute, field in _FIXED.items():
         if getattr(info, attribute) != getattr(job.info, attribute):
@@ -278,6 +308,8 @@ def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
         return f"there is another job {name}, and only services can be updated; {hint}"
     if info.count < job.next:
         return f"count: {job.next} instances of {name} have started already"
+    if info.count < job.withdrawn.bit_length():
+        return f"count: must include the cancelled instance {job.withdrawn.bit_length() - 1}"
     return None
 
 

@@ -124,7 +124,8 @@ class JobRow(_message.Message):
     FAILED_FIELD_NUMBER: _builtins.int
     PRIORITY_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
-    WHY_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    CANCELLED_FIELD_NUMBER: _builtins.int
     SUBMITTED_AT_MS_FIELD_NUMBER: _builtins.int
     ENDED_AT_MS_FIELD_NUMBER: _builtins.int
     IS_SERVICE_FIELD_NUMBER: _builtins.int
@@ -145,8 +146,9 @@ class JobRow(_message.Message):
     failed: _builtins.int
     priority: _builtins.int
     role: _builtins.str
-    why: _builtins.str
+    reason: _builtins.str
     """Why the job is held or was cancelled; "" otherwise."""
+    cancelled: _builtins.int
     submitted_at_ms: _builtins.int
     """Wall-clock times, in ms since the Unix epoch."""
     ended_at_ms: _builtins.int
@@ -177,7 +179,8 @@ class JobRow(_message.Message):
         failed: _builtins.int = ...,
         priority: _builtins.int = ...,
         role: _builtins.str = ...,
-        why: _builtins.str = ...,
+        reason: _builtins.str = ...,
+        cancelled: _builtins.int = ...,
         submitted_at_ms: _builtins.int = ...,
         ended_at_ms: _builtins.int | None = ...,
         is_service: _builtins.bool = ...,
@@ -190,7 +193,7 @@ class JobRow(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_ended_at_ms", b"_ended_at_ms", "ended_at_ms", b"ended_at_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_ended_at_ms", b"_ended_at_ms", "count", b"count", "done", b"done", "ended_at_ms", b"ended_at_ms", "failed", b"failed", "index", b"index", "is_held", b"is_held", "is_service", b"is_service", "name", b"name", "outdated", b"outdated", "owner", b"owner", "priority", b"priority", "role", b"role", "running", b"running", "state", b"state", "submitted_at_ms", b"submitted_at_ms", "unreachable", b"unreachable", "version", b"version", "waiting", b"waiting", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_ended_at_ms", b"_ended_at_ms", "cancelled", b"cancelled", "count", b"count", "done", b"done", "ended_at_ms", b"ended_at_ms", "failed", b"failed", "index", b"index", "is_held", b"is_held", "is_service", b"is_service", "name", b"name", "outdated", b"outdated", "owner", b"owner", "priority", b"priority", "reason", b"reason", "role", b"role", "running", b"running", "state", b"state", "submitted_at_ms", b"submitted_at_ms", "unreachable", b"unreachable", "version", b"version", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__ended_at_ms: _TypeAlias = _typing.Literal["ended_at_ms"]  # noqa: Y015
     _WhichOneofArgType__ended_at_ms: _TypeAlias = _typing.Literal["_ended_at_ms", b"_ended_at_ms"]  # noqa: Y015

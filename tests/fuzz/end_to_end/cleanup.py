@@ -100,7 +100,7 @@ class _Work:
 def _is_explained(job: Any) -> bool:
     match job["job"]["state"]:
         case "cancelled":
-            return bool(job["job"]["why"])
+            return bool(job["job"]["reason"])
         case "failed":
             ends = job["failures"]
             return all(each["message"] or each["exit_code"] is not None for each in ends)

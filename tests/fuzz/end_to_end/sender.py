@@ -11,11 +11,10 @@ import grpc.aio
 from aiohttp import ClientError, ClientSession, ClientTimeout, WSMsgType
 from yarl import URL
 
-from master.api.job_requests import WAIT_MAX_MS
 from tests.fuzz.end_to_end.requests import GrpcRequest, HttpRequest, PageQuestion, Port, Request
 from trimast.local.cluster_file import Master
 
-ANSWER_WITHIN_S: Final = 10.0 + WAIT_MAX_MS / 1000
+ANSWER_WITHIN_S: Final = 20.0
 """A request may ask the master to wait for the end of a job."""
 STREAM_S: Final = 0.2
 """How long streams are read."""

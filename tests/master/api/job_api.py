@@ -47,7 +47,9 @@ class JobEdge:
 
         return SimpleNamespace(
             leadership=SimpleNamespace(leader=self.leader),
-            replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(leader_id="m2")),
+            replicated_log=SimpleNamespace(
+                status=lambda: SimpleNamespace(leader_id="m2", applied_index=0)
+            ),
             is_confirmed=is_confirmed,
             directory=SimpleNamespace(
                 own_id="m1", masters={}, find=lambda _id: m2, master_at=HttpPeer

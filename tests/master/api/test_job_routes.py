@@ -1,124 +1,174 @@
-"""The HTTP API for jobs."""
+"""The routes for jobs, on a real router."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from aiohttp import web
+import pytest
 from aiohttp.test_utils import TestClient, TestServer
+from msgspec.structs import replace
 
 from master.api.job_routes import JobRoutes
+from master.api.router import Router
+from master.registry.jobs.records import StopReason
+from master.registry.jobs.reports import StopInstances
 from tests.master.api.job_api import JobEdge
-from trimast.net.http_server import BODIES, BodyBudget
+from trimast.model.task_lifecycle import TaskState
+from trimast.net.http_server import new_application
 
-_Client = TestClient[web.Request, web.Application]
 JOB = {"name": "job", "command": ["true"], "count": 3}
+Send = Callable[..., Awaitable[Any]]
+Story = Callable[[JobEdge, Send], Awaitable[None]]
 
 
-def served(edge: JobEdge, story: Callable[[_Client], Awaitable[None]]) -> None:
+def served(story: Story) -> Callable[[], None]:
+    """Turn a story into a test. `send` returns the response, with its `status` unless it is 200."""
+
     async def run() -> None:
-        app = web.Application()
-        app[BODIES] = BodyBudget()
-        JobRoutes(edge.leader_check, edge.requests, edge.waits).mount(app)
+        edge: Any = JobEdge()
+        app = new_application()
+        Router(edge.leader_check, edge.cluster.registry, edge).mount(app, [JobRoutes(edge.waits)])
         async with TestClient(TestServer(app)) as client:
-            await story(client)
 
-    asyncio.run(run())
+            async def send(request: str, body: Any = None) -> Any:
+                method, path = request.split()
+                response = await client.request(method, path, json=body, allow_redirects=False)
+                document = await response.json(content_type=None) or {}
+                return document | ({} if response.status == 200 else {"status": response.status})
 
+            await story(edge, send)
 
-async def answer(client: _Client, method: str, path: str, **more: Any) -> tuple[int, Any]:
-    async with client.request(method, path, allow_redirects=False, **more) as response:
-        return response.status, await response.json()
-
-
-def test_a_job_can_be_submitted_shown_held_and_cancelled() -> None:
-    edge = JobEdge()
-
-    async def story(client: _Client) -> None:
-        assert await answer(client, "POST", "/jobs", json=JOB) == (
-            200,
-            {"name": "job", "has_ended": False, "warnings": []},
-        )
-        _, listed = await answer(client, "GET", "/jobs")
-        assert [(job["name"], job["count"]) for job in listed["jobs"]] == [("job", 3)]
-        _, shown = await answer(client, "GET", "/jobs/job")
-        assert [each["task_id"] for each in shown["instances"]] == ["job.0.0", "job.1.0", "job.2.0"]
-        assert (await answer(client, "PUT", "/jobs/job?order=hold"))[0] == 200
-        assert edge.cluster.job().held == "by an operator"
-        _, explained = await answer(client, "GET", "/jobs/job/explain")
-        assert "3 of 3 instances running" in explained["lines"][0]
-        assert await answer(client, "DELETE", "/jobs/job") == (200, {"order": "cancel"})
-        _, again = await answer(client, "POST", "/jobs", json=JOB)
-        assert again["has_ended"]
-
-    served(edge, story)
+    return lambda: asyncio.run(run())
 
 
-def test_a_job_that_fits_nowhere_is_accepted_with_a_warning() -> None:
-    async def story(client: _Client) -> None:
-        _, submitted = await answer(client, "POST", "/jobs", json={**JOB, "cpus": 99})
-        assert submitted["warnings"] == [
-            "no agent can ever run it, unless a larger or matching one is added",
-            "1 agent is too small: a1 (cpus:2 total)",
-        ]
-        _, busy = await answer(client, "POST", "/jobs", json={**JOB, "name": "b", "count": 99})
-        assert busy["warnings"] == []
-
-    served(JobEdge(), story)
+async def counts(send: Send) -> tuple[Any, ...]:
+    job = (await send("GET /v1/jobs/job"))["job"]
+    return tuple(job[key] for key in ("state", "running", "waiting", "done", "cancelled"))
 
 
-def test_errors_have_a_status_and_a_reason() -> None:
-    async def story(client: _Client) -> None:
-        assert await answer(client, "GET", "/jobs/none") == (
-            404,
-            {"error": "there is no job none", "code": "not_found"},
-        )
-        status, error = await answer(client, "POST", "/jobs", json={**JOB, "count": -1})
-        assert (status, "count: must be" in error["error"]) == (400, True)
-        await answer(client, "POST", "/jobs", json=JOB)
-        assert (await answer(client, "POST", "/jobs", json={**JOB, "cpus": 4}))[0] == 409
-
-    served(JobEdge(), story)
-
-
-def test_a_follower_redirects_to_the_leader() -> None:
-    edge = JobEdge()
-    edge.leader = None
-
-    async def story(client: _Client) -> None:
-        async with client.get("/jobs?completed=1", allow_redirects=False) as response:
-            assert response.status == 307
-            assert response.headers["Location"] == "http://10.0.0.2:5050/jobs?completed=1"
-
-    served(edge, story)
+@served
+async def test_a_job_can_be_submitted_shown_held_and_cancelled(edge: JobEdge, send: Send) -> None:
+    submitted = await send("POST /v1/jobs", {**JOB, "cpus": 1})
+    assert submitted == {"name": "job", "is_changed": True, "warnings": []}
+    shown = await send("GET /v1/jobs/last")
+    assert [each["task_id"] for each in shown["instances"]] == ["job.0.0", "job.1.0"]
+    held = await send("POST /v1/jobs/last/hold", {"reason": "lunch"})
+    assert (held, edge.cluster.job().held) == ({"name": "job", "is_changed": True}, "lunch")
+    assert "2 of 3 instances running" in (await send("GET /v1/jobs/job/explanation"))["lines"][0]
+    assert not (await send("POST /v1/jobs/job/retry"))["is_changed"]
+    await send("POST /v1/jobs/job/cancel")
+    edge.cluster.end(*edge.cluster.all_running, state=TaskState.KILLED)
+    assert await counts(send) == ("cancelled", 0, 0, 0, 3)
+    assert (await send("POST /v1/jobs/job/restart"))["status"] == 409
+    await send("POST /v1/jobs/job/forget")
+    assert (await send("GET /v1/jobs/job"))["code"] == "not_found"
 
 
-def test_a_deposed_leader_lists_no_old_jobs() -> None:
-    edge = JobEdge()
-    edge.has_quorum = False
-
-    async def story(client: _Client) -> None:
-        async with client.get("/jobs", allow_redirects=False) as response:
-            assert response.status == 307
-
-    served(edge, story)
+@served
+async def test_a_job_that_fits_nowhere_gets_a_warning(edge: JobEdge, send: Send) -> None:
+    assert (await send("POST /v1/jobs", {**JOB, "cpus": 99}))["warnings"] == [
+        "no agent can ever run it, unless a larger or matching one is added",
+        "1 agent is too small: a1 (cpus:2 total)",
+    ]
 
 
-def test_a_role_can_be_set_up_and_reset() -> None:
-    edge = JobEdge()
+@served
+async def test_errors_have_a_status_and_a_reason(edge: JobEdge, send: Send) -> None:
+    refused = await send("POST /v1/jobs", {**JOB, "count": -1})
+    assert (refused["status"], "count: must be" in refused["error"]) == (400, True)
+    await send("POST /v1/jobs", JOB)
+    assert (await send("POST /v1/jobs", {**JOB, "cpus": 4}))["status"] == 409
+    for number in ("3", "-1", "x", "9" * 5000):
+        assert "are 0 to 2" in (await send(f"GET /v1/jobs/job/instances/{number}"))["error"]
 
-    async def story(client: _Client) -> None:
-        for path in ("/roles/eng/ml", "/roles/eng%2Fweb"):
-            assert await answer(client, "PUT", path, json={"limit": "cpus:2"}) == (200, {})
-        assert list(edge.cluster.registry.roles) == ["eng/ml", "eng/web"]
-        assert await answer(client, "DELETE", "/roles/eng/ml") == (200, {})
-        assert list(edge.cluster.registry.roles) == ["eng/web"]
-        too_much = {"guarantee": "cpus:3"}
-        status, refused = await answer(client, "PUT", "/roles/eng", json=too_much)
-        assert (status, "force" in refused["error"]) == (409, True)
-        assert await answer(client, "PUT", "/roles/eng", json={**too_much, "force": True}) == (
-            200,
-            {},
-        )
 
-    served(edge, story)
+@served
+async def test_the_name_of_a_finished_job_is_refused(edge: JobEdge, send: Send) -> None:
+    await send("POST /v1/jobs?request_id=a", JOB)
+    assert not (await send("POST /v1/jobs?request_id=b", JOB))["is_changed"]
+    edge.cluster.end(*edge.cluster.all_running)
+    for job in (JOB, {**JOB, "priority": 1}, {**JOB, "command": ["false"]}):
+        refused = await send("POST /v1/jobs?request_id=c", job)
+        assert (refused["status"], "trimast job forget job" in refused["error"]) == (409, True)
+    assert (await send("POST /v1/jobs?request_id=a", JOB))["is_changed"]
+    assert await counts(send) == ("done", 0, 0, 3, 0)
+    await send("POST /v1/jobs", {**JOB, "count": 4})
+    assert await counts(send) == ("running", 1, 0, 3, 0)
+
+
+@served
+async def test_jobs_are_filtered_and_last_is_ones_own(edge: JobEdge, send: Send) -> None:
+    edge.cluster.submit(name="b1", labels={"team": "x"})
+    edge.cluster.end(*edge.cluster.all_running)
+    edge.cluster.submit(name="b2", labels={"team": "y"})
+    theirs = edge.cluster.submit(name="a", cpus=99)
+    edge.cluster.registry.jobs.put(replace(edge.cluster.job(theirs), owner="ann"), 0)
+    for query, names in {
+        "": "b2 a",
+        "completed=true&limit=2": "b1 b2",
+        "completed=true&name=b*": "b1 b2",
+        "state=done": "b1",
+        "label=team": "b2",
+        "label=team=x": "",
+        "owner=ann": "a",
+    }.items():
+        found = (await send(f"GET /v1/jobs?{query}"))["items"]
+        assert [job["name"] for job in found] == names.split(), query
+    assert (await send("GET /v1/jobs/last"))["job"]["name"] == "b2"
+
+
+@served
+async def test_single_instances_can_be_cancelled_and_retried(edge: JobEdge, send: Send) -> None:
+    cluster = edge.cluster
+    await send("POST /v1/jobs", {**JOB, "count": 6, "cpus": 1, "ports": 0, "max_parallel": 2})
+    for number in (0, 2, 3, 5):
+        assert (await send(f"POST /v1/jobs/job/instances/{number}/cancel"))["is_changed"]
+    cluster.end("job.0.0", state=TaskState.KILLED)
+    assert cluster.all_running == ["job.1.0", "job.4.0"]
+    cluster.end("job.1.0", "job.4.0")
+    assert await counts(send) == ("cancelled", 0, 0, 2, 4)
+    states = [(await send(f"GET /v1/jobs/job/instances/{n}"))["state"][0] for n in range(6)]
+    assert "".join(states) == "cdccdc"
+    assert not (await send("POST /v1/jobs/job/instances/1/cancel"))["is_changed"]
+    await send("POST /v1/jobs/job/retry")
+    while running := cluster.all_running:
+        cluster.end(*running)
+    assert await counts(send) == ("done", 0, 0, 6, 0)
+
+
+@served
+async def test_a_cancelled_instance_stays_so_if_it_is_lost(edge: JobEdge, send: Send) -> None:
+    name = edge.cluster.submit()
+    await send("POST /v1/jobs/job/instances/0/cancel")
+    edge.cluster.decide(StopInstances(name, (0,), StopReason.LOST))
+    assert await counts(send) == ("cancelled", 0, 0, 0, 1)
+
+
+@served
+async def test_a_service_keeps_all_its_instances(edge: JobEdge, send: Send) -> None:
+    edge.cluster.submit(service=True)
+    assert "job move job.0" in (await send("POST /v1/jobs/job/instances/0/cancel"))["error"]
+
+
+@served
+async def test_the_states_of_many_jobs_come_in_one_response(edge: JobEdge, send: Send) -> None:
+    edge.cluster.submit(name="a")
+    body = {"names": ["none", "last"], "until": "any"}
+    unknown, known = (await send("POST /v1/job-states?wait_ms=60000", body))["jobs"]
+    assert (unknown, known["name"]) == (None, "a")
+
+
+@pytest.mark.parametrize("for_all", [False, True])
+def test_a_request_waits_for_any_or_all_jobs(for_all: bool) -> None:
+    async def story() -> None:
+        edge = JobEdge()
+        names = [edge.cluster.submit(name=name) for name in "ab"]
+        waiting = asyncio.create_task(edge.waits.wait(names, 60, for_all=for_all))
+        for task_id, is_over in (("", False), ("b.0.0", not for_all), ("a.0.0", True)):
+            edge.cluster.end(*task_id.split())
+            edge.waits.changed()
+            for _ in range(9):
+                await asyncio.sleep(0)
+            assert waiting.done() is is_over
+
+    asyncio.run(story())

@@ -57,7 +57,7 @@ class _Master(BaseHTTPRequestHandler):
         job: dict[str, object] = dict.fromkeys(
             (*COUNTS, "submitted_at_ms", "ended_at_ms", "priority"), 1
         )
-        job |= {"name": "web", "state": "done", "is_service": False, "owner": "", "why": ""}
+        job |= {"name": "web", "state": "done", "is_service": False, "owner": "", "reason": ""}
         shown = {"job": job, "instances": [], "successes": [instance], "failures": []}
         path = self.path.partition("?")[0]
         self._answer({"/jobs": {"jobs": [job]}, "/jobs/web": shown}.get(path))

@@ -238,7 +238,7 @@ _add_action("forget", "Remove a finished job from the job list.", "is removed")
 
 def _print(shown: jobs_pb2.ShowJobReply) -> None:
     row = shown.job
-    print(printable(f"{row.name}  {row.state}{f' ({row.why})' if row.why else ''}"))
+    print(printable(f"{row.name}  {row.state}{f' ({row.reason})' if row.reason else ''}"))
     away = f"{row.unreachable} unreachable, " if row.unreachable else ""
     instances = "1 instance" if row.count == 1 else f"{row.count} instances"
     print(

@@ -21,8 +21,8 @@ from trimast.cli.output import (
 
 COUNTS: Final = ("count", "running", "unreachable", "waiting", "done", "failed")
 COLUMNS: Final = ("name", "state", *COUNTS, "priority", "owner")
-TABLE_COLUMNS: Final = (*COLUMNS, "age", "took", "why")
-JSON_COLUMNS: Final = (*COLUMNS, "submitted_at_ms", "ended_at_ms", "why")
+TABLE_COLUMNS: Final = (*COLUMNS, "age", "took", "reason")
+JSON_COLUMNS: Final = (*COLUMNS, "submitted_at_ms", "ended_at_ms", "reason")
 EXPLAINED_MAX: Final = 20
 """The maximum number of waiting jobs for which a reason is requested."""
 
@@ -50,12 +50,13 @@ def job_rows(masters: Masters, *, completed: bool, explains: bool) -> list[Row]:
     """Return a row for each job. With `explains`, include why jobs are waiting."""
     with cli_errors(), HttpJobClient(masters) as client:
         found = client.list_jobs(completed=completed)
-        waiting = [job["name"] for job in found if job["state"] == "waiting" and not job["why"]]
+        waiting = [job["name"] for job in found if job["state"] == "waiting" and not job["reason"]]
         to_explain = waiting[:EXPLAINED_MAX] if explains else []
         reasons = {name: _reason(client, name) for name in to_explain}
     now_ms = round(time.time() * 1000)
     return [
-        {**_row(job, now_ms), "why": job["why"] or reasons.get(job["name"], "")} for job in found
+        {**_row(job, now_ms), "reason": job["reason"] or reasons.get(job["name"], "")}
+        for job in found
     ]
 
 

@@ -155,7 +155,7 @@ class JobWatch:
                 remedies[remedy] = None
         for remedy in remedies:
             _print_message(remedy)
-        if job["why"] and all(job["why"] != failure["message"] for failure in failures):
+        if job["reason"] and all(job["reason"] != failure["message"] for failure in failures):
             _print_message(f"{self._name} was cancelled: {job['why']}")
 
     def _show_counts(self, job: Row) -> None:

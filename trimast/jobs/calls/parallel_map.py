@@ -105,7 +105,7 @@ class Receiver:
         if self._received and (listing.missing or unreachable):
             return str(listing.missing or [agent.address for agent in unreachable])
         for number in list(self._received):
-            self._fail(shown.job, number, shown.job.why or "its results are gone", found)
+            self._fail(shown.job, number, shown.job.reason or "its results are gone", found)
         return None
 
     def _calls_in(self, file: JobFile, data: bytes) -> Iterator[Call]:

@@ -40,7 +40,7 @@ export function job(state, acts) {
 /** Why instances wait, as `trimast explain` says it; its first line has the numbers that are shown already. */
 function reasons(row, explanation) {
   if (row.waiting > 0 && row.ended_at_ms === null && explanation.length > 1) return explanation.slice(1);
-  return row.why ? [`${row.state}: ${row.why}`] : [];
+  return row.reason ? [`${row.state}: ${row.reason}`] : [];
 }
 
 function progress(job) {

@@ -23,7 +23,7 @@ TABLES: Final[Mapping[str, tuple[Schema, Mapping[str, Any]]]] = {
     "uris": (JOB_SCHEMAS["UriSpec"], {"value": "/file"}),
 }
 """Each table of a description, with the fields that it needs."""
-DURATION: Final = JOB_SCHEMAS["HealthSpec"]["properties"]["delay"]["pattern"]
+DURATION: Final = JOB_SCHEMAS["HealthSpec"]["properties"]["delay"]["anyOf"][0]["pattern"]
 NAME: Final = JOB_SCHEMAS["JobSpec"]["properties"]["name"]["pattern"]
 
 
@@ -108,3 +108,13 @@ def test_durations_have_the_described_form(text: str) -> None:
 @example("nightly@2026-11-23T01:30Z")
 def test_names_have_the_described_form(name: str) -> None:
     assert (re.search(NAME, name) is not None) == (validate_job_name(name) is None)
+
+
+@pytest.mark.parametrize("table", TABLES)
+def test_null_is_described_wherever_it_is_accepted(table: str) -> None:
+    schema, needed = TABLES[table]
+    for name, of_field in schema["properties"].items():
+        is_optional = name not in schema["required"]
+        assert ({"type": "null"} in of_field.get("anyOf", ())) is is_optional, name
+        if is_optional and name not in needed:
+            assert read(table, {name: None}) == read(table, {})

@@ -6,8 +6,10 @@ from typing import Any
 
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
+from master.api.job_routes import JobRoutes
 from master.api.openapi.operations import description
 from master.api.openapi.responses import SCHEMAS
+from master.api.router import routes_of
 from master.auth.permissions import MASTER_ROUTES
 
 
@@ -21,7 +23,7 @@ def values_of(word: str, within: Any) -> Iterator[Any]:
 
 
 def test_every_schema_is_valid_and_every_reference_leads_to_one() -> None:
-    document = json.loads(json.dumps(description()))
+    document = json.loads(json.dumps(description(routes_of(JobRoutes))))
     schemas = document["components"]["schemas"]
     for schema in [*schemas.values(), *values_of("schema", document["paths"])]:
         Draft202012Validator.check_schema(schema)

@@ -62,7 +62,7 @@ def test_a_schedule_runs_its_job_each_time() -> None:
         "  last run: nightly@1970-01-01T01:20Z",
     ]
     row = job_row(cluster.registry, cluster.job("nightly"))
-    assert (row.state, row.waiting, row.why) == ("waiting", 0, "runs at */10 * * * * (UTC)")
+    assert (row.state, row.waiting, row.reason) == ("waiting", 0, "runs at */10 * * * * (UTC)")
     assert not row.is_held
 
 
