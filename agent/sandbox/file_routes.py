@@ -177,7 +177,10 @@ DROPPED_HEADER: Final = "Trimast-File-Dropped-Bytes"
 
 
 def add_sandbox_routes(
-    app: web.Application, sandboxes: Sandboxes, rotation: "threading.Lock | None" = None
+    app: web.Application,
+    sandboxes: Sandboxes,
+    rotation: "threading.Lock | None" = None,
+    hold: Callable[[Path], None] = lambda sandbox: None,
 ) -> None:
     """Add the `/sandbox` endpoints.
 
@@ -191,6 +194,7 @@ def add_sandbox_routes(
 
     Args:
         rotation: The lock of the log rotation, which changes offsets in files.
+        hold: Postpones the rotation of a sandbox, for a request with `?hold=1`.
     """
     lock = rotation or threading.Lock()
 
@@ -205,6 +209,8 @@ def add_sandbox_routes(
         sandbox = sandboxes.find(_key(request), fence)
         if sandbox is None:
             return json_error(404, "this agent has no sandbox for this task")
+        if request.query.get("hold") == "1":
+            hold(sandbox)
         try:
             path = sandbox / names["file"]
             data, file_bytes, dropped = await asyncio.to_thread(
@@ -236,6 +242,8 @@ def add_sandbox_routes(
         sandbox = sandboxes.find(_key(request), fence)
         if sandbox is None:
             return json_error(404, "this agent has no sandbox for this task")
+        if request.query.get("hold") == "1":
+            hold(sandbox)
         version = ""
         for _ in range(round(CHANGES_WAIT_S / CHANGES_POLL_S)):
             version = ",".join(_version_of(f"{sandbox}/{name}") for name in ("stdout", "stderr"))

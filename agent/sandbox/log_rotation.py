@@ -13,7 +13,8 @@ import errno
 import os
 import stat
 import threading
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +29,10 @@ log = structlog.get_logger()
 
 CHECK_INTERVAL_S: Final = 0.5
 """The check interval. Files that do not grow are checked less often; see `ScanSchedule`."""
+HOLD_S: Final = 60.0
+"""How long the rotation of a sandbox is postponed after the last request of its reader."""
+HELD_BYTES_FACTOR: Final = 100
+"""How many times larger than usual a file may grow while its rotation is postponed."""
 NAMES: Final = ("stdout", "stderr")
 _DROPPED: Final = "user.trimast.dropped"
 _COLLAPSE_RANGE: Final = 0x08
@@ -65,7 +70,10 @@ class LogRotation:
         bytes_max: int,
         files_max: int,
         registry: CollectorRegistry,
+        now_s: Callable[[], float] = time.monotonic,
     ) -> None:
+        self._now_s = now_s
+        self._held_until_s: dict[Path, float] = {}
         self.lock = threading.Lock()
         self._sandboxes = sandboxes
         self._bytes_max = bytes_max
@@ -88,10 +96,22 @@ class LogRotation:
         loop = asyncio.get_running_loop()
         while True:
             live, released = self._sandboxes.written_paths()
-            paths = [*self._schedule.due(live), *released]
+            paths = [*self._schedule.due(live), *released, *self.release_holds()]
             if paths:
                 await loop.run_in_executor(self._pool, self.rotate_all, paths)
             await asyncio.sleep(CHECK_INTERVAL_S)
+
+    def hold(self, sandbox: Path) -> None:
+        """Postpone the rotation of a sandbox, because a client needs all of its output."""
+        self._held_until_s[sandbox] = self._now_s() + HOLD_S
+
+    def release_holds(self) -> list[Path]:
+        """Forget the holds that have expired, and return their sandboxes."""
+        now_s = self._now_s()
+        expired = [path for path, until_s in self._held_until_s.items() if until_s <= now_s]
+        for path in expired:
+            del self._held_until_s[path]
+        return expired
 
     def close(self) -> None:
         self._pool.shutdown(wait=False, cancel_futures=True)
@@ -105,7 +125,7 @@ class LogRotation:
         """Rotate the file if it is too large, and return its size before the rotation."""
         try:
             size = os.lstat(f"{sandbox}/{name}").st_size
-            if size > self._bytes_max:
+            if size > self._bytes_max * (HELD_BYTES_FACTOR if sandbox in self._held_until_s else 1):
                 self._rotate(sandbox, name)
         except FileNotFoundError:
             return 0  # The task has removed it.

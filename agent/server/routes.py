@@ -84,7 +84,7 @@ def add_routes(
     add_health_routes(app, state)
     paths = PathLookup(sandboxes, work_dir)
     access.guard(app, registry, RequestOwners(sandboxes, paths))
-    add_sandbox_routes(app, sandboxes, logs.lock)
+    add_sandbox_routes(app, sandboxes, logs.lock, logs.hold)
     add_job_files_route(app, sandboxes, logs.lock)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)

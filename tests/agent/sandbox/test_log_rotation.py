@@ -55,6 +55,23 @@ def test_small_files_are_not_rotated(box: Path) -> None:
     assert os.listdir(box) == ["stdout"]
 
 
+def test_a_reader_postpones_the_rotation_for_a_while(box: Path) -> None:
+    (box / "stdout").write_bytes(bytes(2 * MOST))
+    times_s = iter((0, log_rotation.HOLD_S - 1, log_rotation.HOLD_S))
+    logs = LogRotation(
+        OneSandbox(box),
+        bytes_max=MOST,
+        files_max=2,
+        registry=CollectorRegistry(),
+        now_s=lambda: next(times_s),
+    )
+    logs.hold(box)
+    logs.rotate_all([box, *logs.release_holds()])
+    assert os.listdir(box) == ["stdout"]
+    logs.rotate_all(logs.release_holds())
+    assert sorted(os.listdir(box)) == ["stdout", "stdout.1"]
+
+
 def test_no_output_is_lost_or_duplicated(box: Path, can: str) -> None:
     data = os.urandom(MOST + 5)
     (box / "stdout").write_bytes(data)

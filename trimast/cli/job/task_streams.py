@@ -20,7 +20,7 @@ from trimast.model.ids import JOBS
 from trimast.net.http_peer import HttpPeer
 
 FIRST_PAUSE_S: Final = 0.02
-LONGEST_PAUSE_S: Final = 0.5
+LONGEST_PAUSE_S: Final = 0.25
 
 
 class InputFailed(Exception):
@@ -37,7 +37,8 @@ class TaskStreams:
         self._connection = AgentConnection(agent)
         files = {1: "stdout", 2: "stderr"} if shows_output else {}
         self._outputs = {
-            file: TaskOutput(self._connection, JOBS, task_id, name) for file, name in files.items()
+            file: TaskOutput(self._connection, JOBS, task_id, name, holds=True)
+            for file, name in files.items()
         }
         self._input: TaskInput | None = None
         self._copying = Lock()
@@ -99,11 +100,13 @@ class TaskStreams:
         # Most tasks that finish quickly do so within the first pause, and need no blocking query.
         while not self._stop.wait(pause_s):
             try:
-                response = connection.fetch(f"/sandbox/{self._task_path}/changes", seen=version)
+                response = connection.fetch(
+                    f"/sandbox/{self._task_path}/changes", seen=version, hold=1
+                )
                 self._catch_up()
                 version, pause_s = json.loads(response.body)["version"], 0
             except Failed:  # The task has not started yet, or the agent is restarting.
-                pause_s = min(2 * pause_s or FIRST_PAUSE_S, LONGEST_PAUSE_S)
+                pause_s = min(1.2 * pause_s or FIRST_PAUSE_S, LONGEST_PAUSE_S)
 
     def _forward(self, connection: AgentConnection) -> None:
         def wait_for_output() -> None:

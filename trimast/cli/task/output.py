@@ -41,6 +41,7 @@ class TaskOutput:
 
     Args:
         fence: identifies the launch, since task ids are reused; 0 for the latest.
+        holds: ask the agent to postpone the rotation, so that no output is missed.
 
     Attributes:
         missed_bytes: output that was rotated away and deleted before it was read.
@@ -54,6 +55,7 @@ class TaskOutput:
         name: str,
         *,
         fence: int = 0,
+        holds: bool = False,
     ) -> None:
         self.missed_bytes = 0
         parts = (framework_id, task_id, name)
@@ -61,7 +63,7 @@ class TaskOutput:
             partial(fetch_from_agent, agent) if isinstance(agent, HttpPeer) else agent.fetch
         )
         self._path = "/sandbox/" + "/".join(quote(part, safe="") for part in parts)
-        self._launch = {"fence": fence} if fence else {}
+        self._query = ({"fence": fence} if fence else {}) | ({"hold": 1} if holds else {})
         self._position = 0
         self._dropped = 0
 
@@ -146,6 +148,6 @@ class TaskOutput:
 
     def _read(self, offset: int, length: int, suffix: str = "") -> Chunk:
         path = self._path + suffix
-        response = self._fetch(path, offset=offset, length=length, **self._launch)
+        response = self._fetch(path, offset=offset, length=length, **self._query)
         size = int(response.headers.get(SIZE_HEADER, 0))
         return Chunk(response.body, size, int(response.headers.get(DROPPED_HEADER, 0)))
