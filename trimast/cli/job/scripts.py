@@ -11,6 +11,7 @@ from trimast.jobs.environment import inherits_environment, is_job_array, resolve
 _HEAD_BYTES: Final = 256 * 1024
 _DIRECTIVE: Final = "#SBATCH"
 _ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
+_SUFFIXES: Final = (".sh", ".sbatch", ".slurm")
 _SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
 
 
@@ -23,9 +24,12 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     text, job = _read_script(program), dict(fields)
     if _ARRAY_INDEX in _read_script(_script_of(fields["command"])) and is_job_array(fields):
         job["env"] = {_ARRAY_INDEX: "{}", **fields.get("env", {})}
-    is_shell_script = program.endswith((".sh", ".sbatch", ".slurm")) or _DIRECTIVE in text
+    is_shell_script = program.endswith(_SUFFIXES) or _DIRECTIVE in text
     if not text or not (text.startswith("#!") or is_shell_script) or _is_on_path(program):
         return job
+    in_cwd = os.path.join(fields.get("cwd", ""), program)
+    if os.path.exists(in_cwd) and not os.path.samefile(in_cwd, program):
+        return job  # The task finds another file of this name in its directory.
     is_visible = inherits_environment(fields, is_local=is_local)
     if not is_visible and _may_exist_on_agent(program, fields):
         return job
@@ -53,7 +57,7 @@ def _is_on_path(program: str) -> bool:
 def _may_exist_on_agent(program: str, fields: Mapping[str, Any]) -> bool:
     """Return whether the user may mean a file that is installed on the agents, or fetched there."""
     is_installed = os.path.isabs(program) and os.access(program, os.X_OK)
-    is_batch_script = program.endswith((".sh", ".sbatch", ".slurm")) and not fields.get("image")
+    is_batch_script = program.endswith(_SUFFIXES) and not fields.get("image")
     return bool(fields.get("uris")) or (is_installed and not is_batch_script)
 
 
