@@ -78,6 +78,7 @@ class JoinedCluster:
         return subprocess.Popen(
             [sys.executable, "-P", "-m", "trimast.cli", *arguments],
             env=self._environment(user),
+            stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,

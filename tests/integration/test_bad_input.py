@@ -42,7 +42,7 @@ def test_an_unknown_flag_is_named(process: str) -> None:
 
 
 def test_a_missing_setting_is_named() -> None:
-    done = trimast("master")
+    done = trimast("master", "run")
     assert done.returncode == 2
     assert "--data-dir" in done.stderr
 

@@ -107,7 +107,7 @@ def test_a_notebook_submits_jobs_and_reads_their_output(shared_cluster: ClusterF
 def test_a_service_is_reached_at_its_port(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     serve = f"exec {sys.executable} -m http.server --bind 127.0.0.1 $PORT"
-    described = ("--service", "--ports", "1", "--health", "/stdout", "--name", "web")
+    described = ("--service", "--ports", "1", "--health", "/stdout", "--name", "web", "--clean")
     submitted = trimast(cluster, "submit", *described, "--count", "2", "--", "sh", "-c", serve)
     assert submitted.returncode == 0, submitted.stderr
     ports: set[int] = set()
@@ -176,7 +176,7 @@ def test_results_are_found_after_the_end_of_a_job(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     command = "echo out-{}; echo {} > a.txt"
-    job = submit(command, count=102, masters=shared_cluster.master_addresses)
+    job = submit(command, count=102, clean=True, masters=shared_cluster.master_addresses)
     job.wait()
     assert job.files("a.txt") == {number: b"%d\n" % number for number in range(102)}
     fetched = trimast(shared_cluster, "job", "fetch", job.name, str(tmp_path), "--file", "a.*")
@@ -200,6 +200,6 @@ def test_tasks_of_a_local_cluster_run_in_the_directory_of_their_user(
     monkeypatch.chdir(tmp_path)
     local = ("run", "--dir", str(shared_cluster.directory))
     assert trimast(shared_cluster, *local, "--", "./simulate", "1").stdout == f"1 in {tmp_path}\n"
-    assert trimast(shared_cluster, *local, "--clean", "--", "./simulate").returncode == 1
-    elsewhere = trimast(shared_cluster, "run", "--", "./simulate")
-    assert "upload it with --file" in elsewhere.stderr
+    assert "/runs/" in trimast(shared_cluster, *local, "--clean", "--", "./simulate").stdout
+    by_variable = trimast(shared_cluster, "run", "--", "./simulate", "2")
+    assert by_variable.stdout == f"2 in {tmp_path}\n"

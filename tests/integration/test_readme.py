@@ -35,7 +35,7 @@ def without_chance(text: str) -> str:
     """Ports are different ones if another cluster runs on this machine."""
     text = re.sub(r"127\.0\.0\.1:\d+", "ADDRESS", text)
     text = re.sub(r"^echo-[0-9a-z]{6}$", "JOB", text, flags=re.MULTILINE)
-    return re.sub(r"^m\d was (.*) \(pid \d+\)$", r"LEADER was \1", text, flags=re.MULTILINE)
+    return re.sub(r"^m\d (led .*) \(pid \d+\)$", r"LEADER \1", text, flags=re.MULTILINE)
 
 
 def test_the_first_session_prints_what_the_readme_shows(tmp_path: Path) -> None:

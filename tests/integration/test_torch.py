@@ -54,6 +54,7 @@ def test_four_processes_finish_though_one_of_their_two_machines_dies(
         retries=2,
         strategy="spread",
         memory=2048,
+        clean=True,
         env={"PATH": f"{TOOLS}:/usr/bin:/bin"},
         masters=cluster.master_addresses,
     )

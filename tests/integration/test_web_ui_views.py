@@ -51,6 +51,7 @@ def run_one(cluster: ClusterFile, command: str) -> None:
     submit(
         ["sh", "-c", f"{command}; echo ready; sleep 600"],
         name="one",
+        clean=True,
         masters=",".join(cluster.master_addresses),
     )
 
@@ -87,7 +88,9 @@ def test_a_task_shows_its_files_and_usage_and_can_be_paused(start_cluster: Start
 
 
 def test_the_files_of_an_ended_job_are_found_on_its_page(shared_cluster: ClusterFile) -> None:
-    job = submit("echo orbit; echo 1 > orbit.npy", masters=shared_cluster.master_addresses)
+    job = submit(
+        "echo orbit; echo 1 > orbit.npy", clean=True, masters=shared_cluster.master_addresses
+    )
     job.wait()
     with a_page(shared_cluster.masters[0].http) as page:
         open_view(page, "Jobs")

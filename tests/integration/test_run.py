@@ -1,0 +1,129 @@
+"""`trimast run` behaves like ssh, with real processes."""
+
+import hashlib
+import json
+import os
+import random
+import select
+import signal
+import subprocess
+import sys
+import termios
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from agent.launcher.terminal import set_size
+from tests.integration.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
+from trimast.local.cluster_file import ClusterFile
+
+RUN = (sys.executable, "-P", "-m", "trimast.cli", "run")
+
+
+def run(
+    cluster: ClusterFile, directory: Path, *arguments: str, data: bytes = b""
+) -> subprocess.CompletedProcess[bytes]:
+    command = [*RUN, "--master", cluster.master_addresses[0], *arguments]
+    return subprocess.run(
+        command, input=data, cwd=directory, capture_output=True, timeout=WAIT_MAX_S, check=False
+    )
+
+
+def test_input_reaches_the_task_and_its_output_file_in_the_current_directory(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    data = random.Random(0).randbytes(1_500_000)
+    done = run(shared_cluster, tmp_path, "-o", "logs/out", "sh", "-c", "cat; exit 3", data=data)
+    assert (done.returncode, done.stderr) == (3, b"")
+    assert done.stdout == data == (tmp_path / "logs" / "out").read_bytes()
+
+
+def test_an_output_file_is_opened_as_the_user_of_the_task(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    tmp_path.chmod(0o555)
+    user = ("--user", "nobody") if os.geteuid() == 0 else ()
+    done = run(shared_cluster, tmp_path, *user, "--output", str(tmp_path / "out"), "true")
+    assert done.returncode == 1
+    assert f"output file {tmp_path}/out: Permission denied".encode() in done.stderr
+
+
+def test_a_time_limit_is_named(shared_cluster: ClusterFile, tmp_path: Path) -> None:
+    done = run(shared_cluster, tmp_path, "--time-limit", "100ms", "sleep", "60")
+    assert done.returncode == 128 + signal.SIGTERM
+    assert b"time limit" in done.stderr
+
+
+def read_until(terminal: int, end: bytes) -> None:
+    seen = b""
+    while end not in seen:
+        assert select.select([terminal], [], [], WAIT_MAX_S)[0], seen
+        seen += os.read(terminal, 4096)
+
+
+def test_a_terminal_passes_its_size_and_all_keys(shared_cluster: ClusterFile) -> None:
+    terminal, end = os.openpty()
+    set_size(terminal, 7, 70)
+    mode = termios.tcgetattr(end)
+    line = "trap 'exit 5' INT; trap 'stty size' WINCH; stty size; while :; do read x; done"
+    command = [*RUN, "--dir", str(shared_cluster.directory), "--tty", "sh", "-c", line]
+    with subprocess.Popen(command, stdin=end, stdout=end, stderr=end) as process:
+        try:
+            read_until(terminal, b"7 70")
+            set_size(terminal, 9, 90)
+            read_until(terminal, b"9 90")
+            os.write(terminal, b"\x03")
+            assert process.wait(WAIT_MAX_S) == 5
+            assert termios.tcgetattr(end) == mode
+        finally:
+            process.terminate()
+            os.close(terminal)
+            os.close(end)
+
+
+@pytest.mark.long
+def test_output_beyond_the_size_of_the_logs_is_complete(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    done = run(shared_cluster, tmp_path, "sh", "-c", "read x; head -c 200M /dev/zero", data=b"\n")
+    assert (done.returncode, len(done.stdout)) == (0, 200 << 20)
+
+
+@pytest.fixture
+def joined(tmp_path: Path) -> Iterator[JoinedCluster]:
+    cluster = JoinedCluster(tmp_path)
+    try:
+        for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+        for token in (for_masters, for_masters, for_agents):
+            cluster.set_up("join", token)
+        cluster.log_in("ann", "developer")
+        yield cluster
+    finally:
+        cluster.close()
+
+
+@pytest.mark.long
+def test_the_input_of_a_developer_survives_a_failover_an_agent_restart_and_a_drain(
+    joined: JoinedCluster,
+) -> None:
+    parts = [f"part {number}\n" * 10_000 for number in range(4)]
+    with joined.begin("run", "sh", "-c", "echo began; sha256sum", user="ann") as process:
+        try:
+            assert process.stdin is not None
+            assert process.stdout is not None
+            assert process.stdout.readline() == "began\n"
+            process.stdin.write(parts[0])
+            joined.restart_leader()
+            process.stdin.write(parts[1])
+            joined.restart(joined.machines[-1], "agent")
+            process.stdin.write(parts[2])
+            [agent] = json.loads(joined.run("agents", "--json"))
+            joined.run("agent", "drain", agent["id"], "--deadline", "1ms", "--wait")
+            joined.run("agent", "activate", agent["id"])
+            assert process.stdout.readline() == "began\n"
+            out, err = process.communicate(parts[3], WAIT_MAX_S)
+        finally:
+            process.terminate()
+    assert out.split()[0] == hashlib.sha256("".join(parts).encode()).hexdigest()
+    assert "its agent was drained" in err
