@@ -9,6 +9,7 @@ from typing import Final
 import structlog
 from prometheus_client import CollectorRegistry
 
+from master.api.access_routes import AccessRoutes
 from master.api.agent_routes import AgentRoutes
 from master.api.backup_routes import BackupRoutes
 from master.api.backups import (
@@ -37,7 +38,6 @@ from master.api.task_routes import TaskRoutes
 from master.api.web.routes import WebEndpoints, is_from_web_ui
 from master.auth.guard import MasterAccess
 from master.auth.interceptor import CallLimits, check_open_files
-from master.auth.service import AccessService
 from master.config import MasterConfig
 from master.discovery.catalog import AddressReader
 from master.discovery.routes import ServiceRoutes
@@ -67,7 +67,6 @@ from master.server.replication_settings import named_masters, persist_members, r
 from master.server.streams import Streams
 from master.server.supervision import Supervision
 from protos.trimast.v1 import (
-    access_pb2_grpc,
     agent_link_pb2_grpc,
     cluster_pb2_grpc,
     content_pb2_grpc,
@@ -215,9 +214,6 @@ async def run_master(config: MasterConfig) -> None:
     )
     server = new_grpc_server(limits, connections_max=connections.grpc)
     cluster_pb2_grpc.add_ClusterServicer_to_server(cluster, server)
-    access_pb2_grpc.add_AccessServicer_to_server(
-        AccessService(leader_check, operator_requests, access), server
-    )
     job_requests, waits = JobRequests(operator_requests), JobWaiters(registry_log.state)
     registry_log.jobs_changed = waits.changed
     content = ContentStore(
@@ -270,6 +266,8 @@ async def run_master(config: MasterConfig) -> None:
     add_health_routes(app, health, registry_log)
     addresses = AddressReader(registry_log.state, replicated_log)
     route_owners = [
+        AccessRoutes(access),
+        BackupRoutes(access.unknown_identities),
         MasterRoutes(leader_check),
         StatusRoutes(config, leader_check, health, addresses, certificates),
         AgentRoutes(),
@@ -289,9 +287,6 @@ async def run_master(config: MasterConfig) -> None:
         leader_changes,
         supervision,
         health,
-    ).mount(app)
-    BackupRoutes(
-        registry_log.state, leader_check, operator_requests, access.unknown_identities
     ).mount(app)
     ServiceRoutes(addresses).mount(app)
     WebEndpoints(

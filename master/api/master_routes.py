@@ -1,12 +1,27 @@
 """The routes for the leadership and the set of masters."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from master.api.router import ApiError, Body, Call, NotLeader, route
-from master.server.leader_check import LeaderCheck, transfer_leadership
+from master.registry.epochs import ConfirmQuorum
+from master.server.leader_check import LeaderCheck, await_callback, transfer_leadership
+from master.server.operator_requests import LeadershipLost
+from master.server.peers import MasterAddress
+from replication.config import ID_PATTERN, PeerAddress
+from replication.membership import (
+    ChangeOutcome,
+    ChangeRefusalCause,
+    ChangeRefused,
+    Configuration,
+    MembershipChange,
+    NewMember,
+)
 from replication.replicated_log import TransferOutcome
 from trimast.model.access import Verb
+from trimast.model.addresses import split_host_port
 
 _TRANSFER_FAILURES: Final = {
     TransferOutcome.UNKNOWN_REPLICA: "there is no such master",
@@ -38,9 +53,109 @@ class Leader:
     id: str
 
 
+class NewMaster(Body, frozen=True):
+    """A master to add.
+
+    Attributes:
+        id: Its id. An existing member gets a new address.
+        raft, grpc, http: Its address, as `host:port`.
+    """
+
+    id: str
+    raft: str
+    grpc: str
+    http: str
+
+
+class MemberChange(Body, frozen=True):
+    """Masters to add and to remove in one step.
+
+    Attributes:
+        add: Masters that are running with an empty data directory.
+        remove: The ids of members, which may include the leader.
+    """
+
+    add: tuple[NewMaster, ...] = ()
+    remove: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A member of the quorum.
+
+    Attributes:
+        id: Its id.
+        raft, grpc, http: Its address, as `host:port`.
+        disk_id: The data directory that has its vote.
+    """
+
+    id: str
+    raft: str
+    grpc: str
+    http: str
+    disk_id: str
+
+
+@dataclass(frozen=True, slots=True)
+class Membership:
+    """The set of masters.
+
+    Attributes:
+        configuration: A number that increases with each change.
+        members: The members of the quorum.
+        learners: The number of log entries that each master lacks while it catches up, or null if
+            the leader has not reached it.
+    """
+
+    configuration: int
+    members: list[Member]
+    learners: dict[str, int | None]
+
+
 @dataclass(frozen=True, slots=True)
 class MasterRoutes:
     leader_check: LeaderCheck
+
+    @route("GET", "/v1/masters", Verb.VIEW)
+    async def show_membership(self, _call: Call) -> Membership:
+        """Show the members of the quorum, and the masters that are catching up."""
+        status = self.leader_check.replicated_log.membership()
+        return self._describe(status.configuration, status.learners)
+
+    @route("POST", "/v1/masters/changes", Verb.OPERATE)
+    async def change_members(self, call: Call, body: MemberChange) -> Membership:
+        """Add and remove masters. The response comes when the new ones have caught up and vote."""
+        change = _parse_change(body)
+        actions = [f"add master {name}" for name in change.add]
+        await call.audit(", ".join(actions + [f"remove master {name}" for name in body.remove]))
+        replicated_log = self.leader_check.replicated_log
+        outcome: ChangeOutcome = await await_callback(
+            partial(replicated_log.change_members, change)
+        )
+        if not isinstance(outcome, ChangeRefused):
+            return self._describe(outcome.configuration, {})
+        if outcome.cause is ChangeRefusalCause.NOT_LEADING:
+            raise NotLeader
+        if outcome.cause is ChangeRefusalCause.UNKNOWN:
+            raise LeadershipLost
+        if outcome.cause is ChangeRefusalCause.IN_PROGRESS:
+            raise ApiError(503, outcome.detail)
+        raise ApiError(409, outcome.detail)
+
+    def _describe(
+        self, configuration: Configuration, learners: Mapping[str, int | None]
+    ) -> Membership:
+        members = []
+        for name, member in configuration.members.items():
+            at = self.leader_check.directory.address_of(name, member)
+            members.append(Member(name, at.raft, at.grpc, at.http, member.disk_id))
+        return Membership(configuration.number, members, dict(learners))
+
+    @route("POST", "/v1/leader/confirm", Verb.OPERATE)
+    async def confirm_quorum(self, call: Call) -> Leader:
+        """Commit an empty command, which proves that a majority of the masters can write."""
+        await call.commit(ConfirmQuorum())
+        return Leader(self.leader_check.directory.own_id)
 
     @route("POST", "/v1/leader/transfer", Verb.OPERATE)
     async def transfer_leader(self, call: Call, body: TransferRequest) -> Leader:
@@ -58,3 +173,18 @@ class MasterRoutes:
                 status = 404 if outcome is TransferOutcome.UNKNOWN_REPLICA else 409
                 raise ApiError(status, f"{own_id} still leads: {_TRANSFER_FAILURES[outcome]}")
         return Leader(replicated_log.status().leader_id or "")
+
+
+def _parse_change(body: MemberChange) -> MembershipChange:
+    for name in (*body.remove, *(each.id for each in body.add)):
+        if not ID_PATTERN.fullmatch(name):
+            raise ApiError(400, f"{name!r} is not a valid master id")
+    added: dict[str, NewMember] = {}
+    for each in body.add:
+        try:
+            raft, _, _ = map(split_host_port, (each.raft, each.grpc, each.http))
+        except ValueError as error:
+            raise ApiError(400, str(error)) from None
+        note = MasterAddress(each.raft, each.grpc, each.http).note
+        added[each.id] = NewMember(PeerAddress(*raft), note)
+    return MembershipChange(added, frozenset(body.remove))

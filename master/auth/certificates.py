@@ -8,7 +8,6 @@ from typing import Final
 import structlog
 from cryptography import x509
 
-from protos.trimast.v1 import access_pb2
 from trimast.auth.authority import (
     AUTHORITY_DAYS,
     DAYS,
@@ -60,11 +59,15 @@ class Signer:
         return AuthorityRecord(*sealed_authority(authority, self._seal))
 
     def next_authority(
-        self, current: AuthorityRecord, request: access_pb2.RotateAuthority
+        self, current: AuthorityRecord, files: tuple[bytes, bytes] | None, *, generate: bool = False
     ) -> AuthorityRecord:
-        """Return the authority that a rotation asks for. It may block. Raises NoAuthority."""
-        if not request.HasField("chain_pem"):
-            if request.generate or is_generated(current.certificate_pem):
+        """Return the authority that a rotation asks for. It may block. Raises NoAuthority.
+
+        Args:
+            files: The chain and the key of the operator's next CA, if any.
+        """
+        if files is None:
+            if generate or is_generated(current.certificate_pem):
                 return self.new_authority()
             raise NoAuthority(
                 "this cluster uses your own CA: pass the next one with --ca-cert and --ca-key, or "
@@ -72,7 +75,7 @@ class Signer:
             )
         now = datetime.now(UTC)
         try:
-            authority = import_authority(self._cluster, request.chain_pem, request.key_pem, now=now)
+            authority = import_authority(self._cluster, *files, now=now)
         except NoAuthority as error:
             raise NoAuthority(f"cannot use this CA: {error}") from error
         if authority.certificate_pem == current.certificate_pem:

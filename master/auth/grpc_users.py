@@ -7,8 +7,7 @@ from urllib.parse import unquote
 
 from google.protobuf.message import Message
 
-from master.auth.codec import access_command_from_proto
-from protos.trimast.v1 import access_pb2, jobs_pb2
+from protos.trimast.v1 import jobs_pb2
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
 from trimast.model.addresses import address_in, is_loopback
@@ -84,8 +83,6 @@ async def describe_call(method: str, request: Any) -> str:
 
 def _describe_request(method: str, request: Message) -> str:
     try:
-        if isinstance(request, access_pb2.ChangeAccessRequest):
-            return str(access_command_from_proto(request.command))
         if isinstance(request, jobs_pb2.SubmitJobRequest):
             return f"submit job {json.loads(request.description)['name']}"
     except (BadMessage, ValueError, LookupError, TypeError, RecursionError):

@@ -89,7 +89,6 @@ def _job_killed_in(command: Command, registry: RegistryState) -> JobRecord | Non
 _CLUSTER: Final = "/trimast.v1.Cluster/"
 _JOBS: Final = "/trimast.v1.Jobs/"
 _FRAMEWORKS: Final = "/trimast.v1.SchedulerLink/"
-_ACCESS: Final = "/trimast.v1.Access/"
 
 FOR_ALL: Final = frozenset({_CLUSTER + "GetLeader", _CLUSTER + "WatchLeader"})
 """Methods that everybody may call, including agents, which have no permissions."""
@@ -130,10 +129,6 @@ VERBS: Final[Mapping[str, Verb]] = {
     _CLUSTER + "ConfirmQuorum": Verb.OPERATE,
     _CLUSTER + "TransferLeadership": Verb.OPERATE,
     _CLUSTER + "ChangeMembers": Verb.OPERATE,
-    _ACCESS + "Audit": Verb.OPERATE,
-    _ACCESS + "CheckAudit": Verb.OPERATE,
-    _ACCESS + "Show": Verb.ADMIN,
-    _ACCESS + "Change": Verb.ADMIN,
     _JOBS + "SetRole": Verb.ADMIN,
     _CLUSTER + "Backup": Verb.ADMIN,
 }
@@ -175,9 +170,6 @@ MASTER_ROUTES: Final = Routes(
         ("/jobs/[^/]+", "PUT DELETE", Verb.CONTROL),
         ("/jobs(/.*)?", "GET HEAD", Verb.VIEW),
         ("/v1/services?(/.*)?|/v2/apps/?", "GET HEAD", Verb.VIEW),
-        ("/hold", "GET HEAD", Verb.VIEW),
-        ("/backups/key", "PUT", Verb.ADMIN),
-        ("/hold", "DELETE", Verb.OPERATE),
         (RECENT_LOG_PATH, "GET HEAD", Verb.OPERATE),
         ("/roles/.+", "PUT DELETE", Verb.ADMIN),
         ("/(un)?reserve(/.*)?", "", Verb.CONTROL),

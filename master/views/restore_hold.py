@@ -26,6 +26,15 @@ class HoldAction(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class HoldRow:
+    """One consequence of releasing the hold.
+
+    Attributes:
+        action: kill, rerun, roll back, resume, replace or none.
+        kind: task, job, service, cron job, cron run, framework, agent, user or master.
+        name: Its name or id.
+        detail: An explanation for people.
+    """
+
     action: str
     kind: str
     name: str

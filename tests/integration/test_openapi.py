@@ -66,9 +66,9 @@ def ask(shared_cluster: ClusterFile) -> Ask:
 def test_answers_have_the_described_form(ask: Ask) -> None:
     ask("GET", "/health")
     ask("GET", "/ready")
-    assert "age1" in ask("PUT", "/backups/key?recipient=x", "/backups/key")["error"]
-    assert not ask("GET", "/hold")["is_held"]
-    ask("DELETE", "/hold")
+    assert "age1" in ask("PUT", "/v1/backups/key", body={"recipient": "x"})["error"]
+    assert not ask("GET", "/v1/hold")["is_held"]
+    ask("DELETE", "/v1/hold")
     ask("GET", "/drill")
     assert "confirm" in ask("POST", "/drill")["error"]
     ask("GET", "/v1/status/master")

@@ -48,6 +48,6 @@ def test_the_list_of_masters_renews_a_certificate_or_says_why_not(cluster: Joine
     assert "leading" in cluster.run("masters", user="ann")
     cluster.let_expire(login)
     cluster.run("revoke", "user", "ann")
-    error = cluster.run("masters", user="ann", code=3)
+    error = cluster.run("masters", user="ann", code=1)
     assert "user ann has expired" in error
     assert "log in again" in error

@@ -73,6 +73,7 @@ class Masters:
             self.certificate_directory(),
             list(self.http.values()),
             warn=lambda message: click.echo(f"trimast: {message}", err=True),
+            local_http=self.local_http,
         )
 
     def agent_at(self, http: str) -> HttpPeer:

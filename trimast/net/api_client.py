@@ -97,6 +97,7 @@ class ApiClient:
         identity: The directory of the user's certificate; None for a cluster without certificates.
         http: The HTTP addresses of masters, if they are known without `identity`.
         warn: Receives a message when a follower responds in place of an unreachable leader.
+        local_http: Where a master on this machine listens, by its advertised address.
     """
 
     def __init__(
@@ -106,11 +107,13 @@ class ApiClient:
         identity: Path | None = None,
         http: Sequence[str] = (),
         warn: Callable[[str], None] = lambda _message: None,
+        local_http: Mapping[str, str] | None = None,
     ) -> None:
         self._addresses = addresses
         self._timeout_s = timeout_s
         self._identity = identity
         self._warn = warn
+        self._local_http = local_http or {}
         stored = () if identity is None else masters_in(identity).values()
         self._http = [*http, *(master["http"] for master in stored)]
         self._idle: list[_Link] = []
@@ -131,6 +134,7 @@ class ApiClient:
 
     def peer(self, address: str, kind: IdentityKind) -> HttpPeer:
         """Return the means to connect to the HTTP port of a master or an agent."""
+        address = self._local_http.get(address, address)
         if self._identity is None:
             return HttpPeer(address, kind=kind)
         from trimast.auth.client_context import ClientCertificate
@@ -142,6 +146,10 @@ class ApiClient:
     def get(self, path: str, /, **query: Any) -> Document:
         """Return the response to a GET request. `wait_ms` in the query extends the timeout."""
         return json.loads(self._read("GET", path, query).body)
+
+    def get_bytes(self, path: str, /, **query: Any) -> bytes:
+        """Return the response to a GET request without decoding it."""
+        return self._read("GET", path, query).body
 
     def query(self, path: str, body: Document, /, **query: Any) -> Document:
         """Return the response to a POST request that changes nothing."""

@@ -326,26 +326,7 @@ JOINING: Final[Mapping[str, Mapping[str, Operation]]] = {
         )
     },
 }
-BACKUPS: Final[Mapping[str, Mapping[str, Operation]]] = {
-    "/backups/key": {
-        "put": _leader_operation(
-            "setRecoveryKey",
-            "Encrypt all later backups for another recovery key.",
-            response_object(),
-            400,
-            parameters=(_query("recipient", string("The public key: age1…"), required=True),),
-        )
-    },
-    "/hold": {
-        "get": _leader_operation(
-            "getHold", "List the effects of releasing the hold after a restore.", reference("Hold")
-        ),
-        "delete": _leader_operation(
-            "releaseHold", "Release the hold after a restore, if there is one.", response_object()
-        ),
-    },
-}
-PATHS: Final = {**JOBS, **ROLES, **DRILLS, **BACKUPS, **MONITORING, **WEB_UI, **JOINING}
+PATHS: Final = {**JOBS, **ROLES, **DRILLS, **MONITORING, **WEB_UI, **JOINING}
 
 
 ABOUT = """Jobs, monitoring and certificates. docs/jobs.md explains jobs.

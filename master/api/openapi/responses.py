@@ -9,11 +9,9 @@ from master.api.openapi.schemas import (
     closed_object,
     integer,
     response_object,
-    row,
     string,
     string_array,
 )
-from master.views.restore_hold import HoldRow
 
 ERROR: Final = response_object(error=string("The problem and its remedy."))
 ADDRESSES: Final = response_object(
@@ -107,25 +105,7 @@ CERTIFICATE: Final = response_object(
     },
 )
 
-HOLD: Final = response_object(
-    is_held=boolean("Whether work is held after a restore."),
-    backup_at_ms=integer("Time of the backup that was restored, or 0.", 0),
-    rows={
-        "type": "array",
-        "items": row(
-            HoldRow,
-            {
-                "action": "kill, rerun, roll back, resume, replace or none.",
-                "kind": "task, job, service, cron job, cron run, framework, agent, user or master.",
-                "name": "Its name or id.",
-                "detail": "What the release does to it, in words.",
-            },
-        ),
-    },
-)
-
 SCHEMAS: Final[Mapping[str, Schema]] = {
-    "Hold": HOLD,
     "Error": ERROR,
     "Addresses": ADDRESSES,
     "Explanation": response_object(lines=string_array("A human-readable explanation.")),

@@ -22,52 +22,19 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
-from protos.mesos.v1 import mesos_pb2 as protos_dot_mesos_dot_v1_dot_mesos__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eprotos/trimast/v1/access.proto\x12\ntrimast.v1\x1a\x1bprotos/mesos/v1/mesos.proto\"A\n\x13\x43hangeAccessRequest\x12*\n\x07\x63ommand\x18\x01 \x01(\x0b\x32\x19.trimast.v1.AccessCommand\"\x13\n\x11\x43hangeAccessReply\"\x13\n\x11ShowAccessRequest\"\xc9\x01\n\x0fShowAccessReply\x12.\n\nidentities\x18\x01 \x03(\x0b\x32\x1a.trimast.v1.IdentityRecord\x12\'\n\x06tokens\x18\x02 \x03(\x0b\x32\x17.trimast.v1.TokenRecord\x12%\n\x06grants\x18\x03 \x03(\x0b\x32\x15.trimast.v1.UserGrant\x12\x17\n\x0f\x61uthorities_pem\x18\x04 \x03(\x0c\x12\x1d\n\x15has_retired_authority\x18\x05 \x01(\x08\"L\n\x0c\x41uditRequest\x12\n\n\x02\x62y\x18\x01 \x01(\t\x12\x0c\n\x04last\x18\x02 \x01(\r\x12\x10\n\x08\x61ttempts\x18\x03 \x01(\x08\x12\x10\n\x08launches\x18\x04 \x01(\x08\"\x1b\n\nAuditReply\x12\r\n\x05lines\x18\x01 \x01(\x0c\"<\n\x11\x43heckAuditRequest\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\"i\n\x0f\x43heckAuditReply\x12\x0e\n\x06\x66\x61ults\x18\x01 \x03(\t\x12\r\n\x05lines\x18\x02 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x03 \x01(\x04\x12\x12\n\nlast_index\x18\x04 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x05 \x01(\x0c\"\xd5\x02\n\rAccessCommand\x12-\n\x06rotate\x18\x01 \x01(\x0b\x32\x1b.trimast.v1.RotateAuthorityH\x00\x12\x37\n\x10switch_authority\x18\x02 \x01(\x0b\x32\x1b.trimast.v1.SwitchAuthorityH\x00\x12\x35\n\x0f\x66inish_rotation\x18\x03 \x01(\x0b\x32\x1a.trimast.v1.FinishRotationH\x00\x12/\n\x0c\x63reate_token\x18\x04 \x01(\x0b\x32\x17.trimast.v1.TokenRecordH\x00\x12\x16\n\x0c\x64\x65lete_token\x18\x05 \x01(\x0cH\x00\x12,\n\x06revoke\x18\x06 \x01(\x0b\x32\x1a.trimast.v1.RevokeIdentityH\x00\x12&\n\x05grant\x18\x07 \x01(\x0b\x32\x15.trimast.v1.UserGrantH\x00\x42\x06\n\x04what\"Z\n\x0fRotateAuthority\x12\x16\n\tchain_pem\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x0f\n\x07key_pem\x18\x02 \x01(\x0c\x12\x10\n\x08generate\x18\x03 \x01(\x08\x42\x0c\n\n_chain_pem\"o\n\x0b\x41gentTraits\x12\x10\n\x08hostname\x18\x01 \x01(\t\x12%\n\tresources\x18\x02 \x03(\x0b\x32\x12.mesos.v1.Resource\x12\'\n\nattributes\x18\x03 \x03(\x0b\x32\x13.mesos.v1.Attribute\"\x8f\x01\n\x0eIdentityRecord\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x11\n\taddresses\x18\x04 \x01(\t\x12\x16\n\x0e\x65nrolled_at_ms\x18\x05 \x01(\x04\x12(\n\x07trusted\x18\x06 \x01(\x0b\x32\x17.trimast.v1.AgentTraits\"\x9d\x01\n\x0bTokenRecord\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0c\n\x04uses\x18\x04 \x01(\r\x12\x12\n\nends_at_ms\x18\x05 \x01(\x04\x12(\n\x07trusted\x18\x06 \x01(\x0b\x32\x17.trimast.v1.AgentTraits\x12\x16\n\x0eis_same_person\x18\x07 \x01(\x08\"J\n\x05Grant\x12\r\n\x05level\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\r\n\x05users\x18\x03 \x03(\t\x12\x14\n\x0cpriority_max\x18\x04 \x01(\r\"=\n\tUserGrant\x12\x0e\n\x06\x63lient\x18\x01 \x01(\t\x12 \n\x05grant\x18\x02 \x01(\x0b\x32\x11.trimast.v1.Grant\"\x11\n\x0fSwitchAuthority\"\x10\n\x0e\x46inishRotation\",\n\x0eRevokeIdentity\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t2\x9d\x02\n\x06\x41\x63\x63\x65ss\x12H\n\x06\x43hange\x12\x1f.trimast.v1.ChangeAccessRequest\x1a\x1d.trimast.v1.ChangeAccessReply\x12\x42\n\x04Show\x12\x1d.trimast.v1.ShowAccessRequest\x1a\x1b.trimast.v1.ShowAccessReply\x12;\n\x05\x41udit\x12\x18.trimast.v1.AuditRequest\x1a\x16.trimast.v1.AuditReply0\x01\x12H\n\nCheckAudit\x12\x1d.trimast.v1.CheckAuditRequest\x1a\x1b.trimast.v1.CheckAuditReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eprotos/trimast/v1/access.proto\x12\ntrimast.v1\":\n\x0eIdentityRecord\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\"J\n\x05Grant\x12\r\n\x05level\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\r\n\x05users\x18\x03 \x03(\t\x12\x14\n\x0cpriority_max\x18\x04 \x01(\r\"=\n\tUserGrant\x12\x0e\n\x06\x63lient\x18\x01 \x01(\t\x12 \n\x05grant\x18\x02 \x01(\x0b\x32\x11.trimast.v1.Grantb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'protos.trimast.v1.access_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_CHANGEACCESSREQUEST']._serialized_start=75
-  _globals['_CHANGEACCESSREQUEST']._serialized_end=140
-  _globals['_CHANGEACCESSREPLY']._serialized_start=142
-  _globals['_CHANGEACCESSREPLY']._serialized_end=161
-  _globals['_SHOWACCESSREQUEST']._serialized_start=163
-  _globals['_SHOWACCESSREQUEST']._serialized_end=182
-  _globals['_SHOWACCESSREPLY']._serialized_start=185
-  _globals['_SHOWACCESSREPLY']._serialized_end=386
-  _globals['_AUDITREQUEST']._serialized_start=388
-  _globals['_AUDITREQUEST']._serialized_end=464
-  _globals['_AUDITREPLY']._serialized_start=466
-  _globals['_AUDITREPLY']._serialized_end=493
-  _globals['_CHECKAUDITREQUEST']._serialized_start=495
-  _globals['_CHECKAUDITREQUEST']._serialized_end=555
-  _globals['_CHECKAUDITREPLY']._serialized_start=557
-  _globals['_CHECKAUDITREPLY']._serialized_end=662
-  _globals['_ACCESSCOMMAND']._serialized_start=665
-  _globals['_ACCESSCOMMAND']._serialized_end=1006
-  _globals['_ROTATEAUTHORITY']._serialized_start=1008
-  _globals['_ROTATEAUTHORITY']._serialized_end=1098
-  _globals['_AGENTTRAITS']._serialized_start=1100
-  _globals['_AGENTTRAITS']._serialized_end=1211
-  _globals['_IDENTITYRECORD']._serialized_start=1214
-  _globals['_IDENTITYRECORD']._serialized_end=1357
-  _globals['_TOKENRECORD']._serialized_start=1360
-  _globals['_TOKENRECORD']._serialized_end=1517
-  _globals['_GRANT']._serialized_start=1519
-  _globals['_GRANT']._serialized_end=1593
-  _globals['_USERGRANT']._serialized_start=1595
-  _globals['_USERGRANT']._serialized_end=1656
-  _globals['_SWITCHAUTHORITY']._serialized_start=1658
-  _globals['_SWITCHAUTHORITY']._serialized_end=1675
-  _globals['_FINISHROTATION']._serialized_start=1677
-  _globals['_FINISHROTATION']._serialized_end=1693
-  _globals['_REVOKEIDENTITY']._serialized_start=1695
-  _globals['_REVOKEIDENTITY']._serialized_end=1739
-  _globals['_ACCESS']._serialized_start=1742
-  _globals['_ACCESS']._serialized_end=2027
+  _globals['_IDENTITYRECORD']._serialized_start=46
+  _globals['_IDENTITYRECORD']._serialized_end=104
+  _globals['_GRANT']._serialized_start=106
+  _globals['_GRANT']._serialized_end=180
+  _globals['_USERGRANT']._serialized_start=182
+  _globals['_USERGRANT']._serialized_end=243
 # @@protoc_insertion_point(module_scope)

@@ -68,17 +68,17 @@ def test_a_number_that_is_none_is_refused(tmp_path: Path) -> None:
 
 def test_a_changed_entry_is_found(tmp_path: Path) -> None:
     file = with_entries(tmp_path)
-    assert json.loads(get("/audit/check", file)[1]) == {"entries": 3, "faults": []}
+    assert json.loads(get("/audit/check", file)[1]) == {"entries": 3, "errors": []}
     path = tmp_path / "access.jsonl"
     path.write_text(path.read_text().replace("bob", "eve"))
-    [fault] = json.loads(get("/audit/check", file)[1])["faults"]
+    [fault] = json.loads(get("/audit/check", file)[1])["errors"]
     assert fault.startswith("access.jsonl, line 3: the line before it was changed")
 
 
 def test_an_agent_without_entries_is_unchanged(tmp_path: Path) -> None:
     file = ChainedFile(tmp_path / "access.jsonl")
     assert get("/audit", file) == (200, "")
-    assert json.loads(get("/audit/check", file)[1]) == {"entries": 0, "faults": []}
+    assert json.loads(get("/audit/check", file)[1]) == {"entries": 0, "errors": []}
 
 
 ALICE = KnownIdentity(IdentityKind.USER, "alice", (b"k1", b"k2"))

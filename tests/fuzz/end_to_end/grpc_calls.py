@@ -87,11 +87,6 @@ def _converse(random: Random, known: KnownIds) -> _Changed:
     return change_message(random, more), [scheduler_link_pb2.Calls(calls=[first]), more]
 
 
-def _change_access(random: Random, _known: KnownIds) -> _Changed:
-    message = access_pb2.ChangeAccessRequest(command=random.choice(_ACCESS_COMMANDS))
-    return change_message(random, message), [message]
-
-
 def _transfer(random: Random, _known: KnownIds) -> _Changed:
     """To a master that does not exist: leadership stays."""
     message = cluster_pb2.TransferLeadershipRequest(to="m9")
@@ -105,28 +100,10 @@ _SPECIAL: Final[Mapping[str, Callable[[Random, KnownIds], _Changed]]] = {
     f"{_PACKAGE}AgentLink/Connect": _connect,
     f"{_PACKAGE}SchedulerLink/Subscribe": _subscribe,
     f"{_PACKAGE}SchedulerLink/SubscribeBatched": _converse,
-    f"{_PACKAGE}Access/Change": _change_access,
     f"{_PACKAGE}Cluster/TransferLeadership": _transfer,
 }
 _OFTEN: Final = 5 * list(_SPECIAL)
 """These have the most fields."""
-
-_Command = access_pb2.AccessCommand
-_ACCESS_COMMANDS: Final = (
-    _Command(
-        create_token=access_pb2.TokenRecord(
-            digest=b"d" * 32, kind="user", name="anna", uses=1, ends_at_ms=2_000_000_000_000
-        )
-    ),
-    _Command(delete_token=b"d" * 32),
-    _Command(revoke=access_pb2.RevokeIdentity(kind="user", name="anna")),
-    _Command(
-        grant=access_pb2.UserGrant(
-            client="anna",
-            grant=access_pb2.Grant(level="developer", roles=["r"], users=["root"]),
-        )
-    ),
-)
 
 _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "Cluster/GetLeader": lambda _: cluster_pb2.GetLeaderRequest(),
@@ -170,7 +147,4 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "Jobs/SetRole": lambda _: jobs_pb2.SetRoleRequest(
         name="r/a", weight="2.5", limit="cpus:8;mem:16GB", guarantee="none", force=True
     ),
-    "Access/Show": lambda _: access_pb2.ShowAccessRequest(),
-    "Access/Audit": lambda _: access_pb2.AuditRequest(by="anna", last=5),
-    "Access/CheckAudit": lambda _: access_pb2.CheckAuditRequest(),
 }

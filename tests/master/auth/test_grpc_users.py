@@ -9,14 +9,11 @@ from typing import Any
 import pytest
 
 from master.auth.grpc_users import GrpcUsers, describe_call
-from master.registry.auth import GrantAccess
-from protos.trimast.v1 import access_pb2, cluster_pb2, jobs_pb2
+from protos.trimast.v1 import cluster_pb2, jobs_pb2
 from tests.other_user import connected_as_nobody
 from trimast.auth.allowed_users import name_of
-from trimast.auth.codec import client_grant_to_proto
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import ANYBODY, Unidentified, unrestricted
-from trimast.model.access import Grant, Level
 
 REFUSAL = "this cluster belongs to root; ask for --allow-users, or run as root"
 
@@ -55,9 +52,6 @@ def test_unknown_peers_are_refused() -> None:
     assert users.principal("ipv4:10.0.0.1:40000") == ANYBODY
 
 
-ADMIN = Grant(Level.ADMIN)
-GRANT = access_pb2.ChangeAccessRequest()
-GRANT.command.grant.CopyFrom(client_grant_to_proto("eve", ADMIN))
 SUBMIT = jobs_pb2.SubmitJobRequest(
     description=json.dumps({"environment": {"name": "s3cret"}, "name": "web"})
 )
@@ -70,8 +64,6 @@ async def stream() -> AsyncIterator[Any]:
 @pytest.mark.parametrize(
     ("method", "request_", "words"),
     [
-        ("Access/Change", GRANT, str(GrantAccess("eve", ADMIN))),
-        ("Access/Change", access_pb2.ChangeAccessRequest(), "/trimast.v1.Access/Change"),
         ("Jobs/Submit", SUBMIT, "submit job web"),
         ("Jobs/Submit", jobs_pb2.SubmitJobRequest(description="[]"), "/trimast.v1.Jobs/Submit"),
         ("Cluster/TransferLeadership", cluster_pb2.TransferLeadershipRequest(to="m2"),

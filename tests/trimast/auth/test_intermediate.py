@@ -9,7 +9,6 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from master.auth.certificates import Signer
-from protos.trimast.v1.access_pb2 import RotateAuthority
 from trimast.auth.authority import Authority, NoAuthority, Seal, is_generated, key_to_pem, new_key
 from trimast.auth.intermediate import _check_handshake, import_authority
 from trimast.model.identity import Identity, IdentityKind
@@ -114,12 +113,12 @@ def test_hosts_that_the_constraints_forbid_are_left_out() -> None:
 
 def test_a_rotation_replaces_the_ca_of_the_operator_only_on_request() -> None:
     signer, ca = Signer("blue", Seal(b"k" * 32)), Ca("ours", ROOT)
-    request = RotateAuthority(chain_pem=ca.chain, key_pem=key_to_pem(ca.key))
+    request = ca.chain, key_to_pem(ca.key)
     current = signer.next_authority(signer.new_authority(), request)
     assert current.certificate_pem == ca.pem
     with pytest.raises(NoAuthority, match="uses your own CA"):
-        signer.next_authority(current, RotateAuthority())
+        signer.next_authority(current, None)
     with pytest.raises(NoAuthority, match="uses this CA already"):
         signer.next_authority(current, request)
-    generated = signer.next_authority(current, RotateAuthority(generate=True))
+    generated = signer.next_authority(current, None, generate=True)
     assert is_generated(generated.certificate_pem)

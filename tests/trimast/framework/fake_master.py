@@ -140,7 +140,7 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
                 framework_id=request.query.get("framework_id"),
             ),
         }
-        self.cluster = FakeCluster(self)
+        self.cluster = FakeCluster(self)  # type: ignore[abstract]
         self._streams: asyncio.Queue[FakeStream] = asyncio.Queue()
         self._server = grpc.aio.server()
 
@@ -236,46 +236,8 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
         self.killed: list[str] = []
         self.paused: list[tuple[str, bool]] = []
         self.backup: list[cluster_pb2.BackupReply] = []
-        self.members = {"m1": "a:1/b:2/c:3", "m2": "a:4/b:5/c:6"}
-        self.configuration = 1
-        self.changes_to_lose = 0
         self.answers_to_lose = 0
         self.asked_for_leader: list[str] = []
-
-    async def ListMembers(self, _request: Any, _context: Any) -> cluster_pb2.ListMembersReply:  # noqa: N802
-        rows = [
-            cluster_pb2.Member(
-                id=name,
-                disk_id="1234567890",
-                **dict(zip(("raft", "grpc", "http"), where.split("/"), strict=True)),
-            )
-            for name, where in self.members.items()
-        ]
-        return cluster_pb2.ListMembersReply(
-            configuration=self.configuration,
-            members=rows,
-            learners=[cluster_pb2.Learner(id="m2", lacks=12)],
-        )
-
-    async def ChangeMembers(  # noqa: N802
-        self, request: cluster_pb2.ChangeMembersRequest, context: Any
-    ) -> AsyncIterator[cluster_pb2.ChangeMembersProgress]:
-        if self.changes_to_lose:
-            self.changes_to_lose -= 1
-            await context.abort(grpc.StatusCode.UNAVAILABLE, "leadership was lost meanwhile")
-        for name in request.remove:
-            if name not in self.members:
-                await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"{name} is no member")
-            del self.members[name]
-        for new in request.add:
-            yield cluster_pb2.ChangeMembersProgress(
-                learners=[cluster_pb2.Learner(id=new.id, lacks=7)]
-            )
-            self.members[new.id] = f"{new.raft}/{new.grpc}/{new.http}"
-        self.configuration += 1
-        members = [cluster_pb2.Member(id=name, grpc=self._master.address) for name in self.members]
-        done = cluster_pb2.ListMembersReply(configuration=self.configuration, members=members)
-        yield cluster_pb2.ChangeMembersProgress(done=done)
 
     async def GetLeader(  # noqa: N802
         self, _request: cluster_pb2.GetLeaderRequest, _context: Any

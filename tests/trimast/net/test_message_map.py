@@ -53,7 +53,7 @@ def test_both_sides_have_the_same_fields() -> None:
     class Name(Value):
         name: str
 
-    with pytest.raises(TypeError, match=r"RevokeIdentity lacks Granted\.client"):
-        MessageMap(Granted, access_pb2.RevokeIdentity)
+    with pytest.raises(TypeError, match=r"IdentityRecord lacks Granted\.client"):
+        MessageMap(Granted, access_pb2.IdentityRecord)
     with pytest.raises(TypeError, match="Name lacks kind"):
-        MessageMap(Name, access_pb2.RevokeIdentity)
+        MessageMap(Name, access_pb2.IdentityRecord)

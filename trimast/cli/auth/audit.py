@@ -1,27 +1,24 @@
 """`trimast audit`: prints and verifies the audit logs of masters and agents."""
 
-import asyncio
 import json
 import sys
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from http.client import HTTPException
 from pathlib import Path
-from random import Random
 from typing import Any, Final, Generic, TypeVar
+from urllib.parse import urlencode
 
 import click
-import grpc.aio
 
-from protos.trimast.v1 import access_pb2, access_pb2_grpc, cluster_pb2
+from trimast.cli.cluster.member_changes import Member, fetch_members
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import Failed, InvalidUsage, run_async
-from trimast.cli.leader import connect_to_leader, leader_channel, poll_masters
-from trimast.cli.output import json_option
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors
+from trimast.cli.output import Row, json_option
 from trimast.cli.task.agent_http import open_from_agent
 from trimast.model.strings import printable
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.errors import error_from_response
 
 
 @click.command()
@@ -66,38 +63,30 @@ def audit(
         raise InvalidUsage("choose either --attempts or --launches")
     masters = resolve_masters(master, directory, timeout_s)
     if verify:
-        verdict = run_async(lambda: check_audit(masters))
+        with cli_errors():
+            verdict = check_audit(masters)
         for line in verdict.good:
             print(line)
         if verdict.bad:
             raise Failed("\n".join(verdict.bad))
         return
-    request = access_pb2.AuditRequest(by=by, last=last, attempts=attempts, launches=launches)
-    run_async(lambda: (_print_attempts if attempts else _print)(masters, request, as_json))
+    with cli_errors(), masters.api() as api:
+        if attempts:
+            _print_attempts(masters, by, last, as_json)
+        else:
+            lines = api.get_bytes("/v1/audit", by=by, last=last, launches=launches)
+            _write(lines.splitlines(), as_json)
 
 
-async def _print(masters: Masters, request: access_pb2.AuditRequest, as_json: bool) -> None:
-    async with leader_channel(masters) as channel:
-        async for reply in access_pb2_grpc.AccessStub(channel).Audit(request):
-            _write(reply.lines.splitlines(), as_json)
-    sys.stdout.flush()
-
-
-async def _print_attempts(
-    masters: Masters, request: access_pb2.AuditRequest, as_json: bool
-) -> None:
+def _print_attempts(masters: Masters, by: str, last: int, as_json: bool) -> None:
     """Merge the access logs, because each master and agent records only its own requests."""
-
-    async def ask(stub: access_pb2_grpc.AccessStub) -> list[bytes]:
-        return [line async for reply in stub.Audit(request) for line in reply.lines.splitlines()]
-
-    replies = await query_masters(masters, await fetch_members(masters), ask)
-    of_agents = await fetch_agent_access_logs(masters, request.by, request.last)
+    replies = query_masters(masters, "/v1/audit/attempts", bytes.splitlines, by=by, last=last)
+    of_agents = fetch_agent_access_logs(masters, by, last)
     # Each line begins with its time.
     found = sorted(
         line for lines in (*replies.values(), *of_agents.replies.values()) for line in lines or ()
     )
-    _write(found[-request.last :], as_json)
+    _write(found[-last:], as_json)
     errors = [f"{name}: no response" for name, lines in replies.items() if lines is None]
     errors += (f"agent {agent_id}: {reason}" for agent_id, reason in of_agents.errors.items())
     if errors:
@@ -134,26 +123,24 @@ class AgentReplies(Generic[ReplyT]):
     errors: Mapping[str, str]
 
 
-async def fetch_agent_access_logs(
-    masters: Masters, by: str, last: int
-) -> AgentReplies[list[bytes]]:
+def fetch_agent_access_logs(masters: Masters, by: str, last: int) -> AgentReplies[list[bytes]]:
     """Return the entries of all agents. See `ChainedFile.lines` for `by` and `last`."""
-    return await _query_agents(
+    return _query_agents(
         masters, "/audit", lambda reply: reply.read().splitlines(), by=by, last=last
     )
 
 
-async def check_agents(masters: Masters) -> AgentReplies[tuple[int, tuple[str, ...]]]:
+def check_agents(masters: Masters) -> AgentReplies[tuple[int, tuple[str, ...]]]:
     """Return each agent's number of entries and any evidence of tampering."""
 
     def read(reply: Any) -> tuple[int, tuple[str, ...]]:
         document = json.load(reply)
-        return int(document["entries"]), tuple(map(str, document["faults"]))
+        return int(document["entries"]), tuple(map(str, document["errors"]))
 
-    return await _query_agents(masters, "/audit/check", read)
+    return _query_agents(masters, "/audit/check", read)
 
 
-async def _query_agents(
+def _query_agents(
     masters: Masters, path: str, read: Callable[[Any], ReplyT], **query: str | int
 ) -> AgentReplies[ReplyT]:
     replies, errors = dict[str, ReplyT](), dict[str, str]()
@@ -167,50 +154,39 @@ async def _query_agents(
 
     with masters.api() as api:
         rows = list(api.list("/v1/agents"))
-    loop = asyncio.get_running_loop()
     with ThreadPoolExecutor(THREADS) as pool:
-        await asyncio.gather(
-            *(loop.run_in_executor(pool, ask, row["id"], row["http"]) for row in rows)
-        )
+        list(pool.map(lambda row: ask(row["id"], row["http"]), rows))
     return AgentReplies(replies, dict(sorted(errors.items())))
 
 
-Query = Callable[[access_pb2_grpc.AccessStub], Awaitable[ReplyT]]
-
-
-async def fetch_members(masters: Masters) -> dict[str, cluster_pb2.Member]:
-    """Return all masters by id, as the leader knows them."""
-    async with connect_to_leader(masters) as leader:
-        request = cluster_pb2.ListMembersRequest()
-        members = (await leader.ListMembers(request, timeout=masters.timeout_s)).members
-    return {each.id: each for each in members}
-
-
-async def query_masters(
-    masters: Masters, members: Mapping[str, cluster_pb2.Member], query: Query[ReplyT]
+def query_masters(
+    masters: Masters, path: str, decode: Callable[[bytes], ReplyT], **query: str | int
 ) -> dict[str, ReplyT | None]:
-    """Return the reply of each master, or None for a master that does not respond."""
-    finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
-    try:
-        # The query may take long, so it is sent only to masters that are not frozen.
-        polled = await poll_masters(finder, masters)
-        channels = {reply.master_id: finder.channel(a) for a, reply in polled.items() if reply}
-        replies = await asyncio.gather(*(_query_master(channels.get(m), query) for m in members))
-    finally:
-        await finder.close()
-    return dict(zip(members, replies, strict=True))
+    """Return the reply of each master by id, or None for a master that does not respond."""
+    members = fetch_members(masters)
+    # The query may take long, so it is sent only to masters that are not frozen.
+    responding = masters.api().poll_masters(is_patient=masters.is_patient)
 
+    def ask(member: Member) -> ReplyT | None:
+        if member["http"] not in responding:
+            return None
+        try:
+            with masters.master_at(member["http"]).connect(TIMEOUT_S) as connection:
+                response = connection.ask("GET", f"{path}?{urlencode(query)}", timeout_s=TIMEOUT_S)
+        except (OSError, ValueError):
+            return None
+        if response.status != 200:
+            raise error_from_response(response.status, response.body)
+        return decode(response.body)
 
-async def _query_master(channel: grpc.aio.Channel | None, query: Query[ReplyT]) -> ReplyT | None:
-    try:
-        return None if channel is None else await query(access_pb2_grpc.AccessStub(channel))
-    except grpc.aio.AioRpcError:
-        return None
+    with ThreadPoolExecutor(THREADS) as pool:
+        return dict(zip(members, pool.map(ask, members.values()), strict=True))
 
 
 TIMEOUT_S: Final = 30.0
 """A master needs about a second for 100 MiB."""
-Replies = Mapping[str, access_pb2.CheckAuditReply | None]
+Replies = Mapping[str, Row | None]
+"""The `AuditCheck` of each master."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,19 +202,15 @@ class Verdict:
     bad: tuple[str, ...]
 
 
-async def check_audit(masters: Masters) -> Verdict:
-    members = await fetch_members(masters)
+def check_audit(masters: Masters) -> Verdict:
+    def ask(first_index: int, last_index: int) -> Replies:
+        query = {"first_index": first_index, "last_index": last_index}
+        return query_masters(masters, "/v1/audit/check", json.loads, **query)
 
-    async def ask(first_index: int, last_index: int) -> Replies:
-        request = access_pb2.CheckAuditRequest(first_index=first_index, last_index=last_index)
-        return await query_masters(
-            masters, members, lambda stub: stub.CheckAudit(request, timeout=TIMEOUT_S)
-        )
-
-    replies = await ask(0, 0)
+    replies = ask(0, 0)
     common = common_range(replies)
-    of_masters = verdict(replies, common, await ask(*common) if common is not None else {})
-    of_agents = verdict_of_agents(await check_agents(masters))
+    of_masters = verdict(replies, common, ask(*common) if common is not None else {})
+    of_agents = verdict_of_agents(check_agents(masters))
     return Verdict(of_masters.good + of_agents.good, of_masters.bad + of_agents.bad)
 
 
@@ -247,9 +219,9 @@ def common_range(replies: Replies) -> tuple[int, int] | None:
 
     Ranges differ because a new master starts from a snapshot, and a master may lag.
     """
-    found = [reply for reply in replies.values() if reply is not None and reply.lines]
-    first = max((reply.first_index for reply in found), default=0)
-    last = min((reply.last_index for reply in found), default=0)
+    found = [reply for reply in replies.values() if reply is not None and reply["lines"]]
+    first = max((reply["first_index"] for reply in found), default=0)
+    last = min((reply["last_index"] for reply in found), default=0)
     return (first, last) if len(found) > 1 and first <= last else None
 
 
@@ -259,17 +231,17 @@ def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies)
     for name, reply in replies.items():
         if reply is None:
             bad.append(f"{name}: NOT CHECKED: no response")
-        elif reply.faults:
-            bad += (f"{name}: CHANGED: {fault}" for fault in reply.faults)
-        elif reply.lines:
-            where = f"log index {reply.first_index} to {reply.last_index}"
-            good.append(f"{name}: complete and unchanged, {reply.lines} entries, {where}")
+        elif reply["errors"]:
+            bad += (f"{name}: CHANGED: {error}" for error in reply["errors"])
+        elif reply["lines"]:
+            where = f"log index {reply['first_index']} to {reply['last_index']}"
+            good.append(f"{name}: complete and unchanged, {reply['lines']} entries, {where}")
         else:
             good.append(f"{name}: no entries")
-    masters_of: dict[bytes, list[str]] = {}
+    masters_of: dict[str, list[str]] = {}
     for name, reply in compared.items():
         if reply is not None:
-            masters_of.setdefault(reply.digest, []).append(name)
+            masters_of.setdefault(reply["digest"], []).append(name)
     groups = [", ".join(names) for names in sorted(masters_of.values(), key=len, reverse=True)]
     if common is not None and groups:
         where = f"from log index {common[0]} to {common[1]}"
@@ -283,13 +255,13 @@ def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies)
 def verdict_of_agents(results: AgentReplies[tuple[int, tuple[str, ...]]]) -> Verdict:
     """Evaluate the agents' replies, naming only agents with errors, as there may be thousands."""
     bad = [
-        f"agent {agent_id}: CHANGED: {fault}"
-        for agent_id, (_, faults) in sorted(results.replies.items())
-        for fault in faults
+        f"agent {agent_id}: CHANGED: {error}"
+        for agent_id, (_, errors) in sorted(results.replies.items())
+        for error in errors
     ]
     bad += (
         f"agent {agent_id}: NOT CHECKED: {reason}" for agent_id, reason in results.errors.items()
     )
-    unchanged = [entries for entries, faults in results.replies.values() if not faults]
+    unchanged = [entries for entries, errors in results.replies.values() if not errors]
     good = f"agents: {len(unchanged)} complete and unchanged, {sum(unchanged)} entries"
     return Verdict((good,) if unchanged else (), tuple(bad))

@@ -4,15 +4,13 @@ from pathlib import Path
 
 import click
 
-from protos.trimast.v1 import access_pb2 as pb
-from trimast.auth.codec import client_grant_to_proto, grant_from_proto
-from trimast.cli.auth.requests import change_access, show_access
+from trimast.cli.auth.requests import change_access, grant_permissions, show_access
 from trimast.cli.auth.tokens import format_time_left
 from trimast.cli.connection import masters_options, resolve_masters
-from trimast.cli.errors import run_async
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
+from trimast.net.api_client import quote_name
 
 COLUMNS = (
     *("kind", "id", "level", "roles", "users", "priority_max"),
@@ -27,16 +25,16 @@ NOTHING = "nothing"
 def access(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
     """List machines, users and tokens, with their permissions."""
     masters = resolve_masters(master, directory, timeout_s)
-    reply = run_async(lambda: show_access(masters))
-    grants = {each.client: each.grant for each in reply.grants}
-    rows = [_identity_row(each, grants) for each in reply.identities]
-    named = {each.name for each in reply.identities if each.kind == IdentityKind.USER}
+    reply = show_access(masters)
+    grants = reply["grants"]
+    rows = [_identity_row(each, grants) for each in reply["identities"]]
+    named = {each["name"] for each in reply["identities"] if each["kind"] == IdentityKind.USER}
     rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
     rows += [
-        _row("token", each.name or f"for {each.kind}s")
-        | {"uses_left": each.uses, "valid_for": format_time_left(each.ends_at_ms)}
-        for each in reply.tokens
-        if each.uses
+        _row("token", each["name"] or f"for {each['kind']}s")
+        | {"uses_left": each["uses"], "valid_for": format_time_left(each["expires_at_ms"])}
+        for each in reply["tokens"]
+        if each["uses"]
     ]
     print_rows(
         rows, COLUMNS, as_json=as_json, empty_message="the cluster has no authority of its own"
@@ -44,7 +42,7 @@ def access(master: str | None, directory: Path | None, timeout_s: float, as_json
 
 
 @click.command()
-@click.argument("client")
+@click.argument("client", metavar="USER")
 @click.argument("level", type=click.Choice([*(level.value for level in Level), NOTHING]))
 @click.option("--roles", default="", metavar="team/*,..", help="Roles it may use.  [default: all]")
 @click.option(
@@ -74,31 +72,32 @@ def grant(
     controls all jobs and the masters. An admin also manages access and backups. `nothing` removes
     all permissions.
     """
-    wanted = None
-    if level != NOTHING:
-        wanted = Grant(Level(level), _split_list(roles), _split_list(users), priority_max)
-    command = pb.AccessCommand(grant=client_grant_to_proto(client, wanted))
     masters = resolve_masters(master, directory, timeout_s)
-    run_async(lambda: change_access(masters, command))
+    if level == NOTHING:
+        change_access(masters, "DELETE", f"/v1/grants/{quote_name(client)}")
+    else:
+        limits = {"roles": _split_list(roles), "users": _split_list(users)}
+        grant_permissions(masters, client, level, priority_max=priority_max, **limits)
 
 
-def _identity_row(identity: pb.IdentityRecord, grants: dict[str, pb.Grant]) -> Row:
-    row = _row(identity.kind, identity.name) | {"machines": len(identity.keys)}
-    if identity.kind == IdentityKind.USER and identity.name in grants:
-        row |= _permissions(grants[identity.name])
+def _identity_row(identity: Row, grants: dict[str, Row]) -> Row:
+    row = _row(identity["kind"], identity["name"]) | {"machines": identity["keys"]}
+    if identity["kind"] == IdentityKind.USER and identity["name"] in grants:
+        row |= _permissions(grants[identity["name"]])
     return row
 
 
-def _client_row(name: str, grant: pb.Grant) -> Row:
+def _client_row(name: str, grant: Row) -> Row:
     return _row("user", name) | {"machines": 0} | _permissions(grant)
 
 
-def _permissions(grant: pb.Grant) -> dict[str, object]:
+def _permissions(grant: Row) -> dict[str, object]:
+    is_operator = Grant(Level(grant["level"])).is_operator
     return {
-        "level": grant.level,
-        "roles": ", ".join(grant.roles) or "all",
-        "users": ", ".join(grant.users) or "all",
-        "priority_max": "any" if grant_from_proto(grant).is_operator else grant.priority_max,
+        "level": grant["level"],
+        "roles": ", ".join(grant["roles"]) or "all",
+        "users": ", ".join(grant["users"]) or "all",
+        "priority_max": "any" if is_operator else grant["priority_max"],
     }
 
 

@@ -6,42 +6,40 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-import grpc.aio
 from cryptography import x509
 
-from protos.trimast.v1 import access_pb2, access_pb2_grpc
-from protos.trimast.v1 import access_pb2 as pb
 from trimast.auth.certificates import key_digest
 from trimast.auth.identity_directory import masters_in
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.connection import Masters
-from trimast.cli.errors import Failed, InvalidUsage
-from trimast.cli.leader import leader_channel, send_to_leader
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
+from trimast.net.api_client import Document, quote_name
 
 DAY_MS = 24 * 60 * 60 * 1000
 
 
-async def change_access(masters: Masters, command: pb.AccessCommand) -> None:
+def change_access(masters: Masters, method: str, path: str, body: Document = None) -> None:
     """Apply an access control change. A change that is already in effect succeeds."""
-    request = access_pb2.ChangeAccessRequest(command=command)
-    try:
-        await send_to_leader(
-            masters, lambda channel: access_pb2_grpc.AccessStub(channel).Change(request)
-        )
-    except grpc.aio.AioRpcError as error:
-        if error.code() != grpc.StatusCode.ALREADY_EXISTS:
-            raise
+    with cli_errors(), masters.api() as api:
+        api.write(method, path, body)
 
 
-async def show_access(masters: Masters) -> access_pb2.ShowAccessReply:
-    async with leader_channel(masters) as channel:
-        stub = access_pb2_grpc.AccessStub(channel)
-        return await stub.Show(access_pb2.ShowAccessRequest(), timeout=masters.timeout_s)
+def show_access(masters: Masters) -> Document:
+    with cli_errors(), masters.api() as api:
+        return api.get("/v1/access")
 
 
-async def new_token(
+def grant_permissions(masters: Masters, user: str, level: str, **limits: object) -> None:
+    change_access(masters, "PUT", f"/v1/grants/{quote_name(user)}", {"level": level, **limits})
+
+
+def revoke_identity(masters: Masters, kind: IdentityKind, name: str) -> None:
+    change_access(masters, "DELETE", f"/v1/identities/{kind}/{quote_name(name)}")
+
+
+def new_token(
     masters: Masters,
     kind: IdentityKind,
     *,
@@ -49,17 +47,14 @@ async def new_token(
     uses: int = 1,
     valid_ms: int = DAY_MS,
     secret: bytes | None = None,
-    trusted: pb.AgentTraits | None = None,
-    is_same_person: bool = False,
+    **fields: object,
 ) -> JoinToken:
     """Create a join token. The masters store only a digest of its secret.
 
     Args:
         name: the user that the token is for.
         secret: None to generate one.
-        trusted: the resources and attributes that agents may claim; None to accept those of their
-            first registration.
-        is_same_person: the name was revoked, and the same person is returning.
+        fields: further fields of the `Token` of the HTTP API.
     """
     identity = identity_of(masters)
     token = JoinToken(
@@ -68,16 +63,9 @@ async def new_token(
         secret or secrets.token_bytes(SECRET_BYTES),
         (),
     )
-    record = pb.TokenRecord(
-        digest=token.digest,
-        kind=kind,
-        name=name,
-        uses=uses,
-        ends_at_ms=round(time.time() * 1000) + valid_ms,
-        trusted=trusted,
-        is_same_person=is_same_person,
-    )
-    await change_access(masters, pb.AccessCommand(create_token=record))
+    expires_at_ms = round(time.time() * 1000) + valid_ms
+    body = {"kind": kind, "name": name, "uses": uses, "expires_at_ms": expires_at_ms, **fields}
+    change_access(masters, "PUT", f"/v1/tokens/{token.digest.hex()}", body)
     # Only now, because the leader may have named other masters meanwhile.
     addresses = tuple(each["http"] for each in masters_in(identity.directory).values())
     return replace(token, authority=_digest_of_authority(identity), addresses=addresses)

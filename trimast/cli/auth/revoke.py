@@ -12,14 +12,12 @@ import click
 
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.master import master_pb2
-from protos.trimast.v1 import access_pb2 as pb
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.cli.auth.requests import change_access, show_access
+from trimast.cli.auth.requests import revoke_identity, show_access
 from trimast.cli.cluster.frameworks import tear_down
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, run_async
-from trimast.cli.leader import job_client, leader_channel
+from trimast.cli.leader import job_client
 from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
 from trimast.model.identity import IdentityKind
 from trimast.model.operation import Operation, OperationKind
@@ -203,16 +201,14 @@ async def _revoke(
 ) -> None:
     is_user = kind is IdentityKind.USER
     # A user's work can still be cancelled after the masters have removed the user.
-    is_gone = is_user and cancels and not await _is_known(masters, name)
+    is_gone = is_user and cancels and not _is_known(masters, name)
     if not is_gone:
-        await change_access(
-            masters, pb.AccessCommand(revoke=pb.RevokeIdentity(kind=kind, name=name))
-        )
+        revoke_identity(masters, kind, name)
     if not is_user:
         return
     async with job_client(masters) as client:
         jobs = [job.name for job in await client.jobs(completed=False) if job.owner == name]
-        frameworks = await _frameworks_of(masters, name)
+        frameworks = _frameworks_of(masters, name)
         leader = await leading_master(masters)
         reserved = await reservations_of(leader, name)
         if is_gone and not (jobs or frameworks or reserved):
@@ -264,18 +260,13 @@ def _print_released(
         click.echo(f"{reason}; try again later: {again}", err=True)
 
 
-async def _is_known(masters: Masters, client: str) -> bool:
-    reply = await show_access(masters)
-    names = {each.name for each in reply.identities if each.kind == IdentityKind.USER}
-    names |= {each.name for each in reply.tokens} | {each.client for each in reply.grants}
-    return client in names
+def _is_known(masters: Masters, user: str) -> bool:
+    access = show_access(masters)
+    named = (*access["identities"], *access["tokens"])
+    users = {each["name"] for each in named if each["kind"] == IdentityKind.USER}
+    return user in users or user in access["grants"]
 
 
-async def _frameworks_of(masters: Masters, client: str) -> list[str]:
-    async with leader_channel(masters) as channel:
-        listing = cluster_pb2_grpc.ClusterStub(channel).ListFrameworks(
-            cluster_pb2.ListFrameworksRequest(), timeout=masters.timeout_s
-        )
-        return [
-            row.id async for batch in listing for row in batch.frameworks if row.owner == client
-        ]
+def _frameworks_of(masters: Masters, user: str) -> list[str]:
+    with masters.api() as api:
+        return [row["id"] for row in api.list("/v1/frameworks", owner=user)]

@@ -5,13 +5,12 @@ from pathlib import Path
 import click
 from cryptography import x509
 
-from protos.trimast.v1 import access_pb2 as pb
 from trimast.auth.authority import is_generated
 from trimast.auth.bootstrap import provision_cluster
 from trimast.cli.auth.ca_options import ca_options, load_ca, read_ca_files
 from trimast.cli.auth.requests import change_access, show_access
 from trimast.cli.connection import masters_options, resolve_masters
-from trimast.cli.errors import Failed, InvalidUsage, run_async
+from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import addresses_at
 from trimast.model.addresses import is_host
 from trimast.model.identity import is_name
@@ -103,26 +102,25 @@ def rotate(
     if files is not None and generate:
         raise InvalidUsage("--generate and --ca-cert cannot be combined")
     masters = resolve_masters(master, directory, timeout_s)
-    access = run_async(lambda: show_access(masters))
-    if len(access.authorities_pem) > 1:
-        new = access.authorities_pem[0 if access.has_retired_authority else 1]
+    access = show_access(masters)
+    authorities, is_switched = access["authorities"], access["has_retired_authority"]
+    if len(authorities) > 1:
+        new = authorities[0 if is_switched else 1].encode()
         if (generate and not is_generated(new)) or (files and not _contains(files[0], new)):
             raise Failed(
                 "a rotation to another CA is in progress; finish it first: trimast tls rotate"
             )
-    if len(access.authorities_pem) <= 1:
-        request = pb.RotateAuthority(generate=generate)
-        if files is not None:
-            request.chain_pem, request.key_pem = files
-        command = pb.AccessCommand(rotate=request)
+    if len(authorities) <= 1:
+        texts = [each.decode(errors="replace") for each in files or ()]
+        body = {"generate": generate, **dict(zip(("chain", "key"), texts, strict=False))}
+        change_access(masters, "POST", "/v1/authority/rotate", body)
         done = "1 of 3: both authorities are trusted"
-    elif not access.has_retired_authority:
-        command = pb.AccessCommand(switch_authority=pb.SwitchAuthority())
+    elif not is_switched:
+        change_access(masters, "POST", "/v1/authority/switch")
         done = "2 of 3: the new authority signs certificates"
     else:
-        command = pb.AccessCommand(finish_rotation=pb.FinishRotation())
+        change_access(masters, "POST", "/v1/authority/finish")
         done = "3 of 3: certificates of the old authority are no longer accepted"
-    run_async(lambda: change_access(masters, command))
     print(f"step {done}")
     print(
         "Prometheus does not renew its certificate. On its host, run `trimast prometheus` again "

@@ -8,17 +8,12 @@ from typing import Any, TypeVar
 
 import click
 
-from protos.trimast.v1 import access_pb2 as pb
-from trimast.auth.codec import client_grant_to_proto
-from trimast.cli.auth.requests import change_access, new_token, read_secret
+from trimast.cli.auth.requests import change_access, grant_permissions, new_token, read_secret
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import InvalidUsage, run_async
+from trimast.cli.errors import InvalidUsage
 from trimast.cli.machines.token_input import format_token_command, read_token, token_argument
-from trimast.mesos.codecs.resources import attributes_to_proto, resources_to_proto
-from trimast.model.access import Grant, Level
-from trimast.model.attributes import attributes_from_text
+from trimast.model.access import Level
 from trimast.model.identity import IdentityKind, is_name
-from trimast.model.resource_syntax import resources_from_text
 from trimast.model.units import duration_ms
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
@@ -46,18 +41,16 @@ def token() -> None:
 
 
 def _create(
-    masters: Masters, kind: IdentityKind, valid: str, *, grant: Grant | None = None, **more: Any
+    masters: Masters, kind: IdentityKind, valid: str, *, level: str | None = None, **more: Any
 ) -> None:
-    """Create and print a token. If the token is accepted, also give its user `grant`."""
+    """Create and print a token. If the token is accepted, also give its user this `level`."""
     try:
         valid_ms = duration_ms(valid)
     except ValueError as error:
         raise InvalidUsage(f"--for: {error}") from error
-    created = run_async(lambda: new_token(masters, kind, valid_ms=valid_ms, **more))
-    if grant is not None:
-        client = client_grant_to_proto(more["name"], grant)
-        change = pb.AccessCommand(grant=client)
-        run_async(lambda: change_access(masters, change))
+    created = new_token(masters, kind, valid_ms=valid_ms, **more)
+    if level is not None:
+        grant_permissions(masters, more["name"], level)
     click.echo(created)
     if sys.stdout.isatty():  # Scripts expect only the token.
         command = "login" if kind is IdentityKind.USER else "join"
@@ -115,17 +108,16 @@ def for_agents(
 ) -> None:
     """Create a token with which new agents join; see trimast join."""
     secret = None if secret_file is None else read_secret(secret_file)
-    trusted = None
-    if resources or attributes:
-        try:
-            trusted = pb.AgentTraits(
-                resources=resources_to_proto(resources_from_text(resources)),
-                attributes=attributes_to_proto(attributes_from_text(attributes)),
-            )
-        except ValueError as error:
-            raise InvalidUsage(str(error)) from error
     masters = resolve_masters(master, directory, timeout_s)
-    _create(masters, IdentityKind.AGENT, valid, uses=uses, secret=secret, trusted=trusted)
+    _create(
+        masters,
+        IdentityKind.AGENT,
+        valid,
+        uses=uses,
+        secret=secret,
+        resources=resources,
+        attributes=attributes,
+    )
 
 
 @token.command("user")
@@ -168,7 +160,7 @@ def for_user(
         masters,
         IdentityKind.USER,
         valid,
-        grant=None if level is None else Grant(Level(level)),
+        level=level,
         name=name,
         uses=uses,
         secret=secret,
@@ -176,14 +168,14 @@ def for_user(
     )
 
 
-@token.command("end")
+@token.command("revoke")
 @token_argument
 @masters_options
-def end(given: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+def revoke(given: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Invalidate a token before it expires. It is read from standard input or a file."""
     digest = read_token(given).digest
     masters = resolve_masters(master, directory, timeout_s)
-    run_async(lambda: change_access(masters, pb.AccessCommand(delete_token=digest)))
+    change_access(masters, "DELETE", f"/v1/tokens/{digest.hex()}")
 
 
 def format_time_left(ends_at_ms: int) -> str:

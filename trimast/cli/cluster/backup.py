@@ -15,10 +15,10 @@ import click
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, run_async
+from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors, run_async
 from trimast.cli.leader import connect_to_leader, poll_masters
-from trimast.cli.leader_http import request_from_leader
 from trimast.cli.servers import exec_module
+from trimast.net.errors import NoLeader, OutcomeUnknown
 from trimast.net.leader_finder import LeaderFinder
 
 _MIB: Final = 1024 * 1024
@@ -136,10 +136,12 @@ def backup(
 def replace_recovery_key(masters: Masters) -> None:
     """Create a recovery key, send its public half to the masters, and print the secret half."""
     key = new_recovery_key()
-    path = f"/backups/key?recipient={key.recipient}"
     try:
-        run_async(lambda: request_from_leader(masters, "PUT", path))
-    except LeaderMissing as error:
+        with cli_errors(), masters.api() as api:
+            api.write("PUT", "/v1/backups/key", {"recipient": key.recipient})
+    except Failed as error:
+        if not isinstance(error.__cause__, NoLeader | OutcomeUnknown):
+            raise
         raise LeaderMissing(
             f"{error.message}. Later backups may be encrypted for a key that nobody has, until "
             "this succeeds: trimast backup --new-key"

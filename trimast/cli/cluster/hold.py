@@ -8,9 +8,8 @@ from typing import Any
 
 import click
 
-from trimast.cli.connection import masters_options, resolve_masters
-from trimast.cli.errors import InvalidUsage, run_async
-from trimast.cli.leader_http import request_from_leader
+from trimast.cli.connection import masters_options, open_api
+from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import format_duration, print_rows
 
 _NOTHING_HELD = "nothing is held after a restore"
@@ -29,8 +28,8 @@ def hold() -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def list_held(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
     """List what the release would run again, roll back or kill."""
-    masters = resolve_masters(master, directory, timeout_s)
-    held = run_async(lambda: request_from_leader(masters, "GET", "/hold"))
+    with open_api(master, directory, timeout_s) as api:
+        held = api.get("/v1/hold")
     if as_json:
         click.echo(json.dumps(held, indent=2))
     elif not held["is_held"]:
@@ -48,8 +47,8 @@ def list_held(master: str | None, directory: Path | None, timeout_s: float, as_j
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def release(master: str | None, directory: Path | None, timeout_s: float, yes: bool) -> None:
     """Release the held jobs, and kill the tasks that the backup does not know."""
-    masters = resolve_masters(master, directory, timeout_s)
-    held = run_async(lambda: request_from_leader(masters, "GET", "/hold"))
+    with open_api(master, directory, timeout_s) as api:
+        held = api.get("/v1/hold")
     if not held["is_held"]:
         click.echo(_NOTHING_HELD)
         return
@@ -58,7 +57,8 @@ def release(master: str | None, directory: Path | None, timeout_s: float, yes: b
         raise InvalidUsage("nothing was released: confirm this list with --yes")
     if not yes:
         click.confirm("Release the hold?", abort=True, err=True)
-    run_async(lambda: request_from_leader(masters, "DELETE", "/hold"))
+    with cli_errors(), api:
+        api.write("DELETE", "/v1/hold")
     click.echo("released the hold")
 
 

@@ -1,118 +1,105 @@
 """Sends a membership change to the leader, and retries it across failovers."""
 
-import asyncio
 import time
-from collections.abc import Iterable, Sequence
-from dataclasses import replace as changed
-from random import Random
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from threading import Event, Thread
 from typing import Final
 
 import click
-import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, LeaderMissing
-from trimast.cli.leader import connect_to_leader
-from trimast.net.failover import LEADERS_MAX, Failure, failure_of
+from trimast.net.api_client import ApiClient, Document
+from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
 from trimast.net.http_peer import detail_in
-from trimast.net.leader_finder import LeaderFinder, NoLeader
 
-RETRY_S: Final = 0.2
+PROGRESS_EVERY_S: Final = 0.5
 READY_POLL_S: Final = 0.05
 READY_TIMEOUT_S: Final = 2.0
 
+Member = Mapping[str, str]
+"""The `id` of a master, and its `raft`, `grpc` and `http` addresses."""
 
-async def change_membership(
-    request: cluster_pb2.ChangeMembersRequest,
+
+def change_membership(
     masters: Masters,
     retry_timeout_s: float,
     *,
+    add: Sequence[Member] = (),
+    remove: Sequence[str] = (),
     own_id: str = "",
-) -> cluster_pb2.ListMembersReply:
-    """Change the membership, retrying the idempotent request after a leader change.
-
-    The change may take minutes and outlive several leaders. Only a leader that fails before
-    reporting progress may have crashed because of the request; see `submit_to_leader`.
+) -> Document:
+    """Change the membership, wait until the new masters work, and return the new membership.
 
     Args:
         own_id: A new master on this machine. The caller waits until it is ready, since its
             advertised address may be unreachable from here.
     """
     end_s = time.monotonic() + retry_timeout_s
-    failures_without_progress = 0
+    with masters.api() as api, replace(masters, timeout_s=retry_timeout_s).api() as patient:
+        api.get("/v1/masters")  # Without a leader, fail after the usual timeout.
+        done = _request(patient, api, {"add": add, "remove": remove}, end_s)
+    # A commit of the new members proves that the old ones can be shut down.
+    addresses = tuple(member["grpc"] for member in done["members"])
+    http = {member["id"]: member["http"] for member in done["members"]}
+    left_s = max(1.0, end_s - time.monotonic())
+    try:
+        with replace(masters, addresses=addresses, http=http, timeout_s=left_s).api() as api:
+            api.write("POST", "/v1/leader/confirm")
+    except (NoLeader, OutcomeUnknown) as error:
+        raise LeaderMissing(
+            f"the change was made, but the new masters have not committed yet: {error}"
+        ) from error
+    _wait_until_ready(masters, (member for member in add if member["id"] != own_id), end_s)
+    return done
+
+
+def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float) -> Document:
+    """Send the change, which may take minutes and outlive several leaders.
+
+    Only leaders that fail before any progress may have crashed because of the request.
+    """
     while True:
-        printed: list[str] = []
+        printed, is_done = list[str](), Event()
+        Thread(target=_print_progress, args=(api, printed, is_done), daemon=True).start()
         try:
-            done = await _request_once(request, masters, printed)
-            addresses = tuple(member.grpc for member in done.members)
-            await _prove_quorum(changed(masters, addresses=addresses), end_s)
-            others = [member for member in request.add if member.id != own_id]
-            await _wait_until_ready(masters, others, end_s)
-            return done
-        except grpc.aio.AioRpcError as error:
-            if failure_of(error) is Failure.ANSWERED or time.monotonic() >= end_s:
-                raise
-            failures_without_progress = 0 if printed else failures_without_progress + 1
-            if failures_without_progress == LEADERS_MAX:
-                raise Failed(
-                    f"{LEADERS_MAX} leaders failed during this request "
-                    f"({error.details()}); check their logs for the cause, and the "
-                    "outcome with: trimast master list"
-                ) from error
-            click.echo(f"retrying: {error.details()}", err=True)
-            await asyncio.sleep(RETRY_S)
+            return patient.write("POST", "/v1/masters/changes", change)
+        except OutcomeUnknown as error:
+            if not printed or time.monotonic() >= end_s:
+                raise Failed(f"{error}; see: trimast master list") from error
+            click.echo("retrying with the next leader", err=True)
+        finally:
+            is_done.set()
 
 
-async def _request_once(
-    request: cluster_pb2.ChangeMembersRequest, masters: Masters, printed: list[str]
-) -> cluster_pb2.ListMembersReply:
-    """Send the request once, printing each new progress message and appending it to `printed`."""
-    async with connect_to_leader(masters) as leader:
-        async for progress in leader.ChangeMembers(request):
-            if progress.HasField("done"):
-                return progress.done
-            text = _progress_text(progress.learners)
-            if printed[-1:] != [text]:
+def _print_progress(api: ApiClient, printed: list[str], is_done: Event) -> None:
+    """Print each new state of the masters that are catching up, and append it to `printed`."""
+    while not is_done.wait(PROGRESS_EVERY_S):
+        with suppress(ClusterError):
+            text = "; ".join(
+                f"{name} has not been reached yet"
+                if lag is None
+                else f"{name} is {lag} entries behind"
+                for name, lag in api.get("/v1/masters")["learners"].items()
+            )
+            if text and printed[-1:] != [text] and not is_done.is_set():
                 click.echo(text, err=True)
                 printed.append(text)
-    raise Failed("the leader closed the call without a result; see: trimast master list")
 
 
-async def _prove_quorum(masters: Masters, end_s: float) -> None:
-    """Wait for a commit by the new members, after which the old ones can be shut down."""
-    finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
-    try:
-        while True:
-            left_s = max(1.0, end_s - time.monotonic())
-            try:
-                leader = await finder.find(left_s)
-                stub = cluster_pb2_grpc.ClusterStub(finder.channel(leader.grpc))
-                await stub.ConfirmQuorum(cluster_pb2.ConfirmQuorumRequest(), timeout=left_s)
-                return
-            except (grpc.aio.AioRpcError, NoLeader) as error:
-                if time.monotonic() >= end_s:
-                    raise LeaderMissing(
-                        f"the change was made, but the new masters have not committed yet: {error}"
-                    ) from error
-            await asyncio.sleep(RETRY_S)
-    finally:
-        await finder.close()
-
-
-async def _wait_until_ready(
-    masters: Masters, added: Iterable[cluster_pb2.Member], end_s: float
-) -> None:
+def _wait_until_ready(masters: Masters, added: Iterable[Member], end_s: float) -> None:
     """Wait until the new members have all state, since only then may an old one fail."""
     for member in added:
-        while error := await asyncio.to_thread(validate_ready, masters, member.http):
+        while error := validate_ready(masters, member["http"]):
             if time.monotonic() >= end_s:
-                raise Failed(f"the change was made, but {member.id} is not ready yet: {error}")
-            await asyncio.sleep(READY_POLL_S)
+                raise Failed(f"the change was made, but {member['id']} is not ready yet: {error}")
+            time.sleep(READY_POLL_S)
 
 
 def validate_ready(masters: Masters, http: str) -> str | None:
-    """Return why the master at this address is not ready, or None. It blocks."""
+    """Return why the master at this address is not ready, or None."""
     try:
         with masters.master_at(http).connect(READY_TIMEOUT_S) as connection:
             response = connection.ask("GET", "/ready", timeout_s=READY_TIMEOUT_S)
@@ -121,12 +108,14 @@ def validate_ready(masters: Masters, http: str) -> str | None:
     return None if response.status == 200 else detail_in(response.body)
 
 
-def _progress_text(learners: Sequence[cluster_pb2.Learner]) -> str:
-    if not learners:
-        return "waiting for the commit"
-    return "; ".join(
-        f"{learner.id} is {learner.lacks} entries behind"
-        if learner.HasField("lacks")
-        else f"{learner.id} has not been reached yet"
-        for learner in learners
+def parse_member(master_id: str, addresses: str) -> Member:
+    """Return the member with the addresses `raft/grpc/http`, or raise ValueError."""
+    return dict(
+        zip(("id", "raft", "grpc", "http"), [master_id, *addresses.split("/")], strict=True)
     )
+
+
+def fetch_members(masters: Masters) -> dict[str, Member]:
+    """Return all masters by id, as the leader knows them."""
+    with masters.api() as api:
+        return {each["id"]: each for each in api.get("/v1/masters")["members"]}

@@ -1,18 +1,16 @@
 """`trimast master add|remove|replace|list`: changes the set of masters."""
 
-import asyncio
 import json
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 import click
 
-from protos.trimast.v1 import cluster_pb2
 from trimast.cli.cluster.masters import master_rows
-from trimast.cli.cluster.member_changes import change_membership
+from trimast.cli.cluster.member_changes import Member, change_membership, parse_member
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import run_async
-from trimast.cli.leader import connect_to_leader
+from trimast.cli.errors import cli_errors
 from trimast.cli.machines.promotion import admit_waiting
 from trimast.cli.output import Row, json_option, print_rows
 
@@ -38,7 +36,8 @@ def list_members(
 ) -> None:
     """List the masters, including those that are still catching up."""
     chosen = resolve_masters(master, directory, timeout_s)
-    rows = run_async(lambda: _rows(chosen))
+    with cli_errors():
+        rows = _rows(chosen)
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
 
 
@@ -60,10 +59,8 @@ def add(
     First start each new master with an empty data directory: `trimast master --id m4 --peers ...`,
     listing the new and the existing masters. It becomes a voter when it has caught up.
     """
-    request = cluster_pb2.ChangeMembersRequest(add=[_parse_member(text) for text in new])
-    _change(
-        request, resolve_masters(master, directory, timeout_s), retry_timeout_s, as_json=as_json
-    )
+    added = [_parse_member(text) for text in new]
+    _change(resolve_masters(master, directory, timeout_s), retry_timeout_s, added, (), as_json)
 
 
 @click.command()
@@ -83,10 +80,10 @@ def remove(
 
     Masters that have joined and are waiting for an odd number of voters are promoted now.
     """
-    request = cluster_pb2.ChangeMembersRequest(remove=gone)
     masters = resolve_masters(master, directory, timeout_s)
-    _change(request, masters, retry_timeout_s, as_json=as_json)
-    run_async(lambda: admit_waiting(masters))
+    _change(masters, retry_timeout_s, (), gone, as_json)
+    with cli_errors():
+        admit_waiting(masters)
 
 
 @click.command()
@@ -109,64 +106,53 @@ def replace(
     Use the same id to move a master to another address, with an empty data directory.
     """
     member = _parse_member(new)
-    removed = [] if member.id == gone else [gone]
-    request = cluster_pb2.ChangeMembersRequest(add=[member], remove=removed)
-    _change(
-        request, resolve_masters(master, directory, timeout_s), retry_timeout_s, as_json=as_json
-    )
+    removed = [] if member["id"] == gone else [gone]
+    masters = resolve_masters(master, directory, timeout_s)
+    _change(masters, retry_timeout_s, [member], removed, as_json)
 
 
-def _parse_member(text: str) -> cluster_pb2.Member:
-    master_id, equals, addresses = text.partition("=")
-    parts = addresses.split("/")
-    if not (master_id and equals) or len(parts) != 3:
+def _parse_member(text: str) -> Member:
+    master_id, _, addresses = text.partition("=")
+    if not master_id or addresses.count("/") != 2:
         raise click.UsageError(
             f"{text!r} should be {MEMBER_FORMAT}, where each address is host:port"
         )
-    raft, grpc_address, http = parts
-    return cluster_pb2.Member(id=master_id, raft=raft, grpc=grpc_address, http=http)
+    return parse_member(master_id, addresses)
 
 
 def _change(
-    request: cluster_pb2.ChangeMembersRequest,
     masters: Masters,
-    retry_timeout_s: float,
-    *,
+    timeout_s: float,
+    added: Sequence[Member],
+    removed: Sequence[str],
     as_json: bool,
 ) -> None:
-    done = run_async(lambda: change_membership(request, masters, retry_timeout_s))
-    ids = [member.id for member in done.members]
+    with cli_errors():
+        done = change_membership(masters, timeout_s, add=added, remove=removed)
+    ids = [member["id"] for member in done["members"]]
     if as_json:
-        print(json.dumps({"configuration": done.configuration, "members": ids}))
+        print(json.dumps({"configuration": done["configuration"], "members": ids}))
     else:
-        print(f"the masters are {', '.join(ids)} (configuration {done.configuration})")
-    gone = [name for name in request.remove if name not in ids]
+        print(f"the masters are {', '.join(ids)} (configuration {done['configuration']})")
+    gone = [name for name in removed if name not in ids]
     if gone:
         click.echo(f"{', '.join(gone)} can be shut down", err=True)
 
 
-async def _rows(masters: Masters) -> list[Row]:
-    states = {row["id"]: row["state"] for row in await asyncio.to_thread(master_rows, masters)}
-    async with connect_to_leader(masters) as leader:
-        reply = await leader.ListMembers(
-            cluster_pb2.ListMembersRequest(), timeout=masters.timeout_s
-        )
-    lacks = {each.id: each.lacks if each.HasField("lacks") else None for each in reply.learners}
-    rows = [_row(member, states, lacks) for member in reply.members]
-    known = {member.id for member in reply.members}
-    new = [cluster_pb2.Member(id=name) for name in lacks if name not in known]
-    return rows + [{**_row(each, states, lacks), "votes": False} for each in new]
-
-
-def _row(member: cluster_pb2.Member, states: dict[str, str], lacks: dict[str, int | None]) -> Row:
-    is_learner = member.id in lacks
-    return {
-        "id": member.id,
-        "state": "catching up" if is_learner else states.get(member.id, "unreachable"),
-        "votes": not is_learner,
-        "lacks": lacks.get(member.id),
-        "raft": member.raft,
-        "grpc": member.grpc,
-        "http": member.http,
-        "disk_id": member.disk_id[:8],
-    }
+def _rows(masters: Masters) -> list[Row]:
+    states = {row["id"]: row["state"] for row in master_rows(masters)}
+    with masters.api() as api:
+        membership = api.get("/v1/masters")
+    lags, members = membership["learners"], {each["id"]: each for each in membership["members"]}
+    return [
+        dict.fromkeys(COLUMNS, "")
+        | members.get(name, {})
+        | {
+            "id": name,
+            "state": "catching up" if name in lags else states.get(name, "unreachable"),
+            "votes": name not in lags,
+            "lacks": lags.get(name),
+            "disk_id": members.get(name, {}).get("disk_id", "")[:8],
+        }
+        for name in members | lags
+    ]

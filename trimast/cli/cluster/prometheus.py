@@ -7,9 +7,7 @@ from typing import Any, Final
 
 import click
 
-from protos.trimast.v1 import access_pb2
 from trimast.auth.authority import key_to_pem
-from trimast.auth.codec import client_grant_from_proto, client_grant_to_proto
 from trimast.auth.enrollment import CannotEnroll, EnrollmentRefused, join, load_or_create_key, renew
 from trimast.auth.identity_directory import (
     CA_FILE,
@@ -20,11 +18,11 @@ from trimast.auth.identity_directory import (
 )
 from trimast.auth.known_clusters import clusters_directory
 from trimast.auth.own_identity import OwnIdentity
-from trimast.cli.auth.requests import change_access, new_token, show_access
+from trimast.cli.auth.requests import grant_permissions, new_token, show_access
 from trimast.cli.cluster.status import examine
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, run_async
-from trimast.model.access import Grant, Level
+from trimast.model.access import Level
 from trimast.model.identity import MEMBER_HOST, IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.model.status import TARGETS_PATH
@@ -138,7 +136,7 @@ async def _write_certificate(
         try:
             enrolled = await renew(key, own.authorities_pem, addresses)
         except EnrollmentRefused:  # The key is new, or was revoked.
-            enrolled = await join(await _create_viewer(masters, user), key)
+            enrolled = await join(_create_viewer(masters, user), key)
     if enrolled.level != Level.VIEWER:
         raise Failed(
             f"Prometheus needs a login of its own, with the level viewer. An "
@@ -152,14 +150,13 @@ async def _write_certificate(
     )
 
 
-async def _create_viewer(masters: Masters, user: str) -> JoinToken:
+def _create_viewer(masters: Masters, user: str) -> JoinToken:
     """Return a login token for a viewer, unless a user with more permissions has the name."""
-    grant = dict(map(client_grant_from_proto, (await show_access(masters)).grants)).get(user)
-    if grant is not None and grant.level is not Level.VIEWER:
-        raise Failed(f"{user} has the level {grant.level}; choose another name with --user")
-    token = await new_token(masters, IdentityKind.USER, name=user)
-    viewer = client_grant_to_proto(user, Grant(Level.VIEWER))
-    await change_access(masters, access_pb2.AccessCommand(grant=viewer))
+    level = show_access(masters)["grants"].get(user, {}).get("level", Level.VIEWER)
+    if level != Level.VIEWER:
+        raise Failed(f"{user} has the level {level}; choose another name with --user")
+    token = new_token(masters, IdentityKind.USER, name=user)
+    grant_permissions(masters, user, Level.VIEWER)
     return token
 
 

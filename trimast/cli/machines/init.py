@@ -1,6 +1,5 @@
 """`trimast init`: creates a cluster on its first machine."""
 
-import asyncio
 import getpass
 import os
 import shutil
@@ -19,7 +18,7 @@ from trimast.cli.auth.ca_options import ca_options, load_ca
 from trimast.cli.auth.requests import new_token, show_access
 from trimast.cli.cluster.backup import replace_recovery_key
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
-from trimast.cli.errors import Failed, InvalidUsage, run_async
+from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import (
     Machine,
     address_option,
@@ -106,17 +105,17 @@ def init(
             clusters_directory() / cluster,
             local_http={addresses["http"]: local["http"]},
         )
-        run_async(lambda: _wait_until_bootstrapped(masters))
+        _wait_until_bootstrapped(masters)
         undo.pop_all()
     if restored is not None:
-        run_async(lambda: print_next_steps(masters, restored))
+        print_next_steps(masters, restored)
         return
     report_replaced_login(cluster, replaced)
     click.echo(
         f"Created the cluster {cluster}, with master {name} at {endpoint.advertised}. You are its "
         "administrator."
     )
-    run_async(lambda: _print_joins(masters))
+    _print_joins(masters)
     click.echo()
     replace_recovery_key(masters)
 
@@ -166,17 +165,17 @@ def own_name() -> str:
         return f"uid-{os.geteuid()}"
 
 
-async def _wait_until_bootstrapped(masters: Masters) -> None:
+def _wait_until_bootstrapped(masters: Masters) -> None:
     end_s = time.monotonic() + masters.timeout_s
-    while not (await show_access(masters)).authorities_pem:
+    while not show_access(masters)["authorities"]:
         if time.monotonic() >= end_s:
             raise Failed("the master has not stored the authority of the cluster; see its log")
-        await asyncio.sleep(POLL_S)
+        time.sleep(POLL_S)
 
 
-async def _print_joins(masters: Masters) -> None:
-    for_masters = await new_token(masters, IdentityKind.MASTER, uses=4)
-    for_agents = await new_token(masters, IdentityKind.AGENT, uses=1000)
+def _print_joins(masters: Masters) -> None:
+    for_masters = new_token(masters, IdentityKind.MASTER, uses=4)
+    for_agents = new_token(masters, IdentityKind.AGENT, uses=1000)
     print(f"""
 On two more machines, so that the cluster survives the loss of a master:
     {format_token_command(for_masters, "join")}

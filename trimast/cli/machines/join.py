@@ -27,7 +27,7 @@ from trimast.auth.identity_directory import (
     write_private,
 )
 from trimast.auth.own_identity import identity_in
-from trimast.cli.errors import Failed, InvalidUsage, run_async
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.cli.machines.directories import (
     Endpoint,
     Machine,
@@ -117,7 +117,8 @@ def join(
         if has_changed or not is_running(here):
             stop(here)
             start(here)
-        run_async(lambda: admit_master(here, name, endpoint, replaced))
+        with cli_errors():
+            admit_master(here, name, endpoint, replaced)
 
 
 def _endpoint(here: Machine, token: JoinToken, address: str | None, bind: str | None) -> Endpoint:

@@ -93,10 +93,10 @@ def restore_master(
     return RestoredCluster(**json.loads(done.stdout))
 
 
-async def print_next_steps(masters: Masters, restored: RestoredCluster) -> None:
+def print_next_steps(masters: Masters, restored: RestoredCluster) -> None:
     """Print the commands with which masters, agents and users return."""
-    for_masters = await new_token(masters, IdentityKind.MASTER, uses=4)
-    for_agents = await new_token(masters, IdentityKind.AGENT, uses=AGENTS_MAX)
+    for_masters = new_token(masters, IdentityKind.MASTER, uses=4)
+    for_agents = new_token(masters, IdentityKind.AGENT, uses=AGENTS_MAX)
     print(f"""Restored the cluster {restored.cluster} from the {restored.description}.
 This machine is its master {restored.master_id}.
 You are logged in as its administrator {restored.user}. The recovery key stays the same.

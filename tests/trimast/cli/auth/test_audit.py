@@ -1,19 +1,16 @@
 """The verdict about the audit logs of all masters."""
 
-from protos.trimast.v1 import access_pb2
 from trimast.cli.auth.audit import AgentReplies, Verdict, common_range, verdict, verdict_of_agents
+from trimast.cli.output import Row
 
 
-def reply(
-    first: int = 1, last: int = 9, digest: bytes = b"d", *faults: str
-) -> access_pb2.CheckAuditReply:
-    return access_pb2.CheckAuditReply(
-        lines=3, first_index=first, last_index=last, digest=digest, faults=faults
-    )
+def reply(first: int = 1, last: int = 9, digest: bytes = b"d", *errors: str) -> Row:
+    span = {"first_index": first, "last_index": last}
+    return {"lines": 3, "digest": digest.hex(), "errors": errors, **span}
 
 
 def test_logs_are_compared_where_all_have_entries() -> None:
-    empty = access_pb2.CheckAuditReply()
+    empty = {**reply(0, 0), "lines": 0}
     assert common_range({"m1": reply(1, 9), "m2": reply(5, 8), "m3": empty}) == (5, 8)
     assert common_range({"m1": reply(1, 4), "m2": reply(5, 8)}) is None
     assert common_range({"m1": reply(), "m2": None}) is None

@@ -3,6 +3,8 @@
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from threading import Event
+from typing import Any
 
 import pytest
 from aiohttp import web
@@ -10,6 +12,9 @@ from aiohttp.test_utils import TestServer
 
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
+from tests.trimast.net.fake_api import Received
+from trimast.cli.cluster import member_changes
+from trimast.net.http_server import json_error
 
 
 @asynccontextmanager
@@ -27,14 +32,44 @@ async def new_master() -> AsyncIterator[str]:
     assert not statuses
 
 
-def test_progress_is_shown_while_a_master_is_added() -> None:
+class Members:
+    """Serves the membership of a fake master."""
+
+    def __init__(self, master: FakeMaster) -> None:
+        self.addresses = {"m1": "a:1/b:2/c:3", "m2": "a:4/b:5/c:6"}
+        self._master = master
+        self._configuration = 1
+        master.api.responses |= {
+            "GET /v1/masters": self._show,
+            "POST /v1/masters/changes": self._change,
+            "POST /v1/leader/confirm": {},
+        }
+
+    def _show(self, _request: Received) -> dict[str, Any]:
+        at = {"raft": "a:1", "grpc": self._master.address, "http": self._master.http}
+        members = [{"id": name, "disk_id": "1234567890", **at} for name in self.addresses]
+        return {"configuration": self._configuration, "members": members, "learners": {"m2": 12}}
+
+    def _change(self, request: Received) -> Any:
+        if self._master.api.responses_to_lose:
+            return {}
+        for name in request.body["remove"]:
+            if self.addresses.pop(name, None) is None:
+                return json_error(409, f"{name} is no member")
+        for new in request.body["add"]:
+            self.addresses[new["id"]] = f"{new['raft']}/{new['grpc']}/{new['http']}"
+        self._configuration += 1
+        return self._show(request)
+
+
+def test_a_new_master_is_added_and_awaited() -> None:
     async def story() -> None:
         async with FakeMaster() as master, new_master() as new:
+            members = Members(master)
             result = await trimast("master", "add", f"m4={new}", "--master", master.address)
-            assert master.cluster.members["m4"] == new
+            assert members.addresses["m4"] == new
         assert result.code == 0
         assert result.out == "the masters are m1, m2, m4 (configuration 2)\n"
-        assert "m4 is 7 entries behind" in result.err
 
     run(story())
 
@@ -42,6 +77,7 @@ def test_progress_is_shown_while_a_master_is_added() -> None:
 def test_a_removed_master_can_be_switched_off_afterwards() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
+            Members(master)
             result = await trimast("master", "remove", "m2", "--master", master.address)
         assert (result.code, result.err) == (0, "m2 can be shut down\n")
 
@@ -51,6 +87,7 @@ def test_a_removed_master_can_be_switched_off_afterwards() -> None:
 def test_a_master_can_be_replaced_in_one_step() -> None:
     async def story() -> None:
         async with FakeMaster() as master, new_master() as new:
+            Members(master)
             result = await trimast(
                 "master", "replace", "m2", f"m3={new}", "--json", "--master", master.address
             )
@@ -62,11 +99,11 @@ def test_a_master_can_be_replaced_in_one_step() -> None:
 def test_a_change_is_repeated_after_a_failover() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            master.cluster.changes_to_lose = 1
+            members = Members(master)
+            master.api.responses_to_lose = 1
             result = await trimast("master", "remove", "m2", "--master", master.address)
-            assert "m2" not in master.cluster.members
+            assert "m2" not in members.addresses
         assert result.code == 0
-        assert result.err.count("retrying: leadership was lost meanwhile") == 1
 
     run(story())
 
@@ -74,11 +111,12 @@ def test_a_change_is_repeated_after_a_failover() -> None:
 def test_a_change_that_ended_two_leaders_is_not_sent_to_a_third() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            master.cluster.changes_to_lose = 2
+            members = Members(master)
+            master.api.responses_to_lose = 2
             result = await trimast("master", "remove", "m2", "--master", master.address)
-            assert "m2" in master.cluster.members
+            assert "m2" in members.addresses
         assert result.code == 1
-        assert "2 leaders failed during this request" in result.err
+        assert "m1 failed during this request" in result.err
 
     run(story())
 
@@ -86,6 +124,7 @@ def test_a_change_that_ended_two_leaders_is_not_sent_to_a_third() -> None:
 def test_a_refusal_says_why() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
+            Members(master)
             result = await trimast("master", "remove", "m9", "--master", master.address)
         assert result.code == 1
         assert "m9 is no member" in result.err
@@ -106,6 +145,7 @@ def test_an_invalid_address_is_refused_before_any_call(text: str) -> None:
 def test_the_list_shows_voting_and_catching_up_masters() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
+            Members(master)
             result = await trimast("master", "list", "--json", "--master", master.address)
         rows = json.loads(result.out)
         assert [(r["id"], r["state"], r["votes"], r["lacks"]) for r in rows] == [
@@ -114,3 +154,18 @@ def test_the_list_shows_voting_and_catching_up_masters() -> None:
         ]
 
     run(story())
+
+
+def test_each_new_state_of_a_learner_is_printed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(member_changes, "PROGRESS_EVERY_S", 0)
+    lags, printed, is_done = [None, 7, 7], list[str](), Event()
+
+    class Api:
+        def get(self, _path: str) -> Any:
+            if not lags:
+                is_done.set()
+            return {"learners": {"m4": lags.pop(0)} if lags else {}}
+
+    api: Any = Api()
+    member_changes._print_progress(api, printed, is_done)
+    assert printed == ["m4 has not been reached yet", "m4 is 7 entries behind"]

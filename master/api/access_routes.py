@@ -1,0 +1,318 @@
+"""The routes for tokens, permissions, the certificate authority and the audit log."""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+
+from master.api.router import ApiError, Body, Call, Count, route
+from master.auth.guard import MasterAccess
+from master.registry.auth import (
+    CreateToken,
+    DeleteToken,
+    FinishRotation,
+    GrantAccess,
+    RevokeIdentity,
+    RotateAuthority,
+    SwitchAuthority,
+)
+from trimast.model.access import Grant, Level, TokenRecord, Verb
+from trimast.model.agent import AgentTraits
+from trimast.model.attributes import attributes_from_text
+from trimast.model.identity import IdentityKind, is_name
+from trimast.model.resource_syntax import resources_from_text
+
+NDJSON: Final = "application/x-ndjson"
+
+
+class Permissions(Body, frozen=True):
+    """The permissions of a user.
+
+    Attributes:
+        level: What the user may do.
+        roles: Patterns such as `team/*` for the roles that the user may use; empty for all.
+        users: The Unix users that the user's tasks may run as; empty for all.
+        priority_max: The highest priority of the user's jobs. Operators may use any.
+    """
+
+    level: Level
+    roles: tuple[str, ...] = ()
+    users: tuple[str, ...] = ()
+    priority_max: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
+
+
+class Token(Body, frozen=True):
+    """A token with which machines or a user join the cluster.
+
+    Attributes:
+        kind: What may join with it.
+        name: The user that it is for; empty for machines.
+        uses: How often it may still be used.
+        expires_at_ms: Its expiry, in milliseconds since the Unix epoch.
+        resources: The most that its agents may offer, such as `cpus:8;mem:16000`.
+        attributes: The attributes of its agents, such as `zone:a`.
+        is_same_person: It is for the previous holder of a revoked user name.
+    """
+
+    kind: IdentityKind
+    uses: Count
+    expires_at_ms: Count
+    name: str = ""
+    resources: str = ""
+    attributes: str = ""
+    is_same_person: bool = False
+
+
+class NextAuthority(Body, frozen=True):
+    """The authority to rotate to. By default, the leader creates one.
+
+    Attributes:
+        chain: An intermediate CA of the operator with its issuers, in PEM format.
+        key: The key of that CA, in PEM format.
+        generate: Create an authority even if the current one is the operator's.
+    """
+
+    chain: str | None = None
+    key: str = ""
+    generate: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class KnownName:
+    """A machine or a user that has joined.
+
+    Attributes:
+        kind: master, agent or user.
+        name: Its id or name.
+        keys: The number of its keys. A user has one for each machine.
+        addresses: For a master, `raft/grpc/http`, each as `host:port`.
+    """
+
+    kind: IdentityKind
+    name: str
+    keys: int
+    addresses: str
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """Everybody who may use the cluster.
+
+    Attributes:
+        identities: The machines and users.
+        tokens: The tokens, without their secrets and the traits of their agents.
+        grants: The permissions of each user.
+        authorities: The trusted certificate authorities in PEM format. The first one signs.
+        has_retired_authority: Whether the second authority is the old one instead of the next one.
+    """
+
+    identities: list[KnownName]
+    tokens: list[Token]
+    grants: dict[str, Permissions]
+    authorities: list[str]
+    has_retired_authority: bool
+
+
+@dataclass(frozen=True, slots=True)
+class AuditCheck:
+    """The result of verifying the audit logs of one master.
+
+    Attributes:
+        errors: The evidence of tampering; empty if the files are intact.
+        lines: The number of entries in the range, excluding those before a gap.
+        first_index, last_index: The log index of that entry in the range.
+        digest: The digest of those entries, which is equal on all masters.
+    """
+
+    errors: list[str]
+    lines: int
+    first_index: int
+    last_index: int
+    digest: str
+
+
+@dataclass(frozen=True, slots=True)
+class AccessRoutes:
+    access: MasterAccess
+
+    @route("GET", "/v1/access", Verb.ADMIN)
+    async def show_access(self, call: Call) -> Access:
+        """Show the machines, users, tokens, permissions and certificate authorities."""
+        access = call.registry.access
+        return Access(
+            [
+                KnownName(i.kind, i.name, len(i.keys), i.addresses)
+                for i in access.identities.values()
+            ],
+            [Token(t.kind, t.uses, t.ends_at_ms, t.name) for t in access.tokens.values()],
+            {
+                user: Permissions(grant.level, grant.roles, grant.users, grant.priority_max)
+                for user, grant in access.grants.items()
+            },
+            [each.certificate_pem.decode("ascii") for each in access.authorities],
+            access.has_retired_authority,
+        )
+
+    @route("PUT", "/v1/tokens/{digest}", Verb.ADMIN)
+    async def create_token(self, call: Call, digest: str, body: Token) -> None:
+        """Store a token. The client chooses its secret, which the masters never store.
+
+        Args:
+            digest: The SHA-256 of the secret, in hexadecimal.
+        """
+        if body.kind is IdentityKind.USER:
+            _check_name(body.name)
+        trusted = None
+        if body.resources or body.attributes:
+            try:
+                resources = resources_from_text(body.resources)
+                trusted = AgentTraits("", resources, attributes_from_text(body.attributes))
+            except ValueError as error:
+                raise ApiError(400, str(error)) from None
+        record = TokenRecord(
+            digest=_parse_digest(digest),
+            kind=body.kind,
+            name=body.name,
+            uses=body.uses,
+            ends_at_ms=body.expires_at_ms,
+            trusted=trusted,
+            is_same_person=body.is_same_person,
+        )
+        await call.commit(CreateToken(record))
+
+    @route("DELETE", "/v1/tokens/{digest}", Verb.ADMIN)
+    async def delete_token(self, call: Call, digest: str) -> None:
+        """Invalidate a token before it expires.
+
+        Args:
+            digest: The SHA-256 of the secret, in hexadecimal.
+        """
+        await call.commit(DeleteToken(_parse_digest(digest)))
+
+    @route("PUT", "/v1/grants/{user}", Verb.ADMIN)
+    async def grant_permissions(self, call: Call, user: str, body: Permissions) -> None:
+        """Replace the permissions of a user.
+
+        Args:
+            user: The name of the user.
+        """
+        _check_name(user)
+        grant = Grant(body.level, body.roles, body.users, body.priority_max)
+        await call.commit(GrantAccess(user, grant))
+
+    @route("DELETE", "/v1/grants/{user}", Verb.ADMIN)
+    async def remove_permissions(self, call: Call, user: str) -> None:
+        """Remove all permissions of a user.
+
+        Args:
+            user: The name of the user.
+        """
+        await call.commit(GrantAccess(user, None))
+
+    @route("DELETE", "/v1/identities/{kind}/{name}", Verb.ADMIN)
+    async def revoke_identity(self, call: Call, kind: str, name: str) -> None:
+        """Revoke the certificates of a machine or a user. Their work keeps running.
+
+        Args:
+            kind: master, agent or user.
+            name: Its id or name.
+        """
+        if kind not in set(IdentityKind):
+            raise ApiError(400, f"kind: {kind!r} is not one of {', '.join(IdentityKind)}")
+        await call.commit(RevokeIdentity(IdentityKind(kind), name))
+
+    @route("POST", "/v1/authority/rotate", Verb.ADMIN)
+    async def begin_rotation(self, call: Call, body: NextAuthority) -> None:
+        """Trust a new certificate authority in addition to the current one."""
+        signer, access = self.access.signer, call.registry.access
+        if signer is None or not access.has_authority:
+            raise ApiError(409, "this master has no key for the authority of the cluster")
+        from trimast.auth.authority import NoAuthority  # See `master/auth/guard.py`.
+
+        files = None if body.chain is None else (body.chain.encode(), body.key.encode())
+        try:
+            authority = await asyncio.to_thread(
+                signer.next_authority, access.authorities[0], files, generate=body.generate
+            )
+        except NoAuthority as error:
+            raise ApiError(400, str(error)) from None
+        await call.commit(RotateAuthority(authority))
+
+    @route("POST", "/v1/authority/switch", Verb.ADMIN)
+    async def switch_authority(self, call: Call) -> None:
+        """Sign with the new certificate authority, as the second step of a rotation."""
+        await call.commit(SwitchAuthority())
+
+    @route("POST", "/v1/authority/finish", Verb.ADMIN)
+    async def finish_rotation(self, call: Call) -> None:
+        """Stop trusting the old certificate authority, as the last step of a rotation."""
+        await call.commit(FinishRotation())
+
+    @route("GET", "/v1/audit", Verb.OPERATE, content_type=NDJSON)
+    async def read_audit_log(
+        self, _call: Call, *, by: str = "", last: Count = 0, launches: bool = False
+    ) -> web.Response:
+        """Read the audit log, with one JSON object per line and the newest entry last.
+
+        Args:
+            by: Only the entries of this user.
+            last: The maximum number of newest entries; 0 for all.
+            launches: Read the launches and reservations of frameworks instead.
+        """
+        log = self.access.launch_log if launches else self.access.audit_log
+        return await _read_lines(lambda: log.lines(by, last))
+
+    @route("GET", "/v1/audit/attempts", Verb.OPERATE, is_local=True, content_type=NDJSON)
+    async def read_access_log(self, _call: Call, *, by: str = "", last: Count = 0) -> web.Response:
+        """Read the requests that this master has denied, and the reads that it has served.
+
+        Args:
+            by: Only the entries of this user.
+            last: The maximum number of newest entries; 0 for all.
+        """
+        return await _read_lines(lambda: self.access.access_log.file.lines(by, last))
+
+    @route("GET", "/v1/audit/check", Verb.OPERATE, is_local=True)
+    async def check_audit_log(
+        self, _call: Call, *, first_index: Count = 0, last_index: Count = 0
+    ) -> AuditCheck:
+        """Verify that no entry in the audit logs of this master was changed or removed.
+
+        Args:
+            first_index, last_index: That end of the range to compare between masters; 0 for none.
+        """
+        access = self.access
+        try:
+            found = await asyncio.to_thread(access.audit_log.check(first_index, last_index))
+            attempts = await asyncio.to_thread(access.access_log.file.check())
+            launches = await asyncio.to_thread(access.launch_log.check())
+        except OSError as error:
+            raise ApiError(500, f"the audit log is unreadable: {error}") from None
+        errors = [*found.faults, *attempts.faults, *launches.faults]
+        return AuditCheck(
+            errors, found.lines, found.first_index, found.last_index, found.digest.hex()
+        )
+
+
+async def _read_lines(lines: Callable[[], Iterable[bytes]]) -> web.Response:
+    """Read in a thread, since a log may have hundreds of thousands of lines."""
+    try:
+        body = await asyncio.to_thread(lambda: b"".join(lines()))
+    except OSError as error:
+        raise ApiError(500, f"the audit log is unreadable: {error}") from None
+    return web.Response(body=body, content_type=NDJSON)
+
+
+def _check_name(name: str) -> None:
+    if not is_name(name):
+        raise ApiError(400, f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'")
+
+
+def _parse_digest(text: str) -> bytes:
+    try:
+        return bytes.fromhex(text)
+    except ValueError:
+        raise ApiError(400, "digest: is not hexadecimal") from None
