@@ -13,8 +13,9 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import click
 
-from trimast.auth.known_clusters import IDENTITY_VARIABLE
+from trimast.auth.known_clusters import IDENTITY_VARIABLE, default_machine_directory, read_settings
 from trimast.cli.errors import Failed, InvalidUsage
+from trimast.model.addresses import join_host_port, local_host
 
 MASTER: Final = "127.0.0.1:5050"
 RESPONSE_BYTES_MAX: Final = 10_000
@@ -22,7 +23,7 @@ RETRY_INTERVAL_S: Final = 0.2
 
 
 @click.command()
-@click.argument("url", default=MASTER)
+@click.argument("url", required=False)
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=5.0, show_default=True
 )
@@ -34,12 +35,14 @@ RETRY_INTERVAL_S: Final = 0.2
     metavar="SECONDS",
     help="Repeat the check for this long, until the process is ready.",
 )
-def health(url: str, timeout_s: float, wait_s: float) -> None:
+def health(url: str | None, timeout_s: float, wait_s: float) -> None:
     """Exit with 0 if the master or agent at URL is ready; otherwise print why and exit with 1.
 
-    URL defaults to 127.0.0.1:5050, the master on this machine. The default path is /ready;
-    URL/health only checks that the process responds. Without a scheme, HTTPS and HTTP are tried.
+    URL defaults to the master or else the agent that has been set up on this machine, and otherwise
+    to 127.0.0.1:5050. The default path is /ready; URL/health only checks that the process responds.
+    Without a scheme, HTTPS and HTTP are tried.
     """
+    url = url or _find_own_address()
     deadline_s = time.monotonic() + wait_s
     while time.monotonic() < deadline_s:
         with suppress(Failed):
@@ -47,6 +50,15 @@ def health(url: str, timeout_s: float, wait_s: float) -> None:
             return
         time.sleep(RETRY_INTERVAL_S)
     _probe(url, timeout_s)
+
+
+def _find_own_address() -> str:
+    """Return the address on which the process from `trimast init` or `trimast join` listens."""
+    for kind, setting, port in (("master", "host", 5050), ("agent", "http_host", 5051)):
+        with suppress(OSError, ValueError, KeyError):
+            settings = read_settings(default_machine_directory() / kind / "settings.toml", kind)
+            return join_host_port(local_host(settings[setting]), settings.get("http_port", port))
+    return MASTER
 
 
 def _probe(url: str, timeout_s: float) -> None:

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import cycle
+from pathlib import Path
 from threading import Thread
 
 import pytest
@@ -55,6 +56,15 @@ def test_a_server_that_does_not_answer_is_not_ready() -> None:
     result = CliRunner().invoke(health, ["127.0.0.1:1"])
     assert result.exit_code == 1
     assert "no response from http://127.0.0.1:1/ready" in result.stderr
+
+
+def test_the_default_is_the_address_on_which_this_machine_listens(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.cli.cluster.health.default_machine_directory", lambda: tmp_path)
+    (tmp_path / "agent").mkdir()
+    (tmp_path / "agent" / "settings.toml").write_text('http_host = "127.0.0.9"\nhttp_port = 1\n')
+    assert "no response from http://127.0.0.9:1/ready" in CliRunner().invoke(health).stderr
 
 
 def test_other_addresses_are_wrong_usage() -> None:
