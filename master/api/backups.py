@@ -173,6 +173,8 @@ class BackupScheduler:
         backups, own_id = registry.backups, MasterId(self._config.id)
         # A last backup in the future was recorded by a master whose clock was wrong.
         is_recent = abs(calendar_ms - backups.scheduled_at_ms) < interval_ms
+        if backups.path and backups.made_by not in self._source.position().configuration.members:
+            is_recent = False  # That backup is probably lost with the disk of its master.
         is_early = now_ms < self._not_before_ms and backups.recipient == self._tried_recipient
         is_founding = self._source.seal_key is not None and not registry.access.has_authority
         if self._source.leadership.leader is None or is_recent or is_early or is_founding:

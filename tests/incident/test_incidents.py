@@ -131,6 +131,7 @@ def test_a_machine_that_is_gone_for_good_is_replaced(site: Site) -> None:
     assert command_in(advice, "join").endswith(f"--replace {name}")
     new.run(replace)
     assert "ready" in site.take_first_look("TrimastMasterDown", HOST=new.address)
+    wait_until(lambda: site.status()["backup"]["made_by"] != name, "a member has a backup")
     site.settle()
 
 

@@ -13,7 +13,7 @@ from master.api import backups, listings
 from master.api.backups import BACKUPS_MAX, BackupScheduler, BackupSender, BackupSource, LogPosition
 from master.config import MasterConfig
 from master.leader.events import CommandRequested
-from master.registry.backups import SetRecoveryKey
+from master.registry.backups import RecordBackup, SetRecoveryKey
 from master.registry.command import Commit
 from master.registry.state import RegistryState
 from master.server.registry_log import RegistryLog
@@ -23,7 +23,7 @@ from tests.master.led_cluster import AGENT, AGENT_INFO
 from tests.master.recovery.stored_cluster import THREE
 from tests.master.server.fake_context import Aborted, FakeContext
 from trimast.auth.recovery_key import new_recovery_key
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, MasterId
 
 NOW_MS = 1_800_000_000_000
 HOUR_MS = 3_600_000
@@ -138,6 +138,13 @@ def tick(scheduler: BackupScheduler, source: BackupSource, after_ms: int) -> Non
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(backups, "wall_ms", lambda: NOW_MS + after_ms)
         asyncio.run(scheduler.back_up_if_due(NOW_MS + after_ms, after_ms))
+
+
+def test_a_backup_is_due_when_the_master_with_the_last_one_is_removed(tmp_path: Path) -> None:
+    source = a_source(RegistryState())
+    source.record(RecordBackup(MasterId("gone"), "", "/backups/prod.backup"))
+    tick(BackupScheduler(source, tmp_path), source, 60_000)
+    assert source.registry.backups.made_by == "m1"
 
 
 def test_leaders_share_one_schedule_and_keep_the_newest_backups(tmp_path: Path) -> None:
