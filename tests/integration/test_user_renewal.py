@@ -45,7 +45,8 @@ def test_a_job_command_renews_an_expired_certificate(cluster: JoinedCluster) -> 
 def test_the_list_of_masters_renews_a_certificate_or_says_why_not(cluster: JoinedCluster) -> None:
     login = cluster.directory / "users" / "ann" / "prod"
     cluster.let_expire(login)
-    assert "leading" in cluster.run("masters", user="ann")
+    [master] = json.loads(cluster.run("masters", "--json", user="ann"))  # Without log lines.
+    assert master["leading"]
     cluster.let_expire(login)
     cluster.run("revoke", "user", "ann")
     error = cluster.run("masters", user="ann", code=1)

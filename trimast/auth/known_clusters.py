@@ -170,7 +170,9 @@ def directory_for(address: str) -> Path | None:
 def load_identity(directory: Path) -> "OwnIdentity | None":
     """Load an identity once per directory, so that all connections see a renewed certificate."""
     from trimast.auth.own_identity import OwnIdentity
+    from trimast.process.logs import set_up_client_logs
 
+    set_up_client_logs()
     try:
         return OwnIdentity(directory)
     except TlsFilesRefused:

@@ -92,12 +92,7 @@ class Masters:
 
     def own_identity(self) -> OwnIdentity | None:
         directory = self.certificate_directory()
-        if directory is None:
-            return None
-        from trimast.process.logs import set_up_logs
-
-        set_up_logs("warning", as_json=False)  # Keeps certificate logs out of the output.
-        return load_identity(directory)
+        return None if directory is None else load_identity(directory)
 
     def certificate_directory(self) -> Path | None:
         """Return the directory of `own_identity` without its slow imports."""

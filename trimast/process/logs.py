@@ -40,6 +40,31 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
     set_level(logging.getLevelNamesMapping()[level.upper()])
 
 
+def set_up_client_logs() -> None:
+    """Print only problems, and on stderr, unless the program has configured its logs itself.
+
+    By default, structlog writes to stdout, where a message would corrupt the output of a command.
+    """
+    if not structlog.is_configured():
+        structlog.configure(
+            processors=[
+                structlog.processors.add_log_level,
+                _drop_routine_message,
+                structlog.processors.TimeStamper(fmt="iso", utc=True),
+                _render_text,
+            ],
+            logger_factory=lambda *_: structlog.WriteLogger(sys.stderr),
+        )
+
+
+def _drop_routine_message(
+    _logger: object, _method: str, event: MutableMapping[str, Any]
+) -> MutableMapping[str, Any]:
+    if event["level"] in {"debug", "info"}:
+        raise structlog.DropEvent
+    return event
+
+
 def set_level(number: int) -> None:
     """Change the level while the process runs."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(number))
