@@ -56,6 +56,17 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     },
     {"command": ["true"], "count": 2, "gang": True, "network": "none", "image": "busybox"},
     {"command": "sleep 5", "health": {"command": "true"}},
+    {
+        "command": ["echo", "{}"],
+        "array": "1-3:2%1",
+        "user": "nobody",  # A mutated path must not overwrite the files of this machine.
+        "cwd": ".",
+        "output": "{}.out",
+        "error": "%j.err",
+        "stdin": True,
+        "gpus": 0,
+    },
+    {"command": ["true"], "terminal": "80x24"},
     {"command": "true", "after": ["lasting:any"]},
 )
 
