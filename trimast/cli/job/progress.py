@@ -54,6 +54,7 @@ class JobWatch:
         self._streams: TaskStreams | None = None
         """Those of the attempt that is running."""
         self._followed: set[str] = set()
+        self._printed: set[str] = set()
         self._is_incomplete = False
         self._is_unreachable = False
         self._shown = ""
@@ -101,6 +102,9 @@ class JobWatch:
         if job["count"] > 1 or job["is_service"]:
             if not self._is_quiet:
                 self._show_counts(job)
+            for reason in (row["restart_reason"] for row in shown["instances"]):
+                if reason and not job["is_service"] and len(self._printed) < FAILURES_SHOWN:
+                    self._print_once(f"restarting an instance of {self._name}: {reason}")
             return
         has_ended = job["ended_at_ms"] is not None
         rows = shown["instances"] or shown["successes"][-1:] or shown["failures"][-1:]
@@ -123,9 +127,16 @@ class JobWatch:
             self._finish_attempt(is_last=True)
             return
         self._streams.check()
+        if self._streams.connection_error:
+            self._print_once(f"input and output are delayed: {self._streams.connection_error}")
         if job["unreachable"] and not self._is_unreachable:
             _print_message(f"the agent of {self._name} is unreachable; waiting for it to return")
         self._is_unreachable = bool(job["unreachable"])
+
+    def _print_once(self, text: str) -> None:
+        if text not in self._printed:
+            self._printed.add(text)
+            _print_message(text)
 
     def _finish_attempt(self, *, is_last: bool) -> None:
         """Print the rest of the output of the attempt that has terminated."""

@@ -6,6 +6,7 @@ The connections go directly to the agent, so a failover of the masters does not 
 import json
 import os
 import select
+import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from threading import Event, Lock, Thread
@@ -21,6 +22,7 @@ from trimast.net.http_peer import HttpPeer
 
 FIRST_PAUSE_S: Final = 0.02
 LONGEST_PAUSE_S: Final = 0.25
+UNREACHABLE_AFTER_S: Final = 5.0
 
 
 class InputFailed(Exception):
@@ -28,10 +30,15 @@ class InputFailed(Exception):
 
 
 class TaskStreams:
-    """Prints the output of a task as it is written, and forwards its input, in two threads."""
+    """Prints the output of a task as it is written, and forwards its input, in two threads.
+
+    Attributes:
+        connection_error: why the agent cannot be reached, once that has lasted for a while.
+    """
 
     def __init__(self, agent: HttpPeer, task_id: str, *, shows_output: bool) -> None:
         self.task_id = task_id
+        self.connection_error = ""
         self._agent = agent
         self._task_path = f"{quote(JOBS, safe='')}/{quote(task_id, safe='')}"
         self._connection = AgentConnection(agent)
@@ -96,7 +103,7 @@ class TaskStreams:
         Thread(target=run, daemon=True).start()
 
     def _follow(self, connection: AgentConnection) -> None:
-        version, pause_s = "", FIRST_PAUSE_S
+        version, pause_s, reached_s = "", FIRST_PAUSE_S, time.monotonic()
         # Most tasks that finish quickly do so within the first pause, and need no blocking query.
         while not self._stop.wait(pause_s):
             try:
@@ -105,7 +112,12 @@ class TaskStreams:
                 )
                 self._catch_up()
                 version, pause_s = json.loads(response.body)["version"], 0
-            except Failed:  # The task has not started yet, or the agent is restarting.
+                reached_s = time.monotonic()
+            except Failed as error:  # The task has not started yet, or the agent is restarting.
+                if not isinstance(error, AgentUnreachable):
+                    reached_s = time.monotonic()
+                elif time.monotonic() - reached_s > UNREACHABLE_AFTER_S:
+                    self.connection_error = self.connection_error or error.message
                 pause_s = min(1.2 * pause_s or FIRST_PAUSE_S, LONGEST_PAUSE_S)
 
     def _forward(self, connection: AgentConnection) -> None:
