@@ -79,7 +79,7 @@ def known_clusters() -> list[KnownCluster]:
     for master in filter(None, map(master_in, [*linked, default_machine_directory() / "master"])):
         same = next((i for i, other in enumerate(known) if _is_same_cluster(master, other)), None)
         if same is None:
-            known.append(master)
+            known = [*(other for other in known if not _is_superseded(other, master)), master]
         elif master.local_grpc:
             known[same] = replace(
                 known[same], local_grpc=master.local_grpc, local_http=master.local_http
@@ -141,6 +141,18 @@ def _is_same_cluster(one: KnownCluster, other: KnownCluster) -> bool:
     return one.name == other.name and trusts_any_of(
         one.directory, read_authorities(other.directory)
     )
+
+
+def _is_superseded(login: KnownCluster, master: KnownCluster) -> bool:
+    """Return whether a login with another authority knows only masters of this master's cluster.
+
+    Such a login was not used during a rotation of the authority, and no master accepts it.
+    """
+    known, current = (
+        {addresses["grpc"] for addresses in masters_in(each.directory).values()}
+        for each in (login, master)
+    )
+    return login.name == master.name and known <= current
 
 
 def identity_for(address: str) -> "OwnIdentity | None":

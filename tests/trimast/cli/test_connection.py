@@ -102,3 +102,9 @@ def test_clusters_with_the_same_name_are_told_apart_by_their_authority(tmp_path:
     a_login(tmp_path / "clusters" / "prod", "prod:1")
     with pytest.raises(InvalidUsage, match="TRIMAST_IDENTITY"):
         resolve_masters(None, None, 1)
+
+
+def test_a_login_that_missed_a_rotation_does_not_hide_the_master(tmp_path: Path) -> None:
+    identity = a_master(tmp_path / "machine", "prod", b"two")
+    a_login(tmp_path / "clusters" / "prod", "master:1")
+    assert resolve_masters(None, None, 1).identity == identity
