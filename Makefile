@@ -194,6 +194,7 @@ bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.user_check
 	$(BIN)/python -m tests.bench.certificates
 	$(BIN)/python -m tests.bench.commands
+	$(BIN)/python -m tests.bench.clients
 	$(BIN)/python -m tests.bench.memory
 	$(BIN)/python -m tests.bench.snapshots
 	$(BIN)/python -m tests.bench.lost_machine

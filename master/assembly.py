@@ -27,9 +27,7 @@ from master.api.drills import DrillRoutes
 from master.api.framework_routes import FrameworkRoutes
 from master.api.job_requests import JobRequests, JobWaiters
 from master.api.job_routes import JobRoutes
-from master.api.job_service import JobService
 from master.api.master_routes import MasterRoutes
-from master.api.old_job_routes import JobRoutes as OldJobRoutes
 from master.api.openapi.operations import add_openapi_route
 from master.api.role_routes import RoleRoutes
 from master.api.router import Router, routes_of
@@ -70,7 +68,6 @@ from protos.trimast.v1 import (
     agent_link_pb2_grpc,
     cluster_pb2_grpc,
     content_pb2_grpc,
-    jobs_pb2_grpc,
     scheduler_link_pb2_grpc,
 )
 from replication.node.fail_stop import Fatal
@@ -239,7 +236,6 @@ async def run_master(config: MasterConfig) -> None:
     content_pb2_grpc.add_ContentServicer_to_server(
         ContentService(content, prometheus, replicator.may_get), server
     )
-    jobs_pb2_grpc.add_JobsServicer_to_server(JobService(leader_check, job_requests, waits), server)
     agent_link_pb2_grpc.add_AgentLinkServicer_to_server(
         AgentService(leader_check, links, limits.idle_agents), server
     )
@@ -278,7 +274,6 @@ async def run_master(config: MasterConfig) -> None:
     ]
     Router(leader_check, registry_log.state, operator_requests).mount(app, route_owners)
     add_openapi_route(app, [each for owner in route_owners for each in routes_of(type(owner))])
-    OldJobRoutes(leader_check, job_requests, waits).mount(app)
     supervision = Supervision(config.supervisor, own_id, config.local_dir)
     DrillRoutes(
         config.cluster,

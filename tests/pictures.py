@@ -10,7 +10,7 @@ from typing import Final
 from PIL import Image
 from playwright.async_api import Browser, Locator, Page, async_playwright
 
-from trimast.jobs.client import JobClient
+from trimast.jobs.connections import connect
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import bring_down, bring_up, kill_member
@@ -45,15 +45,15 @@ async def take_pictures() -> None:
 
 async def _fail_over(cluster: ClusterFile) -> None:
     """Kill the leader while all instances of a job are running."""
-    async with JobClient(cluster.master_addresses, timeout_s=30) as client:
-        small = {"command": "sleep 600", "cpus": 0.01, "memory": 1}
-        await client.submit({**small, "name": JOB, "count": TASKS})
-        while (await client.show(JOB)).job.running < TASKS:  # noqa: ASYNC110
-            await asyncio.sleep(0.1)
-        await asyncio.sleep(2)
-        kill_member(cluster, (await leader_of(cluster, 10)).id)
-        await client.show(JOB)
-        await asyncio.sleep(3)
+    client = connect(cluster.master_addresses)
+    small = {"command": "sleep 600", "cpus": 0.01, "memory": 1}
+    await asyncio.to_thread(client.submit, {**small, "name": JOB, "count": TASKS})
+    while (await asyncio.to_thread(client.show, JOB))["job"]["running"] < TASKS:  # noqa: ASYNC110
+        await asyncio.sleep(0.1)
+    await asyncio.sleep(2)
+    kill_member(cluster, (await leader_of(cluster, 10)).id)
+    await asyncio.to_thread(client.show, JOB)
+    await asyncio.sleep(3)
 
 
 async def _take(browser: Browser, cluster: ClusterFile, colours: str) -> None:

@@ -10,7 +10,7 @@ job=$1 masters=$(echo "$2" | tr , ' ') file=$3 version=
 
 changed_addresses() {
     for master in $masters; do
-        curl -fsS --connect-timeout 1 -m 70 "http://$master/jobs/$job/addresses?wait=$version" &&
+        curl -fsS --connect-timeout 1 -m 70 "http://$master/v1/jobs/$job/addresses?wait=$version" &&
             return
     done
     return 1

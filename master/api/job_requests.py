@@ -1,42 +1,32 @@
-"""Requests about jobs, shared by the gRPC service and the HTTP routes."""
+"""Requests about jobs, and the validation of their descriptions."""
 
 import asyncio
 import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 import structlog
-from msgspec.structs import fields, replace
+from msgspec.structs import fields
 
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
-from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
+from master.registry.agents import DrainAgent, RemoveAgent
 from master.registry.command import Command
-from master.registry.jobs.records import JobRecord, StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.records import JobRecord
+from master.registry.jobs.submission import ControlJob, JobAction
 from master.registry.records import Drain
-from master.registry.roles import change_from_fields
 from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import OperatorRequests
-from master.views.roles import validate_guarantees, validate_names
-from trimast.auth.principal import current_principal
 from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
-from trimast.model.agent import AgentTraits
-from trimast.model.attributes import attributes_from_text
 from trimast.model.encodable import validate_storable
-from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.identity import IdentityKind
 from trimast.model.ids import ID_CHARS_MAX, AgentId, FrameworkId, JobName, TaskId
 from trimast.model.jobs.info import JobInfo, run_info, task_of
 from trimast.model.jobs.names import LAST
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.resource_syntax import resources_from_text
 from trimast.model.task import TaskInfo
 from trimast.process.clock import wall_ms
-from trimast.process.event_loop import read_input
 
 log = structlog.get_logger()
 
@@ -62,15 +52,6 @@ class JobRequests:
     def __init__(self, operator_requests: OperatorRequests) -> None:
         self._operator_requests = operator_requests
 
-    async def submit(self, leader: ActiveLeader, description: str) -> JobName:
-        job = await read_input(len(description), parse_job, description)
-        principal = current_principal()
-        if job.role == DEFAULT_ROLE and principal.grant is not None:
-            job = replace(job, role=principal.grant.default_role(principal.name))
-        await self._commit(leader, SubmitJob(job))
-        log.info("job_submitted", job=job.name, instances=job.count)
-        return job.name
-
     async def control(self, leader: ActiveLeader, name: str, action: str, reason: str) -> None:
         if action not in {known.value for known in JobAction}:
             known = ", ".join(known.value for known in JobAction)
@@ -84,11 +65,6 @@ class JobRequests:
         await self._commit(leader, ControlJob(JobName(name), JobAction(action), reason))
         log.info("job_action_requested", job=name, action=action, reason=reason)
 
-    async def move(self, leader: ActiveLeader, name: str, numbers: Iterable[int]) -> None:
-        job = self.find(leader, name)
-        stop = StopInstances(job.info.name, tuple(numbers), StopReason.MOVED)
-        await self._commit(leader, stop)
-
     async def drain(
         self, leader: ActiveLeader, agent_id: str, *, activate: bool, deadline_ms: int | None
     ) -> None:
@@ -99,54 +75,6 @@ class JobRequests:
 
     async def remove_agent(self, leader: ActiveLeader, agent_id: str) -> None:
         await self._commit(leader, RemoveAgent(AgentId(agent_id)))
-
-    async def trust_agent(
-        self, leader: ActiveLeader, agent_id: str, resources: str, attributes: str
-    ) -> AgentTraits:
-        """Set the resources and attributes that an agent is trusted with, and return them.
-
-        Args:
-            resources, attributes: In the format of the agent's settings. An empty string leaves
-                that value unchanged. If both are empty, the agent is trusted with everything that
-                it currently claims.
-        """
-        registry = leader.state.registry
-        agent = registry.agents.get(AgentId(agent_id))
-        identity = registry.access.identities.get((IdentityKind.AGENT, agent_id))
-        known = None if identity is None else identity.trusted
-        if not (resources or attributes):
-            if agent is None:
-                raise JobRefused(RefusalReason.AGENT_UNKNOWN, f"no agent {agent_id} has registered")
-            known = agent.claimed_info.traits
-        known = known or AgentTraits()
-        try:
-            trusted = AgentTraits(
-                known.hostname,
-                resources_from_text(resources) if resources else known.resources,
-                attributes_from_text(attributes) if attributes else known.attributes,
-            )
-        except ValueError as error:
-            raise JobRefused(RefusalReason.INVALID, str(error)) from None
-        await self._commit(leader, TrustAgent(AgentId(agent_id), trusted))
-        return trusted
-
-    async def set_role(self, leader: ActiveLeader, name: str, settings: Mapping[str, Any]) -> None:
-        """Change the settings of a role.
-
-        Args:
-            settings: See `change_from_fields`. Omitted settings stay unchanged.
-        """
-        try:
-            command = change_from_fields(name, settings)
-        except ValueError as error:
-            raise JobRefused(RefusalReason.INVALID, str(error)) from None
-        registry = leader.state.registry
-        problem = validate_names(registry, command) or validate_guarantees(registry, command)
-        if problem is not None:
-            raise JobRefused(
-                RefusalReason.NOT_ENOUGH_RESOURCES, f"{problem}; `force` sets it anyway"
-            )
-        await self._commit(leader, command)
 
     async def kill(self, leader: ActiveLeader, framework_id: str, task_id: str) -> None:
         await self._commit(leader, RequestKill(FrameworkId(framework_id), TaskId(task_id), None))

@@ -1,17 +1,14 @@
 """Identifies the local user behind a gRPC call, and describes calls for the access log."""
 
-import json
 import re
 from typing import Any, Final
 from urllib.parse import unquote
 
 from google.protobuf.message import Message
 
-from protos.trimast.v1 import jobs_pb2
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
 from trimast.model.addresses import address_in, is_loopback
-from trimast.net.messages import BadMessage
 from trimast.process.event_loop import read_input, size_of
 
 _PEER: Final = re.compile(r"ipv[46]:\[?(?P<host>[^\]]+?)\]?:(?P<port>\d+)")
@@ -70,7 +67,7 @@ _STREAMS: Final = {
 
 
 async def describe_call(method: str, request: Any) -> str:
-    """Describe a call without revealing secrets, which only job descriptions contain.
+    """Describe a call for the access log.
 
     Args:
         method: The full method name, such as /trimast.v1.Cluster/GetLeader.
@@ -82,9 +79,4 @@ async def describe_call(method: str, request: Any) -> str:
 
 
 def _describe_request(method: str, request: Message) -> str:
-    try:
-        if isinstance(request, jobs_pb2.SubmitJobRequest):
-            return f"submit job {json.loads(request.description)['name']}"
-    except (BadMessage, ValueError, LookupError, TypeError, RecursionError):
-        return method
     return " ".join(f"{method.removeprefix('/trimast.v1.')} {request}".split())

@@ -87,7 +87,6 @@ def _job_killed_in(command: Command, registry: RegistryState) -> JobRecord | Non
 # who may call a method at all. `validate_event_access` decides which objects a call may change.
 
 _CLUSTER: Final = "/trimast.v1.Cluster/"
-_JOBS: Final = "/trimast.v1.Jobs/"
 _FRAMEWORKS: Final = "/trimast.v1.SchedulerLink/"
 
 FOR_ALL: Final = frozenset({_CLUSTER + "GetLeader", _CLUSTER + "WatchLeader"})
@@ -107,29 +106,18 @@ VERBS: Final[Mapping[str, Verb]] = {
             _CLUSTER + "ListUsage",
             _CLUSTER + "ListMembers",
             _CLUSTER + "ExplainFramework",
-            _JOBS + "List",
-            _JOBS + "Show",
-            _JOBS + "Explain",
-            _JOBS + "ListRoles",
         ),
         Verb.VIEW,
     ),
-    _JOBS + "Submit": Verb.RUN,
     _CONTENT + "Put": Verb.RUN,
     _FRAMEWORKS + "Subscribe": Verb.RUN,
     _FRAMEWORKS + "SubscribeBatched": Verb.RUN,
     _CLUSTER + "Teardown": Verb.CONTROL,
     _CLUSTER + "KillTask": Verb.CONTROL,
     _CLUSTER + "PauseTask": Verb.CONTROL,
-    _JOBS + "Order": Verb.CONTROL,
-    _JOBS + "Move": Verb.CONTROL,
-    _JOBS + "Drain": Verb.OPERATE,
-    _JOBS + "RemoveAgent": Verb.OPERATE,
-    _JOBS + "TrustAgent": Verb.OPERATE,
     _CLUSTER + "ConfirmQuorum": Verb.OPERATE,
     _CLUSTER + "TransferLeadership": Verb.OPERATE,
     _CLUSTER + "ChangeMembers": Verb.OPERATE,
-    _JOBS + "SetRole": Verb.ADMIN,
     _CLUSTER + "Backup": Verb.ADMIN,
 }
 
@@ -166,12 +154,9 @@ MASTER_ROUTES: Final = Routes(
         # The operator API also has commands, which `validate_event_access` checks.
         ("/api/v1(/.*)?", "", Verb.VIEW),
         (DRILL_PATH, "", Verb.OPERATE),
-        ("/jobs", "POST", Verb.RUN),
-        ("/jobs/[^/]+", "PUT DELETE", Verb.CONTROL),
-        ("/jobs(/.*)?", "GET HEAD", Verb.VIEW),
+        ("/v1/jobs/[^/]+/addresses", "GET HEAD", Verb.VIEW),
         ("/v1/services?(/.*)?|/v2/apps/?", "GET HEAD", Verb.VIEW),
         (RECENT_LOG_PATH, "GET HEAD", Verb.OPERATE),
-        ("/roles/.+", "PUT DELETE", Verb.ADMIN),
         ("/(un)?reserve(/.*)?", "", Verb.CONTROL),
         ("/((create|destroy)-volumes|teardown)(/.*)?", "", Verb.CONTROL),
         ("/(quota|weights)(/.*)?", "POST PUT DELETE", Verb.ADMIN),

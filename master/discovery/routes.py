@@ -29,7 +29,7 @@ class ServiceRoutes:
 
     def mount(self, app: web.Application) -> None:
         for path, handler in (
-            ("/jobs/{name}/addresses", self._addresses),
+            ("/v1/jobs/{name}/addresses", self._addresses),
             # Nomad's endpoints, which Traefik queries.
             ("/v1/services", self._nomad_services),
             ("/v1/service/{name}", self._nomad_service),

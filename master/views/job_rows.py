@@ -288,12 +288,6 @@ def explanation(state: LeaderState, job: JobRecord) -> list[str]:
     return lines
 
 
-def has_ended(state: LeaderState, name: JobName) -> bool:
-    """Return whether the job has finished or was cancelled, and so will not run again."""
-    job = state.registry.jobs.records.get(name)
-    return job is not None and (job.ended_at_ms is not None or bool(job.cancelled))
-
-
 def warnings_about(state: LeaderState, name: JobName) -> list[str]:
     """Explain why no agent can ever run this job, or return [] if one can."""
     job = state.registry.jobs.records.get(name)

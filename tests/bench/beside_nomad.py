@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from tests.bench import nomad
-from trimast.jobs.client import JobClient
+from trimast.jobs.api import JobApi
+from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member, revive
@@ -45,16 +46,20 @@ class Cluster(Protocol):
 class Trimast:
     """Implements `Cluster`."""
 
-    def __init__(self, directory: Path, client: JobClient) -> None:
+    def __init__(self, directory: Path, client: JobApi) -> None:
         self._directory = directory
         self._client = client
 
     async def submit(self, command: Sequence[str], count: int = 1) -> str:
         fields = {"name": new_name(command), "command": list(command), "count": count}
-        return await self._client.submit({**fields, "cpus": 0.01, "memory": 10})
+        submitted = await asyncio.to_thread(
+            self._client.submit, {**fields, "cpus": 0.01, "memory": 10}
+        )
+        return str(submitted["name"])
 
     async def wait(self, name: str, count: int) -> None:
-        assert (await self._client.wait(name)).job.done == count
+        [ended] = await asyncio.to_thread(self._client.wait, [name])
+        assert ended["done"] == count
 
     async def kill_leader(self) -> int:
         cluster = cluster_in(self._directory)
@@ -123,12 +128,10 @@ async def bench(times: int, count: int) -> dict[str, Found]:
         directory = Path(name)
         own = await bring_up(directory / "trimast", masters=3, agents=3)
         try:
-            async with JobClient(own.master_addresses, TIMEOUT_S) as client:
-                found = {
-                    "Trimast": await measure(
-                        Trimast(own.directory, client), directory, times, count
-                    )
-                }
+            client = connect(own.master_addresses)
+            found = {
+                "Trimast": await measure(Trimast(own.directory, client), directory, times, count)
+            }
         finally:
             await asyncio.to_thread(bring_down, own.directory)
         async with nomad.running(directory) as peer:

@@ -20,7 +20,7 @@ from tests.bench import hyperqueue
 from tests.bench.other_build import AGAINST, checkouts, figures_in
 from tests.bench.processes import spent
 from tests.bench.tasks import COMMAND, CPUS_A_TASK, RESOURCES, xargs_s
-from trimast.jobs.client import JobClient
+from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up
@@ -45,19 +45,19 @@ class Round:
 
 async def job_s(cluster: ClusterFile, count: int) -> float:
     """Time until an array of this size has finished."""
-    fields = {
+    fields: dict[str, Any] = {
         "name": new_name(COMMAND),
         "command": COMMAND,
         "count": count,
         "cpus": CPUS_A_TASK,
         "memory": 1,
     }
-    async with JobClient(cluster.master_addresses, TIMEOUT_S) as client:
-        began_s = time.perf_counter()
-        name = await client.submit(fields)
-        ended = await client.wait(name)
-        took_s = time.perf_counter() - began_s
-    assert ended.job.done == count, ended.job
+    client = connect(cluster.master_addresses)
+    began_s = time.perf_counter()
+    await asyncio.to_thread(client.submit, fields)
+    [ended] = await asyncio.to_thread(client.wait, [fields["name"]])
+    took_s = time.perf_counter() - began_s
+    assert ended["done"] == count, ended
     return took_s
 
 

@@ -21,7 +21,7 @@ from typing import Final
 from tests.bench import hyperqueue
 from tests.bench.other_build import AGAINST, checkouts, figures_in
 from tests.bench.tasks import xargs_s
-from trimast.jobs.client import JobClient
+from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up
@@ -33,10 +33,11 @@ TIMEOUT_S: Final = 30.0
 
 async def job_s(cluster: ClusterFile, command: list[str], count: int) -> float:
     fields = {"name": new_name(command), "command": command, "count": count, "cpus": 1}
-    async with JobClient(cluster.master_addresses, TIMEOUT_S) as client:
-        began_s = time.perf_counter()
-        await client.wait(await client.submit(fields))
-        return time.perf_counter() - began_s
+    client = connect(cluster.master_addresses)
+    began_s = time.perf_counter()
+    submitted = await asyncio.to_thread(client.submit, fields)
+    await asyncio.to_thread(client.wait, [submitted["name"]])
+    return time.perf_counter() - began_s
 
 
 async def bench(lengths_s: list[float], count: int, rounds: int) -> dict[str, dict[str, float]]:

@@ -82,7 +82,9 @@ def nginx_version() -> tuple[int, ...]:
 
 
 def _servers(service: str, cluster: ClusterFile) -> str:
-    with urlopen(f"http://{cluster.masters[0].http}/jobs/{service}/addresses", timeout=20) as page:
+    with urlopen(
+        f"http://{cluster.masters[0].http}/v1/jobs/{service}/addresses", timeout=20
+    ) as page:
         return " ".join(f"server {each['address']};" for each in json.load(page)["addresses"])
 
 

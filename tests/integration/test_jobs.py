@@ -2,10 +2,13 @@
 
 import asyncio
 import json
+import os
+import signal
 import socket
 import subprocess
 import sys
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -14,7 +17,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.integration.conftest import StartCluster
-from trimast.jobs import ClusterError, Job, JobFailed, Progress, submit
+from trimast.jobs import ClusterError, Conflict, Job, JobFailed, Progress, submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
@@ -75,23 +78,23 @@ def test_jobs_from_python_and_over_http(shared_cluster: ClusterFile, tmp_path: P
     job.wait()
     assert job.outputs() == {0: b"a\n", 1: b"b\n"}
     description = {"name": "web", "command": "sleep 100", "service": True}
-    for _ in range(2):  # Repeated requests change nothing.
-        request = Request(f"http://{master.http}/jobs", json.dumps(description).encode())
+    for is_first in (True, False):  # Repeated requests change nothing.
+        request = Request(f"http://{master.http}/v1/jobs", json.dumps(description).encode())
         with urlopen(request) as response:
             submitted = json.load(response)
-            assert submitted == {"name": "web", "has_ended": False, "warnings": []}
-    with urlopen(f"http://{master.http}/jobs?completed=1") as response:
-        states = {row["name"]: row["state"] for row in json.load(response)["jobs"]}
+            assert submitted == {"name": "web", "is_changed": is_first, "warnings": []}
+    with urlopen(f"http://{master.http}/v1/jobs?completed=true") as response:
+        states = {row["name"]: row["state"] for row in json.load(response)["items"]}
     assert states[job.name] == "done"
     assert states["web"] in {"waiting", "running"}
-    with urlopen(Request(f"http://{master.http}/jobs/web", method="DELETE")) as response:
-        assert json.load(response) == {"order": "cancel"}
+    with urlopen(Request(f"http://{master.http}/v1/jobs/web/cancel", method="POST")) as response:
+        assert json.load(response) == {"name": "web", "is_changed": True}
 
 
 def test_a_notebook_submits_jobs_and_reads_their_output(shared_cluster: ClusterFile) -> None:
     async def cell() -> Job:
         job = submit("echo $TRIMAST_TASK_NUMBER; test $TRIMAST_TASK_NUMBER = 0", count=2, **where)
-        with pytest.raises(JobFailed, match=r"\.1\.0: "):
+        with pytest.raises(JobFailed, match=r"\.1: "):
             job.wait()
         return Job(job.name, job.masters)
 
@@ -203,3 +206,29 @@ def test_tasks_of_a_local_cluster_run_in_the_directory_of_their_user(
     assert "/runs/" in trimast(shared_cluster, *local, "--clean", "--", "./simulate").stdout
     by_variable = trimast(shared_cluster, "run", "--", "./simulate", "2")
     assert by_variable.stdout == f"2 in {tmp_path}\n"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", [signal.SIGSTOP, signal.SIGKILL], ids=["frozen", "killed"])
+def test_a_program_outlives_the_leader_of_its_connection(
+    start_cluster: StartCluster, tmp_path: Path, fault: signal.Signals
+) -> None:
+    cluster = start_cluster(masters=3, agents=1)
+    masters, ledger = cluster.master_addresses, tmp_path / "ledger"
+    waited = submit(f"until test -s {ledger}; do sleep 0.1; done", masters=masters)
+    leader = asyncio.run(leader_of(cluster, 10)).id
+    [process] = [each.process for each in cluster.masters if each.id == leader]
+    assert process is not None
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(waited.wait, 60)
+        assert waited.state in {"waiting", "running"}
+        os.kill(process.pid, fault)
+        try:
+            submit(f"echo ran >> {ledger}", name="once", masters=masters).wait(60)
+            waiting.result()
+        finally:
+            with suppress(ProcessLookupError):
+                os.kill(process.pid, signal.SIGCONT)
+    with pytest.raises(Conflict, match="trimast job forget once"):
+        submit(f"echo ran >> {ledger}", name="once", masters=masters)
+    assert ledger.read_text() == "ran\n"

@@ -215,7 +215,7 @@ def test_of_two_jobs_with_one_name_at_the_same_moment_one_is_refused(
 ) -> None:
     for user in ("ann", "bob"):
         cluster.log_in(user, "developer")
-    leader = f"master {cluster.address(cluster.leader())}:5050 /jobs"
+    leader = f"master {cluster.address(cluster.leader())}:5050 /v1/jobs"
     with ThreadPoolExecutor(2) as pool:
         for number in range(12):
             name = f"deploy{number}"

@@ -75,17 +75,19 @@ def test_answers_have_the_described_form(ask: Ask) -> None:
     ask("GET", "/v1/status/cluster")
     for role in ("master", "agent", "other"):
         ask("GET", f"/v1/prometheus/targets?role={role}", "/v1/prometheus/targets")
-    submitted = ask("POST", "/jobs", body=JOB)
-    assert submitted == {"name": "described", "has_ended": False, "warnings": []}
-    job = "/jobs/{name}"
-    ask("PUT", "/jobs/described?order=hold&why=x", job)
-    assert len(ask("GET", "/jobs?completed=1", "/jobs")["jobs"]) >= 1
-    ask("GET", "/jobs/described", job)
-    ask("GET", "/jobs/described/explain", f"{job}/explain")
-    while "forget" not in ask("DELETE", "/jobs/described", job).values():
-        pass
-    assert "error" in ask("GET", "/jobs/described", job)
-    assert "count" in ask("POST", "/jobs", body={**JOB, "count": 0})["error"]
+    submitted = ask("POST", "/v1/jobs", body=JOB)
+    assert submitted == {"name": "described", "is_changed": True, "warnings": []}
+    job = "/v1/jobs/{name}"
+    ask("POST", "/v1/jobs/described/hold", f"{job}/hold", {"reason": "x"})
+    assert len(ask("GET", "/v1/jobs?completed=true", "/v1/jobs")["items"]) >= 1
+    ask("GET", "/v1/jobs/described", job)
+    ask("GET", "/v1/jobs/described/explanation", f"{job}/explanation")
+    ask("GET", "/v1/jobs/described/instances/0", f"{job}/instances/{{number}}")
+    ask("POST", "/v1/jobs/described/cancel", f"{job}/cancel")
+    ask("POST", "/v1/job-states?wait_ms=30000", "/v1/job-states", {"names": ["described", "x"]})
+    ask("POST", "/v1/jobs/described/forget", f"{job}/forget")
+    assert "error" in ask("GET", "/v1/jobs/described", job)
+    assert "count" in ask("POST", "/v1/jobs", body={**JOB, "count": 0})["error"]
     role = "/v1/roles/{name}"
     ask("PUT", "/v1/roles/eng/ml", role, {"weight": 2, "limit": "cpus:1;mem:1GB"})
     assert ask("PUT", "/v1/roles/eng/ml", role, {"limit": "cpu:1"})["code"] in {

@@ -34,7 +34,7 @@ def session_of_readme() -> list[tuple[str, str]]:
 def without_chance(text: str) -> str:
     """Ports are different ones if another cluster runs on this machine."""
     text = re.sub(r"127\.0\.0\.1:\d+", "ADDRESS", text)
-    text = re.sub(r"^echo-[0-9a-z]{6}$", "JOB", text, flags=re.MULTILINE)
+    text = re.sub(r"^echo-[0-9a-z]+$", "JOB", text, flags=re.MULTILINE)
     return re.sub(r"^m\d (led .*) \(pid \d+\)$", r"LEADER \1", text, flags=re.MULTILINE)
 
 

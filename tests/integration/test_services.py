@@ -67,7 +67,7 @@ def test_prometheus_finds_the_instances(site: ClusterFile, tmp_path: Path) -> No
         "scrape_configs": [
             {
                 "job_name": "one",
-                "http_sd_configs": [{"url": f"{master}/jobs/site/addresses?format=prometheus"}],
+                "http_sd_configs": [{"url": f"{master}/v1/jobs/site/addresses?format=prometheus"}],
             },
             {"job_name": "all", "marathon_sd_configs": [{"servers": [master]}]},
         ]

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from master.auth.permissions import VERBS
 from protos.mesos.v1.agent import agent_pb2
 from protos.mesos.v1.master import master_pb2
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, jobs_pb2, jobs_pb2_grpc
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.integration.joined_cluster import TOKEN, JoinedCluster
 from tests.integration.test_joined_cluster import answer_to
 from tests.integration.test_watched_tasks import Recorder
@@ -46,7 +46,8 @@ HIDDEN_COMMAND = CommandInfo("sleep 600 # hidden-line", environment=tuple(SECRET
 LABELS = (("shown-label", "shown-text"),)
 PATHS: Mapping[IdentityKind, str] = {
     IdentityKind.MASTER: "/state /state-summary /slaves /frameworks /tasks /roles /flags /metrics"
-    " /metrics/snapshot /system/stats /jobs /jobs/shown-job /jobs/shown-job/explain /health",
+    " /metrics/snapshot /system/stats /health /v1/jobs /v1/jobs/shown-job"
+    " /v1/jobs/shown-job/explanation /v1/jobs/shown-job/instances/0",
     IdentityKind.AGENT: "/state /containers /monitor/statistics /flags /metrics /metrics/snapshot"
     " /system/stats /isolation /health",
 }
@@ -126,7 +127,6 @@ async def over_grpc(
     async with open_channel(address, identity) as channel:
         services = {
             "Cluster": (cluster_pb2, cluster_pb2_grpc.ClusterStub(channel)),
-            "Jobs": (jobs_pb2, jobs_pb2_grpc.JobsStub(channel)),
         }
         for method in (each for each, verb in VERBS.items() if verb is Verb.VIEW):
             _, service, name = method.split("/")
@@ -181,7 +181,7 @@ def test_secrets_of_tasks_executors_and_jobs_are_in_no_listing(
         cluster.set_up("join", for_agents)
         cluster.log_in("vera", "viewer")
         cluster.log_in("dev", "developer")
-        jobs = f"master {cluster.address(cluster.machines[0])}:5050 /jobs"
+        jobs = f"master {cluster.address(cluster.machines[0])}:5050 /v1/jobs"
         assert answer_to(cluster, "dev", jobs, JOB)[0] == 200
         monkeypatch.setenv(IDENTITY_VARIABLE, str(tmp_path / "users" / "dev" / "prod"))
         found = asyncio.run(everywhere(cluster))

@@ -14,8 +14,7 @@ from playwright.sync_api import Page
 from tests.bench.scale.masters import Masters, start_masters
 from tests.integration.browser import a_page, needs_browser, open_view
 from tests.integration.conftest import StartCluster
-from trimast.jobs import submit
-from trimast.jobs.background_loop import call_cluster
+from trimast.jobs import Job, submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import bring_down
@@ -105,7 +104,7 @@ def test_each_run_of_a_task_has_its_own_page(shared_cluster: ClusterFile) -> Non
     masters = tuple(shared_cluster.master_addresses)
     for word in ("first", "second"):
         submit(["echo", word], name="again", masters=masters).wait()
-        call_cluster(masters, lambda client: client.order("again", "forget"))
+        Job("again", tuple(masters)).forget()
     with a_page(shared_cluster.masters[0].http) as page:
         page.goto(f"http://{shared_cluster.masters[0].http}/#/task/again.0.0?framework=jobs")
         page.locator("pre", has_text="second").wait_for()

@@ -12,7 +12,7 @@ TOP_LEVEL: Final = {
         "run": ("job.submit:run", "Run a command on the cluster, and show its output."),
         "submit": ("job.submit:submit", "Submit a job, job array, service or cron job."),
         "jobs": ("job.listing:jobs", "List jobs."),
-        "logs": ("job.commands:logs", "Print or follow the output of a job."),
+        "logs": ("job.logs:logs", "Print or follow the output of a job."),
         "cancel": ("job.commands:cancel", "Cancel a job, or one of its instances."),
     },
     "Inspect the cluster": {

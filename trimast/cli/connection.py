@@ -16,6 +16,7 @@ import click
 
 from trimast.auth.known_clusters import directory_for, load_identity
 from trimast.cli.errors import InvalidUsage, cli_errors
+from trimast.jobs.api import JobApi
 from trimast.jobs.masters import (
     ADDRESS_DEFAULT,
     CLUSTER_VARIABLE,
@@ -75,6 +76,12 @@ class Masters:
             warn=lambda message: click.echo(f"trimast: {message}", err=True),
             local_http=self.local_http,
         )
+
+    @contextmanager
+    def jobs(self) -> Iterator[JobApi]:
+        """Open a client of the job routes."""
+        with self.api() as api:
+            yield JobApi(api, is_local=self.is_local)
 
     def agent_at(self, http: str) -> HttpPeer:
         return self._peer(http, IdentityKind.AGENT)
@@ -180,6 +187,13 @@ def open_api(master: str | None, directory: Path | None, timeout_s: float) -> It
     """Open a client for the options of `masters_options`, and convert its errors to `Failed`."""
     with cli_errors(), resolve_masters(master, directory, timeout_s).api() as api:
         yield api
+
+
+@contextmanager
+def open_jobs(master: str | None, directory: Path | None, timeout_s: float) -> Iterator[JobApi]:
+    """Open a client of the job routes, like `open_api`."""
+    with cli_errors(), resolve_masters(master, directory, timeout_s).jobs() as client:
+        yield client
 
 
 def _is_listening(address: str) -> bool:

@@ -12,7 +12,6 @@ import grpc.aio
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.cli.connection import Masters
 from trimast.cli.unreachable_leader import LeaderUnreachable, find_hidden_leader
-from trimast.jobs.client import JobClient
 from trimast.net.failover import Outcome, Request, submit_to_leader
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 
@@ -84,25 +83,6 @@ async def connect_to_leader_or_follower(
         yield cluster_pb2_grpc.ClusterStub(finder.channel(address))
     finally:
         await finder.close()
-
-
-@asynccontextmanager
-async def job_client(masters: Masters) -> AsyncIterator[JobClient]:
-    """Open a `JobClient`. Raises like `connect_to_leader`."""
-    try:
-        async with open_job_client(masters) as client:
-            yield client
-    except NoLeader as error:
-        raise await diagnose_no_leader(error, masters) from None
-
-
-def open_job_client(masters: Masters) -> JobClient:
-    return JobClient(
-        masters.addresses,
-        masters.timeout_s,
-        is_local=masters.is_local,
-        identity=masters.own_identity(),
-    )
 
 
 async def poll_masters(

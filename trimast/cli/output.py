@@ -4,14 +4,11 @@ import json
 import os
 import sys
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from trimast.model.strings import printable
-
-if TYPE_CHECKING:  # Short commands avoid this slow import.
-    from google.protobuf.message import Message
 
 Row = Mapping[str, Any]
 _UNITS_S: Final = ((86_400, "d"), (3_600, "h"), (60, "m"))
@@ -66,25 +63,6 @@ def print_rows(
         name for name in columns if name not in optional_columns or any(row[name] for row in rows)
     ]
     _print_table(rows, shown)
-
-
-def message_to_dict(message: "Message") -> dict[str, Any]:
-    """Convert a message to a dict for JSON, keeping numbers numeric. Unset fields are None."""
-    return {field.name: _plain(message, field.name) for field in message.DESCRIPTOR.fields}
-
-
-def _plain(message: "Message", name: str) -> Any:
-    from google.protobuf.message import Message
-
-    value = getattr(message, name)
-    field = message.DESCRIPTOR.fields_by_name[name]
-    if field.has_presence and not message.HasField(name):
-        return None
-    if isinstance(value, Message):
-        return message_to_dict(value)
-    if isinstance(value, str | int | float):
-        return value
-    return [message_to_dict(each) if isinstance(each, Message) else each for each in value]
 
 
 def format_duration(duration_ms: int) -> str:

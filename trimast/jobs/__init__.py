@@ -16,14 +16,34 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from trimast.jobs.calls.executor import Executor
     from trimast.jobs.calls.parallel_map import as_completed, map, results  # noqa: A004 - Its own name.
-    from trimast.jobs.errors import ClusterError, JobFailed, NeverStarts
+    from trimast.jobs.errors import JobFailed, NeverStarts
+    from trimast.jobs.groups import list_jobs, states, wait_all, wait_any
     from trimast.jobs.job import Failure, Instance, Job, Progress, submit
+    from trimast.net.errors import (
+        ClusterError,
+        Conflict,
+        Denied,
+        InvalidRequest,
+        NoLeader,
+        NotFound,
+        OutcomeUnknown,
+    )
 else:
     _MODULES = {
-        "calls.executor": ("Executor",),
-        "calls.parallel_map": ("as_completed", "map", "results"),
-        "errors": ("ClusterError", "JobFailed", "NeverStarts"),
-        "job": ("Failure", "Instance", "Job", "Progress", "submit"),
+        "jobs.calls.executor": ("Executor",),
+        "jobs.calls.parallel_map": ("as_completed", "map", "results"),
+        "jobs.errors": ("JobFailed", "NeverStarts"),
+        "jobs.groups": ("list_jobs", "states", "wait_all", "wait_any"),
+        "net.errors": (
+            "ClusterError",
+            "Conflict",
+            "Denied",
+            "InvalidRequest",
+            "NoLeader",
+            "NotFound",
+            "OutcomeUnknown",
+        ),
+        "jobs.job": ("Failure", "Instance", "Job", "Progress", "submit"),
     }
 
     def __getattr__(name):
@@ -32,7 +52,7 @@ else:
 
         for module, names in _MODULES.items():
             if name in names:
-                return getattr(import_module(f"{__name__}.{module}"), name)
+                return getattr(import_module(f"trimast.{module}"), name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__():
@@ -41,15 +61,25 @@ else:
 
 __all__ = [
     "ClusterError",
+    "Conflict",
+    "Denied",
     "Executor",
     "Failure",
     "Instance",
+    "InvalidRequest",
     "Job",
     "JobFailed",
     "NeverStarts",
+    "NoLeader",
+    "NotFound",
+    "OutcomeUnknown",
     "Progress",
     "as_completed",
+    "list_jobs",
     "map",
     "results",
+    "states",
     "submit",
+    "wait_all",
+    "wait_any",
 ]

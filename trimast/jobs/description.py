@@ -22,14 +22,8 @@ class BadDescription(ValueError):
     """A job description is invalid. The message names the field and the remedy."""
 
 
-class NewName(str):
-    """A generated job name, which no other job has had."""
-
-    __slots__ = ()
-
-
-def new_name(command: str | Sequence[str]) -> NewName:
-    """Generate a job name, so that a retried submission does not create a second job.
+def new_name(command: str | Sequence[str]) -> str:
+    """Generate a job name, with enough random digits to be unique among thousands of jobs.
 
     Raises:
         BadDescription: the command names no program.
@@ -38,7 +32,7 @@ def new_name(command: str | Sequence[str]) -> NewName:
     words = command.split() if isinstance(command, str) else command
     name = Path(words[0]).name
     stem = "".join(c for c in name if c.isascii() and (c.isalnum() or c in "_-")) or "job"
-    return NewName(f"{stem[:40]}-{os.urandom(3).hex()}")
+    return f"{stem[:40]}-{os.urandom(5).hex()}"
 
 
 def check_description(fields: Mapping[str, Any]) -> None:

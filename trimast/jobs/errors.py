@@ -1,10 +1,8 @@
-"""Errors that `trimast.jobs` raises, besides ValueError for invalid arguments."""
+"""Errors that `trimast.jobs` raises, besides those of `trimast.net.errors`."""
 
 import warnings
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from protos.trimast.v1.jobs_pb2 import SubmitJobReply
+from collections.abc import Mapping
+from typing import Any, Final
 
 COMMAND_NOT_FOUND: Final = 127
 """The exit code of a shell that cannot find a command."""
@@ -14,23 +12,15 @@ class JobFailed(Exception):
     """The job finished unsuccessfully. The message contains the reason."""
 
 
-class ClusterError(Exception):
-    """The cluster is unreachable or rejected a request. The message gives the remedy."""
-
-
-class ClusterUnreachable(ClusterError):
-    """No master responds."""
-
-
 class NeverStarts(UserWarning):
     """No agent can ever run the submitted job. The message gives the reason."""
 
 
-def warn_about(submission: "SubmitJobReply") -> None:
+def warn_about(submission: Mapping[str, Any]) -> None:
     """Warn the caller of the calling function if the job cannot start."""
-    if submission.warnings:
-        reason = "; ".join(submission.warnings)
-        warnings.warn(f"{submission.name}: {reason}", NeverStarts, stacklevel=3)
+    if submission["warnings"]:
+        reason = "; ".join(submission["warnings"])
+        warnings.warn(f"{submission['name']}: {reason}", NeverStarts, stacklevel=3)
 
 
 def find_remedy(message: str, exit_code: int) -> str | None:

@@ -2,17 +2,15 @@
 
 import inspect
 import reprlib
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-from protos.trimast.v1 import jobs_pb2
-from trimast.jobs.background_loop import call_cluster
-from trimast.jobs.client import JobClient
+from trimast.jobs.api import JobApi
+from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
 from trimast.jobs.errors import JobFailed, find_remedy, warn_about
-from trimast.jobs.masters import parse_addresses
 from trimast.jobs.outputs import (
     Outputs,
     collect_outputs,
@@ -22,9 +20,6 @@ from trimast.jobs.outputs import (
 )
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
-from trimast.net.http_peer import HttpPeer
-
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +38,7 @@ class Progress:
     waiting: int
     failed: int
     unreachable: int = 0
+    cancelled: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +60,7 @@ class Failure:
 class Job:
     """A submitted job. `Job("sweep")` refers to the job of that name, whoever submitted it.
 
-    All methods raise ClusterError if there is no such job, or the cluster is unreachable.
+    All methods may raise `NotFound`, `NoLeader`, `Denied` or another `ClusterError`.
 
     Attributes:
         masters: gRPC addresses, or () for the cluster that the CLI would use.
@@ -73,34 +69,37 @@ class Job:
     name: str
     masters: tuple[str, ...] = ()
 
-    def wait(self) -> None:
-        """Block until the job has finished. Raises JobFailed unless it succeeded."""
-        shown = self._call(lambda client: client.wait(self.name))
-        if shown.job.state != "done":
-            failures = [f"{row.task_id}: {row.message}" for row in shown.failures[-3:]]
-            remedies = {find_remedy(row.message, row.exit_code) for row in shown.failures}
-            reason = "; ".join(filter(None, (shown.job.reason, *failures, *remedies)))
-            raise JobFailed(f"{shown.job.name} {shown.job.state}: {reason}")
+    def wait(self, timeout: float | None = None) -> None:
+        """Block until the job has finished.
+
+        Raises:
+            JobFailed: It has failed or was cancelled.
+            TimeoutError: It has not finished after `timeout` seconds. It continues.
+        """
+        [row] = self._client.wait([self.name], timeout_s=timeout)
+        if row["state"] != "done":
+            failed = Job(row["name"], self.masters).failures
+            messages = [f"{row['name']}.{each.number}: {each.message}" for each in failed[-3:]]
+            remedies = {find_remedy(each.message, each.exit_code or 0) for each in failed}
+            reason = "; ".join(filter(None, (row["reason"], *messages, *remedies)))
+            reason = reason or f"{row['cancelled']} of its instances did not run to the end"
+            raise JobFailed(f"{row['name']} {row['state']}: {reason}")
+
+    @property
+    def state(self) -> str:
+        """One of waiting, running, done, failed and cancelled. For many jobs, use `states`."""
+        return self.progress.state
 
     @property
     def progress(self) -> Progress:
-        row = self._show().job
-        return Progress(
-            row.state, row.count, row.done, row.running, row.waiting, row.failed, row.unreachable
-        )
+        [row] = self._client.states([self.name])
+        return Progress(*(row[name] for name in Progress.__slots__))
 
     @property
     def failures(self) -> list[Failure]:
         """The most recent failures, oldest first."""
-        return [
-            Failure(
-                row.number,
-                row.message,
-                row.exit_code if row.HasField("exit_code") else None,
-                row.agent_id,
-            )
-            for row in self._show().failures
-        ]
+        rows = self._show()["failures"]
+        return [Failure(*(row[name] for name in Failure.__slots__)) for row in rows]
 
     def __getitem__(self, number: int) -> "Instance":
         count = self.progress.count
@@ -135,8 +134,8 @@ class Job:
         Raises:
             JobFailed: an agent does not respond.
         """
-        row = self._show().job
-        return fetch_files(self._agents(), row, pattern, Path(directory or row.name))
+        row = self._show()["job"]
+        return fetch_files(self._client.agents(), row, pattern, Path(directory or row["name"]))
 
     def outputs(self, file: str = "stdout") -> dict[int, bytes]:
         """Return the stdout or stderr of each instance, by instance number.
@@ -147,26 +146,33 @@ class Job:
         """
         return self._read_complete(file)
 
-    def cancel(self) -> None:
-        self._call(lambda client: client.order(self.name, "cancel"))
+    def cancel(self, reason: str = "") -> None:
+        """Stop all instances, without waiting for them. This does nothing to a finished job."""
+        self._client.cancel(self.name, reason)
+
+    def retry(self) -> bool:
+        """Start the failed and cancelled instances again, and return whether there were any."""
+        return bool(self._client.control(self.name, "retry")["is_changed"])
+
+    def forget(self) -> None:
+        """Remove the job, which must have finished, so that its name can be used again."""
+        self._client.control(self.name, "forget")
 
     def _read_complete(self, file: str) -> dict[int, bytes]:
-        row = self._show().job
-        found = collect_outputs(self._agents(), row, file)
-        if error := validate_complete(found, row.done):
+        row = self._show()["job"]
+        found = collect_outputs(self._client.agents(), row, file)
+        if error := validate_complete(found, row["done"]):
             raise JobFailed(error)
         if error := validate_untruncated(self.name, found.dropped):
             raise JobFailed(error)
         return found.by_number
 
-    def _agents(self) -> list[HttpPeer]:
-        return self._call(lambda client: client.agents())
+    def _show(self) -> Any:
+        return self._client.show(self.name)
 
-    def _show(self) -> jobs_pb2.ShowJobReply:
-        return self._call(lambda client: client.show(self.name))
-
-    def _call(self, request: Callable[[JobClient], Awaitable[_Result]]) -> _Result:
-        return call_cluster(self.masters, request)
+    @property
+    def _client(self) -> JobApi:
+        return connect(self.masters)
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,15 +183,24 @@ class Instance:
     number: int
 
     @property
+    def state(self) -> str:
+        """Waiting, running, done, failed, cancelled, or a transient state; see docs/jobs.md."""
+        return str(self.job._client.instance(self.job.name, self.number)["state"])
+
+    def cancel(self) -> None:
+        """Stop this instance, or keep it from starting. The other instances continue."""
+        self.job._client.control(self.job.name, "cancel", number=self.number)
+
+    @property
     def logs(self) -> str:
         """The output of the latest attempt so far: first stdout, then stderr.
 
         If an agent has deleted part of the output, a line says so.
         """
-        shown = self.job._call(lambda client: client.show(self.job.name, self.number))
-        agents = self.job._call(lambda client: client.agents_of(shown))
+        shown = self.job._client.show(self.job.name, self.number)
+        agents = self.job._client.agents_of(shown)
         return "".join(
-            self._log(collect_outputs(agents, shown.job, file, {self.number}), file)
+            self._log(collect_outputs(agents, shown["job"], file, {self.number}), file)
             for file in ("stdout", "stderr")
         )
 
@@ -212,13 +227,12 @@ def submit(
 
     Raises:
         ValueError: names the invalid field.
+        Conflict: the name belongs to a finished job, or to one that cannot be updated.
         ClusterError: the cluster cannot be reached, or refuses the job.
     """
-    if isinstance(masters, str):
-        masters = parse_addresses(masters, "masters") if masters else ()
     described = description(command, name=name, **fields)
-    warn_about(call_cluster(tuple(masters), lambda client: client.submission(described)))
-    return Job(described["name"], tuple(masters))
+    warn_about(connect(masters).submit(described))
+    return Job(described["name"], as_addresses(masters))
 
 
 def _derive_signature() -> inspect.Signature:

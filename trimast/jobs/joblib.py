@@ -13,8 +13,8 @@ from typing import Any
 from joblib import register_parallel_backend
 from joblib._parallel_backends import ParallelBackendBase
 
-from trimast.jobs.background_loop import call_cluster
 from trimast.jobs.calls.executor import Executor
+from trimast.jobs.connections import connect
 
 
 class TrimastBackend(ParallelBackendBase):  # type: ignore[misc]
@@ -41,7 +41,7 @@ class TrimastBackend(ParallelBackendBase):  # type: ignore[misc]
         """Return `n_jobs` if it is positive, or else the number of workers that fit the cluster."""
         if n_jobs is not None and n_jobs > 0:
             return n_jobs
-        cpus = call_cluster(tuple(self._options.get("masters", ())), lambda client: client.cpus())
+        cpus = connect(self._options.get("masters", ())).cpus()
         return max(1, int(cpus / self._options.get("cpus", 1)))
 
     def submit(

@@ -12,7 +12,6 @@ from typing import IO, Any, Final, TypeVar
 from urllib.error import HTTPError
 from urllib.parse import quote, urlencode
 
-from protos.trimast.v1.jobs_pb2 import JobRow
 from trimast.jobs.errors import JobFailed
 from trimast.net.http_peer import HttpPeer, detail_of
 
@@ -21,6 +20,8 @@ INSTANCES_PER_REQUEST: Final = 500
 """The number of instances per request, which bounds the length of the URL."""
 PIECE_BYTES: Final = 1024 * 1024
 TIMEOUT_S: Final = 30.0
+JobRow = Mapping[str, Any]
+"""A job as the HTTP API lists it."""
 _Response = TypeVar("_Response")
 
 
@@ -236,8 +237,8 @@ def _query_all(
 
 
 def _open_files(agent: HttpPeer, job: JobRow, **query: str | int) -> IO[bytes]:
-    query["since"] = job.index
-    url = str(agent.url(f"/jobs/{quote(job.name, safe='')}/files?{urlencode(query)}"))
+    query["since"] = job["index"]
+    url = str(agent.url(f"/jobs/{quote(job['name'], safe='')}/files?{urlencode(query)}"))
     with _connection_errors():
         opened: IO[bytes] = agent.opener().open(url, timeout=TIMEOUT_S)
     return opened
@@ -291,7 +292,7 @@ def fetch_files(
         OSError: a file cannot be written.
     """
     listing = list_files(agents, job, pattern)
-    if problem := validate_complete(listing, job.done):
+    if problem := validate_complete(listing, job["done"]):
         raise JobFailed(problem)
     fetched: list[Path] = []
     dropped: dict[int, int] = {}
@@ -306,7 +307,7 @@ def fetch_files(
                 dropped[file.number] = file.dropped
     except (ConnectionError, ValueError) as error:
         raise JobFailed(f"some files cannot be read: {error}") from None
-    if problem := validate_untruncated(job.name, dropped):
+    if problem := validate_untruncated(job["name"], dropped):
         raise JobFailed(problem)
     return fetched
 

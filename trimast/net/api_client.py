@@ -10,6 +10,7 @@ import os
 import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass
 from pathlib import Path
 from queue import Empty, SimpleQueue
@@ -20,6 +21,7 @@ from urllib.parse import quote, urlencode
 from trimast.auth.identity_directory import (
     AUTHORITIES_HEADER,
     MASTERS_HEADER,
+    are_fresh,
     has_authorities,
     masters_in,
 )
@@ -55,6 +57,7 @@ OVERDUE_S: Final = 0.25
 WAIT_MS: Final = 2_000
 """The duration of one blocking query. A frozen leader is noticed only at its end."""
 IDLE_MAX_S: Final = 30.0
+RENEWAL_CHECK_S: Final = 3_600.0
 LEADERS_MAX: Final = 2
 """A write may be what crashed a leader, so it is sent to at most this many leaders."""
 PAGE_ITEMS: Final = 10_000
@@ -116,6 +119,7 @@ class ApiClient:
         self._local_http = local_http or {}
         stored = () if identity is None else masters_in(identity).values()
         self._http = [*http, *(master["http"] for master in stored)]
+        self._check_at_s = 0.0
         self._idle: list[_Link] = []
         self._pid = os.getpid()
         self._headers = {AUTHORITIES_HEADER: "", MASTERS_HEADER: ""}
@@ -131,6 +135,14 @@ class ApiClient:
         with suppress(IndexError):
             while True:
                 self._idle.pop().connection.close()
+
+    def limited_to(self, timeout_s: float) -> Self:
+        """Return a client with the same connections that gives up sooner."""
+        if timeout_s >= self._timeout_s:
+            return self
+        limited = copy(self)
+        limited._timeout_s = timeout_s
+        return limited
 
     def peer(self, address: str, kind: IdentityKind) -> HttpPeer:
         """Return the means to connect to the HTTP port of a master or an agent."""
@@ -164,12 +176,12 @@ class ApiClient:
             if (after := page["next"]) is None:
                 return
 
-    def watch(self, path: str, /, **query: Any) -> Iterator[Document]:
-        """Yield the response to a GET request at once, after each change, and every two seconds."""
+    def watch(self, path: str, /, wait_ms: int = WAIT_MS, **query: Any) -> Iterator[Document]:
+        """Yield the response to a GET request at once, after each change, and after `wait_ms`."""
         blocking: dict[str, Any] = {}
         while True:
             response = self._read("GET", path, query | blocking)
-            blocking = {"index": response.headers[INDEX_HEADER.lower()], "wait_ms": WAIT_MS}
+            blocking = {"index": response.headers[INDEX_HEADER.lower()], "wait_ms": wait_ms}
             yield json.loads(response.body)
 
     def write(
@@ -192,6 +204,7 @@ class ApiClient:
                 response if so, False if not, and None if that cannot be told.
         """
         failed: list[str] = []
+        outcome = None
         try:
             while True:
                 try:
@@ -202,11 +215,37 @@ class ApiClient:
                 if outcome is not None and outcome is not False:
                     return outcome
                 if len(failed) == LEADERS_MAX:
-                    raise _leaders_failed(failed, is_known=outcome is False)
+                    break
         except NoLeader as error:
             if not failed:
                 raise
             raise _leaders_failed(failed, is_known=False) from error
+        raise _leaders_failed(failed, is_known=outcome is False)
+
+    def upload(self, data: bytes) -> str:
+        """Store a file on the masters over gRPC, and return its URI; see `store_content`."""
+        return str(_run_in_thread(self._upload(data)))
+
+    async def _upload(self, data: bytes) -> str:
+        from random import Random
+
+        import grpc.aio
+
+        from trimast.net import content, leader_finder
+
+        finder = leader_finder.LeaderFinder(
+            self._addresses, random=Random(), identity=self._own_identity()
+        )
+        try:
+            return await content.store_content(finder, data, self._timeout_s)
+        except leader_finder.NoLeader as error:
+            raise (Denied if error.is_refusal else NoLeader)(str(error)) from None
+        except content.ContentRefused as error:
+            raise (Denied if error.is_denial else ClusterError)(str(error)) from None
+        except grpc.aio.AioRpcError as error:
+            raise NoLeader(f"the leader failed before the upload: {error.details()}") from None
+        finally:
+            await finder.close()
 
     def poll_masters(self, *, is_patient: bool = False) -> dict[str, Document]:
         """Return the `MasterStatus` of each master that responds, by its HTTP address.
@@ -491,16 +530,22 @@ class ApiClient:
         known, self._headers = self._headers, {n: headers.get(n, "") for n in self._headers}
         masters, authorities = self._headers[MASTERS_HEADER], self._headers[AUTHORITIES_HEADER]
         if masters and masters != known[MASTERS_HEADER]:
-            named = json.loads(masters)
-            self._http = [each["http"] for each in named.values()]
-            if self._identity is not None:
-                save_masters(self._identity, named)
-        is_changed = authorities not in ("", known[AUTHORITIES_HEADER])
-        if is_changed and self._identity and not has_authorities(self._identity, authorities):
+            self._http = [each["http"] for each in json.loads(masters).values()]
+        is_due = time.monotonic() >= self._check_at_s
+        if self._identity is None or not masters or (self._headers == known and not is_due):
+            return
+        self._check_at_s = time.monotonic() + RENEWAL_CHECK_S
+        # Reading the certificate is slow, so the age of the stored addresses says when to do it.
+        is_stale, named = not are_fresh(self._identity), json.loads(masters)
+        stored = masters_in(self._identity).items()
+        if is_stale or named != {n: {k: m.get(k) for k in ("grpc", "http")} for n, m in stored}:
+            save_masters(self._identity, named)
+        is_rotated = bool(authorities) and not has_authorities(self._identity, authorities)
+        own = self._own_identity() if is_stale or is_rotated else None
+        if own is not None and (is_rotated or own.is_renewal_due()):
             from trimast.auth.renewal import renew_now
 
-            if own := self._own_identity():
-                _run_in_thread(renew_now(own))
+            _run_in_thread(renew_now(own))
 
 
 def _leaders_failed(leaders: list[str], *, is_known: bool) -> ClusterError:

@@ -21,7 +21,15 @@ ROUND_S: Final = 0.5
 
 
 class ContentRefused(Exception):
-    """Too few masters have stored the file."""
+    """Too few masters have stored the file.
+
+    Attributes:
+        is_denial: The user lacks the permission to store files.
+    """
+
+    def __init__(self, message: str, *, is_denial: bool = False) -> None:
+        super().__init__(message)
+        self.is_denial = is_denial
 
 
 class ContentMissing(Exception):
@@ -52,7 +60,7 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
     ]
     waiting = {asyncio.create_task(_put(channel, data, timeout_s)) for channel in channels}
     stored: list[str] = []
-    errors: list[str] = []
+    errors: list[grpc.aio.AioRpcError] = []
     try:
         while waiting:
             wait_s = OTHERS_S if 2 * len(stored) > len(channels) else None
@@ -65,12 +73,16 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
                 try:
                     stored.append(task.result())
                 except grpc.aio.AioRpcError as error:
-                    errors.append(error.details() or error.code().name)
+                    errors.append(error)
     finally:
         for task in waiting:
             task.cancel()
     if 2 * len(stored) <= len(channels):
-        raise ContentRefused(f"too few masters have stored the files of the job: {errors[0]}")
+        code, details = errors[0].code(), errors[0].details()
+        raise ContentRefused(
+            f"too few masters have stored the files of the job: {details or code.name}",
+            is_denial=code is grpc.StatusCode.PERMISSION_DENIED,
+        )
     return f"trimast:#sha256={stored[0]}"
 
 

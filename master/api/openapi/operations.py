@@ -105,7 +105,7 @@ _NAME: Final = _path("name", "Name of the job.")
 _SIGNING: Final = string("A certificate signing request in PEM format.")
 
 JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
-    "/jobs/{name}/addresses": {
+    "/v1/jobs/{name}/addresses": {
         "get": _operation(
             "listAddresses",
             "List the addresses of a job's healthy instances. Every master serves this locally.",
@@ -120,7 +120,6 @@ JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
         )
     },
 }
-_ROLE: Final = _path("name", "Name of the role, such as eng/ml.")
 ROLES: Final[Mapping[str, Mapping[str, Operation]]] = {
     "/roles": {
         "get": _leader_operation(
@@ -128,24 +127,6 @@ ROLES: Final[Mapping[str, Mapping[str, Operation]]] = {
             "List roles in the format of the Mesos API.",
             reference("Roles"),
         )
-    },
-    "/roles/{name}": {
-        "put": _leader_operation(
-            "setRole",
-            "Change the weight or quota of a role. Omitted settings stay unchanged.",
-            closed_object({}),
-            400,
-            409,
-            parameters=(_ROLE,),
-            body=reference("RoleSettings"),
-        ),
-        "delete": _leader_operation(
-            "resetRole",
-            "Remove all settings of a role.",
-            closed_object({}),
-            400,
-            parameters=(_ROLE,),
-        ),
     },
 }
 MONITORING: Final[Mapping[str, Mapping[str, Operation]]] = {

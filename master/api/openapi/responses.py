@@ -6,7 +6,6 @@ from typing import Final
 from master.api.openapi.schemas import (
     Schema,
     boolean,
-    closed_object,
     integer,
     response_object,
     string,
@@ -57,28 +56,6 @@ ROLE: Final = response_object(
         "Number of jobs with waiting instances, including those of child roles.", 0
     ),
 )
-ROLE_SETTINGS: Final = closed_object(
-    {
-        "weight": {
-            "type": "number",
-            "description": "Relative share: weight 2 gets twice as much as weight 1.",
-            "minimum": 0.001,
-        },
-        "limit": string(
-            "Quota limit: the maximum usage of the role. `none` removes the limit.",
-            examples=["cpus:8;mem:16GB"],
-        ),
-        "guarantee": string(
-            "Quota guarantee: resources set aside for the role. `none` removes the guarantee.",
-            examples=["cpus:8;mem:16GB"],
-        ),
-        "force": boolean(
-            "Apply the change even if the role already exceeds the limit, or the cluster "
-            "cannot cover the guarantees.",
-            default=False,
-        ),
-    }
-)
 HEALTH: Final = response_object(
     id=string("Id of this master."),
     leading=boolean("Whether this master is the leader."),
@@ -110,7 +87,6 @@ SCHEMAS: Final[Mapping[str, Schema]] = {
     "Addresses": ADDRESSES,
     "Explanation": response_object(lines=string_array("A human-readable explanation.")),
     "Roles": response_object(roles={"type": "array", "items": ROLE}),
-    "RoleSettings": ROLE_SETTINGS,
     "Health": HEALTH,
     "Ready": READY,
     "Certificate": CERTIFICATE,

@@ -1,12 +1,14 @@
 """Measures large jobs: how fast they are accepted and started, and the memory of waiting ones."""
 
+import asyncio
 import statistics
 import time
 from pathlib import Path
 from typing import Any, Final
 
 from tests.bench.scale.workload import with_agents
-from trimast.jobs.client import JobClient
+from trimast.jobs.api import JobApi
+from trimast.net.api_client import ApiClient
 
 SUBMISSIONS: Final = 20
 ACCEPTED_COUNT: Final = 100_000
@@ -19,23 +21,25 @@ async def jobs(directory: Path, *, agents: int, tasks: int, patience_s: float) -
     async with with_agents(directory, agents, patience_s) as (masters, linked):
         before = await masters.leader()
         assert before is not None
-        async with JobClient(masters.cluster.master_addresses, patience_s) as client:
-            accepted_ms = []
-            for number in range(SUBMISSIONS):
-                began_s = time.perf_counter()
-                fields = {**TOO_LARGE, "name": f"many{number}", "count": ACCEPTED_COUNT}
-                await client.submit(fields)
-                accepted_ms.append((time.perf_counter() - began_s) * 1000)
-            memory_mib = masters.memory_mib()
-            await client.submit({**TOO_LARGE, "name": "million", "count": WAITING_COUNT})
-            grown_mib = [mib - memory_mib[name] for name, mib in masters.memory_mib().items()]
-
-            started = linked.figures["started"]
+        client = JobApi(ApiClient(masters.cluster.master_addresses, patience_s))
+        accepted_ms = []
+        for number in range(SUBMISSIONS):
             began_s = time.perf_counter()
-            small = {"command": ["true"], "cpus": 0.01, "memory": 1, "count": tasks}
-            await client.submit({**small, "name": "starts"})
-            all_started = await linked.until(lambda f: f["started"] - started >= tasks, patience_s)
-            took_s = time.perf_counter() - began_s
+            fields = {**TOO_LARGE, "name": f"many{number}", "count": ACCEPTED_COUNT}
+            await asyncio.to_thread(client.submit, fields)
+            accepted_ms.append((time.perf_counter() - began_s) * 1000)
+        memory_mib = masters.memory_mib()
+        await asyncio.to_thread(
+            client.submit, {**TOO_LARGE, "name": "million", "count": WAITING_COUNT}
+        )
+        grown_mib = [mib - memory_mib[name] for name, mib in masters.memory_mib().items()]
+
+        started = linked.figures["started"]
+        began_s = time.perf_counter()
+        small = {"command": ["true"], "cpus": 0.01, "memory": 1, "count": tasks}
+        await asyncio.to_thread(client.submit, {**small, "name": "starts"})
+        all_started = await linked.until(lambda f: f["started"] - started >= tasks, patience_s)
+        took_s = time.perf_counter() - began_s
         after = await masters.leader()
         return {
             "agents": agents,

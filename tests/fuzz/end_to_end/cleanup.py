@@ -7,7 +7,7 @@ from typing import Any, Final
 import grpc.aio
 from aiohttp import ClientError
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, jobs_pb2, jobs_pb2_grpc
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.fuzz.end_to_end.fuzzed_cluster import LASTING, FuzzedCluster
 
 ENDS_WITHIN_S: Final = 30.0
@@ -47,11 +47,10 @@ class _Work:
 
     async def run_a_job(self) -> None:
         """Orders may have drained the agent."""
-        activate = jobs_pb2.DrainAgentRequest(agent_id=self._agent_id, activate=True)
-        await jobs_pb2_grpc.JobsStub(self._cluster.leader).Drain(activate)
-        await self._cluster.ask("POST", "/jobs", _PROBE)
-        while (await self._cluster.ask("GET", "/jobs/probe"))["job"]["state"] != "done":
-            explained = await self._cluster.ask("GET", "/jobs/probe/explain")
+        await self._cluster.ask("POST", f"/v1/agents/{self._agent_id}/activate")
+        await self._cluster.ask("POST", "/v1/jobs", _PROBE)
+        while (await self._cluster.ask("GET", "/v1/jobs/probe"))["job"]["state"] != "done":
+            explained = await self._cluster.ask("GET", "/v1/jobs/probe/explanation")
             self.waits_for = f"a new job runs, {explained}"
             await asyncio.sleep(PAUSE_S)
 
@@ -61,14 +60,15 @@ class _Work:
             for job in jobs:
                 if not _is_explained(job):
                     self.unexplained = f"a job has no reason: {job}"
-                await self._cluster.ask("DELETE", f"/jobs/{job['job']['name']}")
+                action = "cancel" if job["job"]["ended_at_ms"] is None else "forget"
+                await self._cluster.ask("POST", f"/v1/jobs/{job['job']['name']}/{action}")
             await asyncio.sleep(PAUSE_S)
 
     async def _jobs(self) -> list[Any]:
         """Without those that run on agents which the fuzzer simulates."""
-        rows = (await self._cluster.ask("GET", "/jobs?completed=1"))["jobs"]
+        rows = (await self._cluster.ask("GET", "/v1/jobs?completed=true"))["items"]
         names = [row["name"] for row in rows if row["name"] != LASTING]
-        jobs = [await self._cluster.ask("GET", f"/jobs/{name}") for name in names]
+        jobs = [await self._cluster.ask("GET", f"/v1/jobs/{name}") for name in names]
         return [
             job
             for job in jobs

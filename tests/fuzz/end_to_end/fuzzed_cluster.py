@@ -82,7 +82,7 @@ class FuzzedCluster:
             self.framework = LiveFramework(leader.http, known)
             running.push_async_callback(self.framework.close)
             self.logs = Logs(self._directory / "logs")
-            await self.ask("POST", "/jobs", {"name": LASTING, **_JOB})
+            await self.ask("POST", "/v1/jobs", {"name": LASTING, **_JOB})
             self._running = running.pop_all()
 
     def _remove(self) -> None:

@@ -11,14 +11,11 @@ from protos.trimast.v1 import (
     agent_link_pb2,
     cluster_pb2,
     content_pb2,
-    jobs_pb2,
     scheduler_link_pb2,
 )
 from tests.fuzz.end_to_end import agent_messages, scheduler_calls
-from tests.fuzz.end_to_end.document_mutations import change_document, document_to_bytes
 from tests.fuzz.end_to_end.message_mutations import change_message, message_to_bytes
 from tests.fuzz.end_to_end.requests import Change, GrpcRequest, KnownIds
-from tests.fuzz.end_to_end.valid_jobs import valid_job
 
 METHODS: Final = {
     f"/{method.containing_service.full_name}/{method.name}": method
@@ -27,7 +24,6 @@ METHODS: Final = {
         agent_link_pb2,
         cluster_pb2,
         content_pb2,
-        jobs_pb2,
         scheduler_link_pb2,
     )
     for service in module.DESCRIPTOR.services_by_name.values()
@@ -53,13 +49,6 @@ def grpc_request(random: Random, known: KnownIds) -> GrpcRequest:
         sends_stream=METHODS[method].client_streaming,
         answers_stream=METHODS[method].server_streaming,
     )
-
-
-def _submit(random: Random, _known: KnownIds) -> _Changed:
-    job = valid_job(random)
-    change = change_document(random, job)
-    text = document_to_bytes(job).decode("utf-8", "replace")
-    return change, [jobs_pb2.SubmitJobRequest(description=text)]
 
 
 def _connect(random: Random, known: KnownIds) -> _Changed:
@@ -96,7 +85,6 @@ def _transfer(random: Random, _known: KnownIds) -> _Changed:
 
 
 _SPECIAL: Final[Mapping[str, Callable[[Random, KnownIds], _Changed]]] = {
-    f"{_PACKAGE}Jobs/Submit": _submit,
     f"{_PACKAGE}AgentLink/Connect": _connect,
     f"{_PACKAGE}SchedulerLink/Subscribe": _subscribe,
     f"{_PACKAGE}SchedulerLink/SubscribeBatched": _converse,
@@ -131,20 +119,4 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "Cluster/ListUsage": lambda _: cluster_pb2.ListUsageRequest(),
     "Content/Put": lambda _: content_pb2.ContentChunk(data=b"x"),
     "Content/Get": lambda _: content_pb2.GetContentRequest(sha256="0" * 64),
-    "Jobs/List": lambda _: jobs_pb2.ListJobsRequest(completed=True),
-    "Jobs/Show": lambda known: jobs_pb2.ShowJobRequest(name=known.job),
-    "Jobs/Explain": lambda known: jobs_pb2.ExplainJobRequest(name=known.job),
-    "Jobs/Order": lambda known: jobs_pb2.OrderJobRequest(name=known.job, order="hold", why="w"),
-    "Jobs/Move": lambda known: jobs_pb2.MoveInstancesRequest(name=known.job, numbers=[0]),
-    "Jobs/Drain": lambda known: jobs_pb2.DrainAgentRequest(
-        agent_id=known.agent_id, activate=True, deadline_ms=60_000
-    ),
-    "Jobs/RemoveAgent": lambda known: jobs_pb2.RemoveAgentRequest(agent_id=known.agent_id),
-    "Jobs/TrustAgent": lambda known: jobs_pb2.TrustAgentRequest(
-        agent_id=known.agent_id, resources="cpus:8;mem:16000", attributes="zone:a"
-    ),
-    "Jobs/ListRoles": lambda _: jobs_pb2.ListRolesRequest(),
-    "Jobs/SetRole": lambda _: jobs_pb2.SetRoleRequest(
-        name="r/a", weight="2.5", limit="cpus:8;mem:16GB", guarantee="none", force=True
-    ),
 }

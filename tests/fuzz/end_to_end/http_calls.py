@@ -44,12 +44,17 @@ _CPUS: Final = {"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}}
 _ABOUT_DISK: Final = {"slaveId": "{agent_id}", "resources": json.dumps([_DISK])}
 _TOKEN: Final = {"kind": "user", "secret": "00" * 32, "name": "n", "request": "pem"}
 CALLS: Final = (
-    _Call("GET", "/jobs?completed=1"),
-    _Call("GET", "/jobs/{job}"),
-    _Call("GET", "/jobs/{job}/explain"),
-    _Call("PUT", "/jobs/{job}?order=hold&why=because"),
-    _Call("PUT", "/jobs/{job}?order=release&why=because"),
-    _Call("DELETE", "/jobs/none"),
+    _Call("GET", "/v1/jobs?completed=true&name=a*&label=a=b&state=done&owner=o&limit=5"),
+    _Call("GET", "/v1/jobs/{job}?instance=0"),
+    _Call("GET", "/v1/jobs/{job}/explanation"),
+    _Call("GET", "/v1/jobs/{job}/instances/0"),
+    _Call("POST", "/v1/jobs/{job}/hold", body={"reason": "because"}),
+    _Call("POST", "/v1/jobs/{job}/release", body={"reason": "because"}),
+    _Call("POST", "/v1/jobs/{job}/instances/0/move"),
+    _Call("POST", "/v1/jobs/{job}/instances/0/cancel"),
+    _Call("POST", "/v1/jobs/none/cancel"),
+    _Call("POST", "/v1/job-states", body={"names": ["{job}", "last"], "until": "any"}),
+    _Call("POST", "/v1/agents/{agent_id}/trust", body={"resources": "cpus:8", "attributes": "a:b"}),
     _Call("GET", "/health"),
     _Call("GET", "/ready"),
     _Call("GET", "/metrics"),
@@ -67,8 +72,8 @@ CALLS: Final = (
     _Call("GET", "/frameworks?framework_id={framework_id}"),
     _Call("GET", "/slaves?slave_id={agent_id}"),
     _Call("GET", "/roles"),
-    _Call("PUT", "/roles/r/a", body={"weight": 2.5, "limit": "cpus:8;mem:16GB", "force": True}),
-    _Call("DELETE", "/roles/r/a"),
+    _Call("PUT", "/v1/roles/r/a", body={"weight": 2.5, "limit": "cpus:8;mem:16GB", "force": True}),
+    _Call("DELETE", "/v1/roles/r/a"),
     _Call("POST", "/quota", body={"role": "q", "guarantee": [_CPUS], "force": True}),
     _Call("DELETE", "/quota/q"),
     _Call("PUT", "/weights", body=[{"role": "q", "weight": 2.5}]),
@@ -95,7 +100,7 @@ CALLS: Final = (
 def http_request(random: Random, known: KnownIds) -> HttpRequest:
     """Every second request submits a job, because that has the most fields."""
     if random.randrange(2):
-        return _request(random, known, _Call("POST", "/jobs", body=valid_job(random)))
+        return _request(random, known, _Call("POST", "/v1/jobs", body=valid_job(random)))
     return _request(random, known, random.choice(CALLS))
 
 

@@ -5,17 +5,13 @@ import json
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from master.api.job_requests import DESCRIPTION_BYTES_MAX, JobRefused, JobWaiters
+from master.api.job_requests import DESCRIPTION_BYTES_MAX, JobRefused, JobWaiters, parse_job
 from master.registry.jobs.records import JobState
+from master.registry.jobs.submission import SubmitJob
 from tests.master.api.job_api import JobEdge
 from tests.master.job_cluster import JobCluster
-from trimast.model.access import IdentityRecord
-from trimast.model.attributes import Attribute
-from trimast.model.attributes import format_attributes as attributes_text
-from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import JobName
 from trimast.model.jobs.spec import DURATION_MAX
 from trimast.model.jobs.validation import ITEMS_BYTES_MAX
 from trimast.model.refusal import RefusalReason
@@ -23,7 +19,10 @@ from trimast.model.task_lifecycle import TaskState
 
 
 def submitted(edge: JobEdge, description: str) -> str:
-    return asyncio.run(edge.requests.submit(edge.leader, description))
+    job = parse_job(description)
+    edge.cluster.decide(SubmitJob(job))
+    edge.cluster.wait(30)
+    return job.name
 
 
 def refusal(description: str) -> str:
@@ -84,13 +83,6 @@ def test_the_longest_durations_are_accepted() -> None:
     assert submitted(JobEdge(), text_of(**limits, health={"command": "true", **health})) == "job"
 
 
-def test_a_repeated_request_gives_the_same_answer() -> None:
-    edge = JobEdge()
-    assert submitted(edge, text_of()) == submitted(edge, text_of()) == "job"
-    with pytest.raises(JobRefused, match="there is another job job, and only services"):
-        submitted(edge, text_of(cpus=2))
-
-
 def test_orders_change_the_job_and_unknown_ones_are_refused() -> None:
     edge = JobEdge()
     submitted(edge, text_of())
@@ -130,27 +122,6 @@ def test_last_is_the_newest_job() -> None:
     for name in ("b", "a"):
         submitted(edge, text_of(name=name))
     assert edge.requests.find(edge.leader, "last").info.name == "a"
-
-
-def test_an_operator_trusts_an_agent_with_all_that_it_claims_or_with_what_is_named() -> None:
-    edge = JobEdge()
-    registry = edge.cluster.registry
-    [(agent_id, agent)] = registry.agents.items()
-    registry.access.put_identity(IdentityRecord(IdentityKind.AGENT, agent_id, (b"key",)))
-    claimed = replace(agent.info.traits, attributes=(Attribute("zone", "secure"),))
-    registry.agents[agent_id] = replace(agent, claimed=claimed)
-
-    def trusted(resources: str = "", agent_id: str = agent_id) -> tuple[str, str]:
-        asyncio.run(edge.requests.trust_agent(edge.leader, agent_id, resources, ""))
-        now = registry.agents[AgentId(agent_id)].info
-        return str(now.resources), attributes_text(now.attributes)
-
-    assert trusted("cpus:1") == ("cpus:1", "")
-    assert trusted() == (str(claimed.resources), "zone:secure")
-    with pytest.raises(JobRefused, match="no agent a9 has registered"):
-        trusted(agent_id="a9")
-    with pytest.raises(JobRefused, match="cpus"):
-        trusted("cpus")
 
 
 JOB = JobName("job")

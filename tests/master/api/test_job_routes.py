@@ -8,6 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from msgspec.structs import replace
 
+from master.api.agent_routes import AgentRoutes
 from master.api.job_routes import JobRoutes
 from master.api.router import Router
 from master.registry.jobs.records import StopReason
@@ -27,7 +28,9 @@ def served(story: Story) -> Callable[[], None]:
     async def run() -> None:
         edge: Any = JobEdge()
         app = new_application()
-        Router(edge.leader_check, edge.cluster.registry, edge).mount(app, [JobRoutes(edge.waits)])
+        Router(edge.leader_check, edge.cluster.registry, edge).mount(
+            app, [JobRoutes(edge.waits), AgentRoutes()]
+        )
         async with TestClient(TestServer(app)) as client:
 
             async def send(request: str, body: Any = None) -> Any:

@@ -1,5 +1,4 @@
 import asyncio
-import json
 import os
 import socket
 from collections.abc import AsyncIterator
@@ -9,7 +8,7 @@ from typing import Any
 import pytest
 
 from master.auth.grpc_users import GrpcUsers, describe_call
-from protos.trimast.v1 import cluster_pb2, jobs_pb2
+from protos.trimast.v1 import cluster_pb2
 from tests.other_user import connected_as_nobody
 from trimast.auth.allowed_users import name_of
 from trimast.auth.local_users import LocalUsers
@@ -52,11 +51,6 @@ def test_unknown_peers_are_refused() -> None:
     assert users.principal("ipv4:10.0.0.1:40000") == ANYBODY
 
 
-SUBMIT = jobs_pb2.SubmitJobRequest(
-    description=json.dumps({"environment": {"name": "s3cret"}, "name": "web"})
-)
-
-
 async def stream() -> AsyncIterator[Any]:
     yield "s3cret"
 
@@ -64,8 +58,6 @@ async def stream() -> AsyncIterator[Any]:
 @pytest.mark.parametrize(
     ("method", "request_", "words"),
     [
-        ("Jobs/Submit", SUBMIT, "submit job web"),
-        ("Jobs/Submit", jobs_pb2.SubmitJobRequest(description="[]"), "/trimast.v1.Jobs/Submit"),
         ("Cluster/TransferLeadership", cluster_pb2.TransferLeadershipRequest(to="m2"),
          'Cluster/TransferLeadership to: "m2"'),
         ("Cluster/ConfirmQuorum", cluster_pb2.ConfirmQuorumRequest(), "Cluster/ConfirmQuorum"),

@@ -8,7 +8,6 @@ from protos.trimast.v1 import (
     agent_link_pb2,
     cluster_pb2,
     content_pb2,
-    jobs_pb2,
     scheduler_link_pb2,
 )
 from trimast.auth.principal import Principal, unrestricted
@@ -19,7 +18,7 @@ AGENT = Principal(IdentityKind.AGENT, "S7", None)
 
 
 def all_methods() -> set[str]:
-    files = (access_pb2, agent_link_pb2, cluster_pb2, content_pb2, jobs_pb2, scheduler_link_pb2)
+    files = (access_pb2, agent_link_pb2, cluster_pb2, content_pb2, scheduler_link_pb2)
     return {
         f"/{service.full_name}/{method.name}"
         for file in files

@@ -40,9 +40,9 @@ def test_a_client_can_wait_for_changes() -> None:
     report(cluster, 0)
 
     async def story(client: _Client) -> None:
-        first = await answer(client, "/jobs/web/addresses")
+        first = await answer(client, "/v1/jobs/web/addresses")
         assert [each["number"] for each in first["addresses"]] == [0]
-        path = f"/jobs/web/addresses?wait={first['version']}"
+        path = f"/v1/jobs/web/addresses?wait={first['version']}"
         waiting = asyncio.create_task(answer(client, path))
         done, _ = await asyncio.wait([waiting], timeout=0.1)
         assert not done
@@ -50,7 +50,7 @@ def test_a_client_can_wait_for_changes() -> None:
         log.index += 1
         changed = await asyncio.wait_for(waiting, 5)
         assert [each["number"] for each in changed["addresses"]] == [0, 1]
-        async with client.get("/jobs/unknown/addresses") as response:
+        async with client.get("/v1/jobs/unknown/addresses") as response:
             assert response.status == 404
 
     served(cluster, story, log)
@@ -61,8 +61,8 @@ def test_other_programs_read_their_own_format() -> None:
     report(cluster, 0)
 
     async def story(client: _Client) -> None:
-        [address] = (await answer(client, "/jobs/web/addresses"))["addresses"]
-        [target] = await answer(client, "/jobs/web/addresses?format=prometheus")
+        [address] = (await answer(client, "/v1/jobs/web/addresses"))["addresses"]
+        [target] = await answer(client, "/v1/jobs/web/addresses?format=prometheus")
         assert target["targets"] == [address["address"]]
         [namespace] = await answer(client, "/v1/services")
         assert namespace["Services"] == [{"ServiceName": "web", "Tags": ["traefik.enable=true"]}]
@@ -80,7 +80,7 @@ def test_a_restarted_master_gives_no_old_addresses() -> None:
     report(cluster, 0)
 
     async def story(client: _Client) -> None:
-        for path in ("/jobs/web/addresses", "/v1/services", "/v1/service/web", "/v2/apps"):
+        for path in ("/v1/jobs/web/addresses", "/v1/services", "/v1/service/web", "/v2/apps"):
             async with client.get(path) as response:
                 assert response.status == 503
                 assert "has not caught up" in await response.text()

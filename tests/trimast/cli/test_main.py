@@ -11,7 +11,7 @@ import pytest
 
 from tests.trimast.cli.command import ROOT, Ended, trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
-from trimast.cli.job.listing import COUNTS
+from tests.trimast.jobs.fake_jobs import a_job, an_instance, details
 from trimast.local.cluster_file import plan_cluster, save
 
 
@@ -54,23 +54,22 @@ class _Master(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         instance = {"task_id": "web.0.0", "agent_http": self.headers["Host"]}
-        job: dict[str, object] = dict.fromkeys(
-            (*COUNTS, "submitted_at_ms", "ended_at_ms", "priority"), 1
-        )
-        job |= {"name": "web", "state": "done", "is_service": False, "owner": "", "reason": ""}
-        shown = {"job": job, "instances": [], "successes": [instance], "failures": []}
-        path = self.path.partition("?")[0]
-        self._answer({"/jobs": {"jobs": [job]}, "/jobs/web": shown}.get(path))
+        job = a_job(state="done")
+        shown = details(job, successes=[an_instance(**instance)])
+        documents = {"/v1/jobs": {"items": [job], "next": None}, "/v1/jobs/web": shown}
+        documents["/health"] = {"id": "m1"}
+        self._answer(documents.get(self.path.partition("?")[0]))
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
-        self._answer({"name": "web", "has_ended": False, "warnings": []})
+        self._answer({"name": "web", "is_changed": True, "warnings": [], "jobs": [a_job()]})
 
     def _answer(self, document: object) -> None:
         """None: a file without content."""
         body = b"" if document is None else json.dumps(document).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
+        self.send_header("Trimast-Index", "1")
         self.end_headers()
         self.wfile.write(body)
 
@@ -78,29 +77,41 @@ class _Master(BaseHTTPRequestHandler):
         pass
 
 
-@pytest.mark.parametrize("command", ["jobs", "submit -- true", "run -- true"])
+@pytest.mark.parametrize(
+    "command", ["jobs", "submit -- true", "run -- true", "job wait web", "cancel web"]
+)
 def test_short_commands_import_little(command: str, tmp_path: Path) -> None:
     script = (
         "import sys\n"
         "from trimast.cli.__main__ import cli\n"
         "import trimast.auth.client_context\n"  # With certificates as well.
-        "assert not cli.main(sys.argv[2:], standalone_mode=False)\n"
+        "from contextlib import suppress\n"
+        "with suppress(SystemExit): assert not cli.main(sys.argv[2:], standalone_mode=False)\n"
         "sys.exit(' '.join(set(sys.argv[1].split()) & set(sys.modules)))\n"
     )
     with ThreadingHTTPServer(("127.0.0.1", 0), _Master) as server:
         cluster = plan_cluster(tmp_path, [server.server_port, 1, 2, 3], 1, 1, "")
         save(cluster)
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        name, *more = command.split()
+        name, _, more = command.partition(" -- ")
         done = subprocess.run(
-            [sys.executable, "-c", script, " ".join(HEAVY), name, "--dir", str(tmp_path), *more],
+            [
+                sys.executable,
+                "-c",
+                script,
+                " ".join(HEAVY),
+                *name.split(),
+                "--dir",
+                str(tmp_path),
+                *more.split(),
+            ],
             cwd=ROOT,
             capture_output=True,
             text=True,
             check=False,
         )
         server.shutdown()
-    assert done.stderr.strip() == ""
+    assert done.stderr.strip() in ("", "web is being cancelled")
 
 
 @pytest.mark.parametrize("group", [[], ["tls"]], ids=["trimast", "trimast tls"])

@@ -4,20 +4,8 @@ import json
 
 import pytest
 
-from protos.trimast.v1 import jobs_pb2
 from trimast.cli.errors import Failed
-from trimast.cli.output import format_duration, message_to_dict, print_rows
-
-
-def test_a_message_becomes_plain_numbers_with_all_fields() -> None:
-    job = jobs_pb2.JobRow(name="a", submitted_at_ms=2**40)
-    shown = message_to_dict(
-        jobs_pb2.ShowJobReply(job=job, instances=[jobs_pb2.InstanceRow(ports=[1, 2])])
-    )
-    assert shown["job"]["submitted_at_ms"] == 2**40
-    assert (shown["job"]["running"], shown["job"]["ended_at_ms"]) == (0, None)
-    [instance] = shown["instances"]
-    assert (instance["number"], instance["ports"], shown["failures"]) == (0, [1, 2], [])
+from trimast.cli.output import format_duration, print_rows
 
 
 @pytest.mark.parametrize(

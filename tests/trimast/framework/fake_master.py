@@ -8,7 +8,7 @@ import grpc.aio
 
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, jobs_pb2_grpc, scheduler_link_pb2_grpc
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, scheduler_link_pb2_grpc
 from protos.trimast.v1.scheduler_link_pb2 import Calls, Events, StateCheck
 from tests.trimast.net.fake_api import FakeApi
 from trimast.mesos.codecs.offers import offer_to_proto
@@ -113,7 +113,6 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         torn_down: frameworks for which `Cluster.Teardown` was called.
         is_full: refuse the next subscription, like a master that has reached its limit.
         ends_with: error for each subscription, after which another epoch begins.
-        jobs: serves requests about jobs.
     """
 
     def __init__(self, name: str = "m1", *, leads: bool = True) -> None:
@@ -122,7 +121,6 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         self.epoch = 1
         self.is_full = False
         self.ends_with: tuple[grpc.StatusCode, str] | None = None
-        self.jobs: jobs_pb2_grpc.JobsServicer | None = None
         self.peers: list[FakeMaster] = []
         self.torn_down: list[str] = []
         self.address = ""
@@ -147,8 +145,6 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
     async def __aenter__(self) -> Self:
         scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(self, self._server)
         cluster_pb2_grpc.add_ClusterServicer_to_server(self.cluster, self._server)
-        if self.jobs is not None:
-            jobs_pb2_grpc.add_JobsServicer_to_server(self.jobs, self._server)
         self.address = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
         await self._server.start()
         await self.api.server.start()

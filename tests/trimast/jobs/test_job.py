@@ -1,14 +1,11 @@
 """Names and descriptions of jobs from Python."""
 
-import asyncio
 import inspect
 from typing import Any
 
 import pytest
 
-from tests.trimast.framework.fake_master import FakeMaster, run
-from tests.trimast.jobs.test_client import leader
-from trimast.jobs import NeverStarts, submit
+from trimast.jobs import submit
 from trimast.jobs.description import new_name
 from trimast.jobs.job import description
 from trimast.model.jobs.names import validate_job_name
@@ -29,19 +26,6 @@ def test_a_job_is_named_after_its_program(command: str | list[str], stem: str) -
 def test_fields_are_passed_on() -> None:
     fields = description(("a", "b"), name="job", count=3)
     assert fields == {"name": "job", "command": ["a", "b"], "count": 3}
-
-
-def test_a_job_that_can_never_start_is_submitted_with_a_warning() -> None:
-    async def story() -> None:
-        master = FakeMaster()
-        master.jobs = jobs = leader()
-        jobs.warnings = ["no agent can ever run it", "1 agent is too small: a1"]
-        async with master:
-            with pytest.warns(NeverStarts, match="big: no agent can ever run it; 1 agent is"):
-                await asyncio.to_thread(submit, "true", name="big", masters=master.address)
-        assert jobs.received == ["submit big"]
-
-    run(story())
 
 
 def test_submit_lists_every_field_as_a_keyword() -> None:

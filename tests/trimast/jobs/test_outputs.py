@@ -12,8 +12,8 @@ from aiohttp import web
 
 from agent.sandbox.job_files import add_job_files_route
 from agent.sandbox.sandboxes import Sandboxes
-from protos.trimast.v1.jobs_pb2 import JobRow
 from tests.agent.sandbox.test_job_files import sandbox
+from tests.trimast.jobs.fake_jobs import a_job
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.errors import JobFailed
 from trimast.jobs.outputs import collect_outputs, fetch_files, list_files
@@ -22,7 +22,7 @@ from trimast.model.identity import IdentityKind
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer
 
-JOB = JobRow(name="job", done=2)
+JOB = a_job("job", done=2)
 NOWHERE = HttpPeer("127.0.0.1:1")
 
 
@@ -93,7 +93,7 @@ def test_the_files_of_others_are_refused_with_the_reason(tmp_path: Path) -> None
         found = collect_outputs([agent], JOB)
         assert (found.missing, "only for its own work" in found.refused) == ({}, True)
         with pytest.raises(JobFailed, match="eve has the permission logs only for its own work"):
-            fetch_files([agent], JobRow(name="job"), "*", tmp_path / "to")
+            fetch_files([agent], a_job("job"), "*", tmp_path / "to")
 
 
 def test_files_are_copied_to_a_directory_for_each_instance(
@@ -108,7 +108,7 @@ def test_files_are_copied_to_a_directory_for_each_instance(
     with pytest.raises(JobFailed, match=r"127\.0\.0\.1:1"):
         fetch_files([NOWHERE], JOB, "*", tmp_path / "to")
     with pytest.raises(JobFailed, match="sandboxes of only 2"):
-        fetch_files(agents, JobRow(name="job", done=3), "*", tmp_path / "to")
+        fetch_files(agents, a_job("job", done=3), "*", tmp_path / "to")
 
 
 def test_an_earlier_job_with_the_same_name_does_not_count(tmp_path: Path) -> None:
@@ -116,5 +116,5 @@ def test_an_earlier_job_with_the_same_name_does_not_count(tmp_path: Path) -> Non
     earlier = {(0, 1): {"stdout": "old"}, (1, 0): {"stdout": "old"}}
     later = {(2, 0): {"stdout": "new"}}  # Its fence is 20: see `sandbox`.
     with an_agent(tmp_path / "a1", earlier) as a1, an_agent(tmp_path / "a2", later) as a2:
-        assert collect_outputs([a1, a2], JobRow(name="job", index=15)).by_number == {2: b"new"}
-        assert collect_outputs([a1], JobRow(name="job", index=15)).numbers == frozenset()
+        assert collect_outputs([a1, a2], a_job("job", index=15)).by_number == {2: b"new"}
+        assert collect_outputs([a1], a_job("job", index=15)).numbers == frozenset()

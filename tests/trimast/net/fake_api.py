@@ -1,5 +1,6 @@
 """The HTTP port of a fake master, which serves the responses that a test has prepared."""
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -30,12 +31,14 @@ class FakeApi:
             either. A list is served as a listing, with one item on each page.
         received: The requests that were not redirected.
         responses_to_lose: How many writes are handled without a response, as in a crash.
+        is_frozen: Requests get no response until their client disconnects.
     """
 
     def __init__(self, name: str, find_leader: Callable[[], tuple[str, str] | None]) -> None:
         self.responses: dict[str, Any] = {}
         self.received: list[Received] = []
         self.responses_to_lose = 0
+        self.is_frozen = False
         self._name = name
         self._find_leader = find_leader
         app = new_application()
@@ -43,6 +46,8 @@ class FakeApi:
         self.server = HttpServer(app, host="127.0.0.1", port=0)
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
+        while self.is_frozen and request.transport is not None:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
         leader, address = self._find_leader() or (None, "")
         if request.path == "/health":
             return web.json_response({"id": self._name, "leader": leader, "term": 3})

@@ -17,7 +17,6 @@ from trimast.cli.cluster.frameworks import tear_down
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, run_async
-from trimast.cli.leader import job_client
 from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
 from trimast.model.identity import IdentityKind
 from trimast.model.operation import Operation, OperationKind
@@ -206,8 +205,8 @@ async def _revoke(
         revoke_identity(masters, kind, name)
     if not is_user:
         return
-    async with job_client(masters) as client:
-        jobs = [job.name for job in await client.jobs(completed=False) if job.owner == name]
+    with masters.jobs() as client:
+        jobs = [job["name"] for job in client.api.list("/v1/jobs", owner=name)]
         frameworks = _frameworks_of(masters, name)
         leader = await leading_master(masters)
         reserved = await reservations_of(leader, name)
@@ -217,7 +216,7 @@ async def _revoke(
             )
         if cancels:
             for job in jobs:
-                await client.order(job, "cancel", f"{name} was revoked")
+                client.cancel(job, f"{name} was revoked")
             with masters.api() as api:
                 for framework in frameworks:
                     tear_down(api, framework)

@@ -9,16 +9,12 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 import click
-import grpc.aio
 
-from protos.trimast.v1.jobs_pb2 import JobRow
 from trimast.cli.errors import Failed
-from trimast.jobs.client import JobClient
-from trimast.jobs.description import NewName
-from trimast.jobs.outputs import list_files, read_files
-from trimast.net.failover import NoResponse
+from trimast.jobs.api import JobApi, has_finished
+from trimast.jobs.outputs import JobRow, list_files, read_files
+from trimast.net.errors import ClusterError, NotFound
 from trimast.net.http_peer import HttpPeer
-from trimast.net.leader_finder import NoLeader
 
 POLL_S: Final = 0.2
 START_TIMEOUT_S: Final = 60.0
@@ -111,7 +107,7 @@ class Canary:
         time_limit_s: Stops the instances even if this process is killed.
     """
 
-    def __init__(self, client: JobClient, count: int, role: str | None, time_limit_s: int) -> None:
+    def __init__(self, client: JobApi, count: int, role: str | None, time_limit_s: int) -> None:
         self.name: Final = f"drill-{secrets.token_hex(4)}"
         self._client = client
         self._count = count
@@ -131,19 +127,19 @@ class Canary:
 
     async def start(self) -> None:
         """Start the long job, and prove that there is room for a short one."""
-        if not await self._client.agents():
+        if not await asyncio.to_thread(self._client.agents):
             raise Failed(
                 "the canary job needs an agent, and none is reachable; see: trimast agents"
             )
         await self._submit(self.name, LONG_SCRIPT)
         deadline_s = time.monotonic() + START_TIMEOUT_S
         while True:
-            job = (await self._client.show(self.name)).job
-            if job.running == self._count:
+            job = await self._find(self.name)
+            if job["running"] == self._count:
                 self._first = await self._read(job)
                 if sum(bool(each.starts) for each in self._first.values()) == self._count:
                     break
-            if job.failed or job.HasField("ended_at_ms") or time.monotonic() >= deadline_s:
+            if job["failed"] or has_finished(job) or time.monotonic() >= deadline_s:
                 raise await self._explain_failure(self.name)
             await asyncio.sleep(POLL_S)
         await self.begin_round()
@@ -158,13 +154,13 @@ class Canary:
 
     async def verify(self) -> Damage:
         """Return what the round has done to both jobs."""
-        before = await self._read((await self._client.show(self.name)).job)
+        before = await self._read(await self._find(self.name))
         short = await self._verify_short()
         deadline_s = time.monotonic() + ALIVE_WITHIN_S
         while True:
-            job = (await self._client.show(self.name)).job
-            long = judge_long(self._first, before, await self._read(job), job.running)
-            if not long.lost or job.failed or time.monotonic() >= deadline_s:
+            job = await self._find(self.name)
+            long = judge_long(self._first, before, await self._read(job), job["running"])
+            if not long.lost or job["failed"] or time.monotonic() >= deadline_s:
                 return short + long
             await asyncio.sleep(POLL_S)
 
@@ -172,46 +168,51 @@ class Canary:
         """Cancel the jobs, and remove them from the list of jobs unless they are evidence."""
         for name in reversed(self._open):
             try:
-                if not (await self._client.show(name)).job.HasField("ended_at_ms"):
-                    await self._client.order(name, "cancel", "the drill is over")
+                if not has_finished(await self._find(name)):
+                    await asyncio.to_thread(
+                        self._client.control, name, "cancel", "the drill is over"
+                    )
                 if await self._wait(name, STOP_TIMEOUT_S) and not keep_records:
-                    await self._client.order(name, "forget")
-            except (grpc.aio.AioRpcError, NoLeader, NoResponse) as error:
-                if not _is_unknown_job(error):
+                    await asyncio.to_thread(self._client.control, name, "forget")
+            except ClusterError as error:
+                if not isinstance(error, NotFound):
                     click.echo(f"trimast: a canary may remain: trimast job cancel {name}", err=True)
 
     async def _submit(self, name: str, script: str) -> None:
         self._open.append(name)  # First, since an interrupted request may still take effect.
-        fields = {**self._fields, "name": NewName(name), "command": script}
-        warnings = (await self._client.submission(fields)).warnings
+        fields = {**self._fields, "name": name, "command": script}
+        warnings = (await asyncio.to_thread(self._client.submit, fields))["warnings"]
         if warnings:
             raise Failed(f"the canary job cannot run: {'; '.join(warnings)}")
 
     async def _verify_short(self) -> Damage:
         try:
             job = await self._wait(self._short, START_TIMEOUT_S)
-        except grpc.aio.AioRpcError as error:
-            if _is_unknown_job(error):
-                return Damage(lost=self._count)
-            raise
+        except NotFound:
+            return Damage(lost=self._count)
         if job is None:
             raise await self._explain_failure(self._short)
-        damage = judge_short(await self._read(job), self._count, job.done)
+        damage = judge_short(await self._read(job), self._count, job["done"])
         if not damage:
-            await self._client.order(self._short, "forget")
+            await asyncio.to_thread(self._client.control, self._short, "forget")
             self._open.remove(self._short)
         return damage
 
     async def _wait(self, name: str, timeout_s: float) -> JobRow | None:
         """Return the job once it has finished, or None at the timeout."""
-        try:
-            async with asyncio.timeout(timeout_s):
-                return (await self._client.wait(name)).job
-        except TimeoutError:
-            return None
+        deadline_s = time.monotonic() + timeout_s
+        while not has_finished(job := await self._find(name, wait_s=POLL_S)):
+            if time.monotonic() >= deadline_s:
+                return None
+        return job
+
+    async def _find(self, name: str, wait_s: float = 0.0) -> JobRow:
+        """Return a job. Wait only briefly, since an interruption cannot stop the thread."""
+        rows: list[JobRow] = await asyncio.to_thread(self._client.states, [name], wait_s=wait_s)
+        return rows[0]
 
     async def _read(self, job: JobRow) -> Records:
-        agents = await self._client.agents()
+        agents = await asyncio.to_thread(self._client.agents)
         try:
             found = await asyncio.gather(*(asyncio.to_thread(_read, a, job) for a in agents))
         except ConnectionError as error:
@@ -219,13 +220,12 @@ class Canary:
         return _merge(each for of_agent in found for each in of_agent)
 
     async def _explain_failure(self, name: str) -> Failed:
-        failures = [row.message for row in (await self._client.show(name)).failures[-1:]]
-        reasons = "\n".join(failures or await self._client.explain(name))
+        failures = [
+            row["message"]
+            for row in (await asyncio.to_thread(self._client.show, name))["failures"][-1:]
+        ]
+        reasons = "\n".join(failures or await asyncio.to_thread(self._client.explain, name))
         return Failed(f"the canary job did not run; see --tasks and --role:\n{reasons}")
-
-
-def _is_unknown_job(error: Exception) -> bool:
-    return isinstance(error, grpc.aio.AioRpcError) and error.code() is grpc.StatusCode.NOT_FOUND
 
 
 def _read(agent: HttpPeer, job: JobRow) -> Sequence[tuple[int, Record]]:

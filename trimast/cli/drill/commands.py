@@ -20,7 +20,6 @@ from trimast.cli.connection import CommandT, Masters, masters_options, resolve_m
 from trimast.cli.drill.canary import START_TIMEOUT_S, Canary, Damage
 from trimast.cli.drill.faults import AgentFault, Fault, LeaderFault, Recovery
 from trimast.cli.errors import Failed, InvalidUsage, SignalReceived, run_async
-from trimast.cli.leader import job_client
 from trimast.cli.local.commands import json_option, kill_local_leader, local_cluster_errors
 from trimast.local.lifecycle import bring_down, bring_up
 from trimast.model.drill import FREEZE_MAX_S, FREEZE_MIN_S, RECOVERY_MAX_S
@@ -200,7 +199,7 @@ async def _drill(masters: Masters, fault: Fault, options: Options, rounds: list[
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:
             asyncio.get_running_loop().add_signal_handler(number, terminate)
-    async with job_client(masters) as client:
+    with masters.jobs() as client:
         canary = Canary(client, options.tasks, options.role, (options.times + 1) * ROUND_MAX_S)
         try:
             await canary.start()

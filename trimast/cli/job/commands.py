@@ -1,32 +1,28 @@
-"""`trimast job ...`: commands for one job."""
+"""`trimast job ...`: commands that inspect or control jobs."""
 
 import json
 import sys
-from collections.abc import Awaitable, Callable
-from functools import partial
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import Final
 
 import click
 
-from protos.trimast.v1 import jobs_pb2
 from trimast.cli.completion import complete_job
-from trimast.cli.connection import masters_options, resolve_masters
-from trimast.cli.errors import Failed, cli_errors, run_async
-from trimast.cli.job.forward import forward
-from trimast.cli.job.http_client import HttpJobClient
+from trimast.cli.connection import masters_options, open_jobs, resolve_masters
+from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.lazy_group import LazyGroup
-from trimast.cli.leader import job_client
-from trimast.cli.output import json_option, message_to_dict
-from trimast.jobs.client import JobClient
-from trimast.jobs.errors import JobFailed
-from trimast.jobs.outputs import collect_outputs, fetch_files, validate_untruncated
-from trimast.model.jobs.choices import COUNT_MAX
+from trimast.cli.output import Row, json_option
+from trimast.jobs.api import JobApi
 from trimast.model.strings import printable
-from trimast.net.http_peer import HttpPeer
+from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
 
-_Result = TypeVar("_Result")
+_NUMBER_DIGITS_MAX: Final = 15
+
+names_argument = click.argument(
+    "names", metavar="NAME...", nargs=-1, required=True, shell_complete=complete_job
+)
 
 
 @click.group(
@@ -35,7 +31,10 @@ _Result = TypeVar("_Result")
         "Commands": {
             "list": ("job.listing:jobs", "List jobs, like `trimast jobs`."),
             "submit": ("job.submit:submit", "Submit a job, like `trimast submit`."),
+            "logs": ("job.logs:logs", "Print or follow the output of a job."),
+            "fetch": ("job.logs:fetch", "Copy the files that instances have written."),
             "explain": ("job.explain:explain_job", "Explain why a job is waiting."),
+            "forward": ("job.forward:forward", "Forward a local port to a service."),
         }
     },
     shortcuts={"ls": ("job.listing:jobs", "")},
@@ -48,22 +47,7 @@ _Result = TypeVar("_Result")
     },
 )
 def job() -> None:
-    """Inspect or control one job. NAME can be `last`."""
-
-
-def _call_client(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    request: Callable[[JobClient], Awaitable[_Result]],
-) -> _Result:
-    masters = resolve_masters(master, directory, timeout_s)
-
-    async def run() -> _Result:
-        async with job_client(masters) as client:
-            return await request(client)
-
-    return run_async(run)
+    """Inspect or control jobs. NAME can be `last`, which is your newest job."""
 
 
 @job.command()
@@ -79,186 +63,143 @@ def show(
     addresses: bool,
     as_json: bool,
 ) -> None:
-    """Show a job's progress, active instances and failures."""
-    shown = _call_client(master, directory, timeout_s, lambda client: client.show(name))
+    """Show a job's progress, active instances and failures.
+
+    NAME.3 selects one instance.
+    """
+    name, number = parse_instance(name)
+    with open_jobs(master, directory, timeout_s) as client:
+        shown = client.show(name, number)
+        if number is not None and not (shown["instances"] or shown["failures"]):
+            shown["instances"] = [client.instance(name, number)]
     if addresses:
-        print("".join(f"{address}\n" for address in shown.addresses), end="")
-        return
-    if as_json:
-        print(json.dumps(message_to_dict(shown), indent=2))
-        return
-    _print(shown)
+        print("".join(f"{address}\n" for address in shown["addresses"]), end="")
+    elif as_json:
+        print(json.dumps(shown, indent=2))
+    else:
+        _print(shown)
 
 
 @job.command()
-@click.argument("name", shell_complete=complete_job)
+@names_argument
 @masters_options
-def wait(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
-    """Wait for a job to finish, and exit with its exit code."""
+def wait(
+    names: tuple[str, ...], master: str | None, directory: Path | None, timeout_s: float
+) -> None:
+    """Wait for jobs to finish, and exit with the first nonzero exit code."""
     masters = resolve_masters(master, directory, timeout_s)
-    with cli_errors(), HttpJobClient(masters) as client:
-        sys.exit(JobWatch(masters, client, name).wait())
+    with cli_errors(), masters.jobs() as client:
+        found = client.states([_require_job(name, "wait") for name in names])
+        exit_codes = [JobWatch(masters, client, row["name"]).wait() for row in found]
+    sys.exit(next(filter(None, exit_codes), 0))
 
 
-@job.command()
-@click.argument("name", shell_complete=complete_job)
-@masters_options
-@click.option("--stderr", "is_stderr", is_flag=True, help="Print stderr instead of stdout.")
-@click.option(
-    "--out",
-    type=click.Path(path_type=Path, file_okay=False),
-    help="Write the output to files in this directory.",
-)
-def logs(
-    name: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    is_stderr: bool,
-    out: Path | None,
-) -> None:
-    """Print the output of all instances, ordered by instance number.
-
-    NAME.3 selects one instance. The error output of failed instances follows on stderr.
-    """
-    job_name, number = _parse_instance(name)
-    shown, agents = _call_client(
-        master, directory, timeout_s, partial(_locate, name=job_name, number=number)
-    )
-    row, failures = shown.job, shown.failures
-    found = row.name
-    numbers = None if number is None else {number}
-    outputs = collect_outputs(agents, row, "stderr" if is_stderr else "stdout", numbers)
-    if outputs.refused and not outputs.numbers:
-        raise Failed(outputs.refused)
-    if number is not None and number not in outputs.by_number and not outputs.missing:
-        raise Failed(f"no agent has output of {found}.{number}; see: trimast job show {found}")
-    for address, reason in outputs.missing.items():
-        click.echo(f"trimast: cannot get output from the agent at {address}: {reason}", err=True)
-    for at, data in outputs.by_number.items():
-        if out is None:
-            sys.stdout.buffer.write(data)
-        else:
-            out.mkdir(parents=True, exist_ok=True)
-            (out / f"{found}.{at}").write_bytes(data)
-    if row.failed and not is_stderr and out is None:
-        failed = {each.number for each in failures} & (numbers or {*outputs.numbers})
-        for data in collect_outputs(agents, row, "stderr", failed).by_number.values():
-            sys.stderr.buffer.write(data)
-    if outputs.missing:
-        raise Failed("the output is incomplete")
-    if error := validate_untruncated(found, outputs.dropped):
-        raise Failed(error)
-
-
-@job.command()
-@click.argument("name", shell_complete=complete_job)
-@click.argument("target", metavar="[DIR]", type=click.Path(path_type=Path), required=False)
-@click.option(
-    "--file",
-    "pattern",
-    default="*",
-    metavar="PATTERN",
-    help="Copy only matching files, such as '*.npy'.",
-)
-@masters_options
-def fetch(
-    name: str,
-    target: Path | None,
-    pattern: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
-    """Copy the files that instances have written to DIR/NUMBER/.
-
-    DIR is the name of the job by default.
-    """
-    shown, agents = _call_client(master, directory, timeout_s, partial(_locate, name=name))
-    found = shown.job
-    try:
-        fetched = fetch_files(agents, found, pattern, target or Path(found.name))
-    except JobFailed as error:
-        raise Failed(str(error)) from None
-    except OSError as error:
-        raise Failed(f"{error.filename}: {error.strerror}") from None
-    click.echo(f"copied {len(fetched)} files to {target or found.name}", err=True)
-
-
-async def _locate(
-    client: JobClient, name: str, number: int | None = None
-) -> tuple[jobs_pb2.ShowJobReply, list[HttpPeer]]:
-    """Return the job or one of its instances, and the agents that may have its files."""
-    shown = await client.show(name, number)
-    return shown, await (client.agents() if number is None else client.agents_of(shown))
-
-
-@job.command()
-@click.argument("instance", metavar="NAME.NUMBER")
-@masters_options
-def move(instance: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
-    """Restart one instance on another agent."""
-    name, number = _parse_instance(instance)
-    if number is None:
-        raise click.BadParameter(f"{instance!r} should look like web.3")
-    _call_client(master, directory, timeout_s, lambda client: client.move(name, [number]))
-    click.echo(f"{instance} is moving to another agent", err=True)
-
-
-def _parse_instance(text: str) -> tuple[str, int | None]:
+def parse_instance(text: str) -> tuple[str, int | None]:
     """Parse NAME or NAME.NUMBER into the job name and the instance number, if any."""
     name, dot, number = text.rpartition(".")
-    is_number = number.isdecimal() and len(number) <= len(str(COUNT_MAX))
-    return (name, int(number)) if dot and is_number else (text, None)
+    if not (dot and number.isdecimal() and len(number) <= _NUMBER_DIGITS_MAX):
+        return text, None
+    if "." in name:
+        raise InvalidUsage(f"{text} is one attempt: use {name}, or see `trimast task --help`")
+    return name, int(number)
 
 
-def _add_action(order: str, help_text: str, confirmation: str) -> None:
-    @job.command(order, help=help_text)
-    @click.argument("name", shell_complete=complete_job)
+def _require_job(text: str, action: str) -> str:
+    name, number = parse_instance(text)
+    if number is not None:
+        raise InvalidUsage(f"`{action}` applies to a whole job: trimast job {action} {name}")
+    return name
+
+
+def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: str) -> None:
+    @job.command(action, help=help_text)
+    @names_argument
     @masters_options
-    def command(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
-        job_name = _call_client(
-            master, directory, timeout_s, lambda client: client.order(name, order)
-        )
-        click.echo(f"{job_name} {confirmation}", err=True)
+    def command(
+        names: tuple[str, ...],
+        master: str | None,
+        directory: Path | None,
+        timeout_s: float,
+        reason: str = "",
+    ) -> None:
+        if action == "move" and any(parse_instance(name)[1] is None for name in names):
+            raise InvalidUsage("name the instance to move, as in: trimast job move web.3")
+        if action not in ("cancel", "move"):
+            names = tuple(_require_job(name, action) for name in names)
+        with open_jobs(master, directory, timeout_s) as client:
+            sys.exit(_apply(client, names, action, reason, (if_unchanged, confirmation)))
+
+    if action in ("cancel", "hold"):
+        text = "The reason, which is shown with the job."
+        command.params.insert(1, click.Option(["--reason"], default="", help=text))
 
 
-job.add_command(forward)
-_add_action("cancel", "Stop all instances of a job.", "is being cancelled")
-_add_action("hold", "Stop starting new instances. Running instances continue.", "is held")
-_add_action("release", "Resume starting the instances of a held job.", "is released")
-_add_action("retry", "Retry failed and cancelled instances.", "is being retried")
+def _apply(
+    client: JobApi, names: Sequence[str], action: str, reason: str, messages: tuple[str, str]
+) -> int:
+    """Apply an action to each job, even if it is refused for some, and return the exit code."""
+    exit_code = 0
+    for name, number in [parse_instance(each) for each in names]:
+        try:
+            result = client.control(name, action, reason, number=number)
+        except (NotFound, Denied, Conflict, InvalidRequest) as error:
+            click.echo(f"trimast: {printable(str(error))}", err=True)
+            exit_code = 1
+            continue
+        what = result["name"] if number is None else f"{result['name']}.{number}"
+        click.echo(f"{what} {messages[result['is_changed']]}", err=True)
+    return exit_code
+
+
+_add_action(
+    "cancel",
+    "Cancel jobs, or single instances.\n\nNAME can be `last`, and NAME.3 selects one instance.",
+    "is being cancelled",
+    "has already finished or been cancelled",
+)
+_add_action(
+    "hold", "Stop starting new instances. Running instances continue.", "is held", "is already held"
+)
+_add_action("release", "Resume starting the instances of a held job.", "is released", "is not held")
+_add_action(
+    "retry",
+    "Retry failed and cancelled instances.",
+    "is being retried",
+    "has no failed or cancelled instances, so nothing is retried",
+)
 _add_action(
     "restart",
     "Restart all running instances. A service gets a rolling restart.",
     "is being restarted",
+    "has nothing to restart",
 )
-_add_action("forget", "Remove a finished job from the job list.", "is removed")
+_add_action(
+    "move",
+    "Restart one instance, such as NAME.3, on another agent.",
+    "is moving to another agent",
+    "is not running, so it is not moved",
+)
+_add_action("forget", "Remove a finished job from the job list.", "is removed", "is not listed")
+cancel: Final = job.commands["cancel"]
 
 
-def _print(shown: jobs_pb2.ShowJobReply) -> None:
-    row = shown.job
-    print(printable(f"{row.name}  {row.state}{f' ({row.reason})' if row.reason else ''}"))
-    away = f"{row.unreachable} unreachable, " if row.unreachable else ""
-    instances = "1 instance" if row.count == 1 else f"{row.count} instances"
-    print(
-        f"  {instances}: {row.done} done, {row.running} running, {away}"
-        f"{row.waiting} waiting, {row.failed} failed"
-    )
-    if row.version > 1:
-        run = "instance runs" if row.outdated == 1 else "instances run"
-        old = f"; {row.outdated} {run} another version" if row.outdated else ""
-        print(f"  version {row.version}{old}")
-    for instance in shown.instances:
-        ports = f"  ports {' '.join(map(str, instance.ports))}" if instance.ports else ""
-        gpus = f"  gpus {instance.gpus}" if instance.gpus else ""
-        has_reason = instance.message and instance.state in {"unhealthy", "waiting"}
-        reason = f": {printable(instance.message)}" if has_reason else ""
-        where = f"{instance.agent_id}{ports}{gpus}"
-        print(f"  {instance.task_id}  {instance.state}{reason}  {where}")
-    for failure in shown.failures:
-        reason = printable(failure.message)
-        print(f"  {failure.task_id}  failed on {failure.agent_id}: {reason}")
-
-
-cancel = job.commands["cancel"]
+def _print(shown: Row) -> None:
+    row = shown["job"]
+    reason = f" ({row['reason']})" if row["reason"] else ""
+    print(printable(f"{row['name']}  {row['state']}{reason}"))
+    states = ("done", "running", "unreachable", "waiting", "failed", "cancelled")
+    counts = (f"{row[s]} {s}" for s in states if row[s] or s not in ("unreachable", "cancelled"))
+    print(f"  {row['count']} instance{'s' * (row['count'] != 1)}: {', '.join(counts)}")
+    if row["version"] > 1:
+        run = "instance runs" if row["outdated"] == 1 else "instances run"
+        old = f"; {row['outdated']} {run} another version" if row["outdated"] else ""
+        print(f"  version {row['version']}{old}")
+    for each in shown["instances"]:
+        ports = f"  ports {' '.join(map(str, each['ports']))}" if each["ports"] else ""
+        gpus = f"  gpus {each['gpus']}" if each["gpus"] else ""
+        has_reason = each["message"] and each["state"] in {"unhealthy", "waiting"}
+        reason = f": {printable(each['message'])}" if has_reason else ""
+        task = each["task_id"] or f"{row['name']}.{each['number']}"
+        print(f"  {task}  {each['state']}{reason}  {each['agent_id']}{ports}{gpus}")
+    for each in shown["failures"]:
+        print(f"  {each['task_id']}  failed on {each['agent_id']}: {printable(each['message'])}")

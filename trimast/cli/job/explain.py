@@ -5,9 +5,8 @@ from pathlib import Path
 import click
 
 from trimast.cli.completion import complete_job
-from trimast.cli.connection import masters_options, resolve_masters
-from trimast.cli.errors import cli_errors, run_async
-from trimast.cli.leader import job_client
+from trimast.cli.connection import masters_options, open_jobs, resolve_masters
+from trimast.cli.errors import cli_errors
 from trimast.model.strings import printable
 from trimast.net.api_client import quote_name
 
@@ -30,13 +29,8 @@ def explain() -> None:
 @masters_options
 def explain_job(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Explain why instances of a job are waiting."""
-    masters = resolve_masters(master, directory, timeout_s)
-
-    async def send() -> list[str]:
-        async with job_client(masters) as client:
-            return list(await client.explain(name))
-
-    print("\n".join(map(printable, run_async(send))))
+    with open_jobs(master, directory, timeout_s) as client:
+        print("\n".join(map(printable, client.explain(name))))
 
 
 @explain.command("framework")

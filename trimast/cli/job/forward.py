@@ -14,8 +14,7 @@ from trimast.auth.local_users import LocalUsers
 from trimast.cli.completion import complete_job
 from trimast.cli.connection import masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors, run_async
-from trimast.cli.leader import job_client
-from trimast.jobs.client import JobClient
+from trimast.jobs.api import JobApi, has_finished
 from trimast.model.addresses import split_host_port
 from trimast.net.errors import reason_of
 from trimast.process.logs import set_up_logs
@@ -50,14 +49,14 @@ def forward(
     masters = resolve_masters(master, directory, timeout_s)
 
     async def run() -> None:
-        async with job_client(masters) as client:
+        with masters.jobs() as client:
             await ServicePort(client, name).serve(port)
 
     run_async(run)
 
 
 class ServicePort:
-    def __init__(self, client: JobClient, name: str) -> None:
+    def __init__(self, client: JobApi, name: str) -> None:
         self._client = client
         self._name = name
         self._users = LocalUsers()
@@ -68,11 +67,11 @@ class ServicePort:
 
     async def serve(self, port: int) -> None:
         """Forward connections forever. Raises Failed if the job or the port is unusable."""
-        shown = await self._client.show(self._name)
-        self._name = shown.job.name  # `last` may be another job later.
-        if shown.job.HasField("ended_at_ms"):
+        shown = await asyncio.to_thread(self._client.show, self._name)
+        self._name = shown["job"]["name"]  # `last` may be another job later.
+        if has_finished(shown["job"]):
             raise Failed(f"{self._name} has finished")
-        if any(each.state == "running" and not each.ports for each in shown.instances):
+        if any(each["state"] == "running" and not each["ports"] for each in shown["instances"]):
             raise Failed(f"{self._name} has no port: submit it with --ports 1")
         set_up_logs("warning", as_json=False)  # For warnings about other Unix users.
         try:
@@ -115,7 +114,8 @@ class ServicePort:
             if time.monotonic() - self._refreshed_s >= ADDRESS_TTL_S:
                 try:
                     with cli_errors():
-                        self._addresses = (await self._client.show(self._name)).addresses
+                        shown = await asyncio.to_thread(self._client.show, self._name)
+                    self._addresses = shown["addresses"]
                 except LeaderMissing:
                     pass  # Instances keep running while there is no leader.
                 except Failed as error:

@@ -3,13 +3,11 @@
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
-from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import cli_errors
-from trimast.cli.job.http_client import HttpJobClient
+from trimast.cli.connection import masters_options, open_jobs
 from trimast.cli.output import (
     Row,
     completed_option,
@@ -18,8 +16,11 @@ from trimast.cli.output import (
     json_option,
     print_rows,
 )
+from trimast.jobs.api import JobApi
+from trimast.net.errors import NotFound
 
-COUNTS: Final = ("count", "running", "unreachable", "waiting", "done", "failed")
+COUNTS: Final = ("count", "running", "unreachable", "waiting", "done", "failed", "cancelled")
+STATES: Final = ("waiting", "running", "done", "failed", "cancelled")
 COLUMNS: Final = ("name", "state", *COUNTS, "priority", "owner")
 TABLE_COLUMNS: Final = (*COLUMNS, "age", "took", "reason")
 JSON_COLUMNS: Final = (*COLUMNS, "submitted_at_ms", "ended_at_ms", "reason")
@@ -28,41 +29,50 @@ EXPLAINED_MAX: Final = 20
 
 
 @click.command()
-@masters_options
+@click.option("--name", metavar="PATTERN", help="Only jobs with this name, such as 'sweep*'.")
+@click.option("--state", type=click.Choice(STATES, case_sensitive=False), help="Only such jobs.")
+@click.option("-u", "--owner", "--user", metavar="USER", help="Only jobs of this user.")
+@click.option("--label", multiple=True, metavar="KEY[=VALUE]", help="Only jobs with this label.")
 @completed_option
 @json_option
+@masters_options
 def jobs(
-    master: str | None, directory: Path | None, timeout_s: float, completed: bool, as_json: bool
+    master: str | None,
+    directory: Path | None,
+    timeout_s: float,
+    completed: bool,
+    as_json: bool,
+    **filters: Any,
 ) -> None:
-    """List jobs."""
-    masters = resolve_masters(master, directory, timeout_s)
-    rows = job_rows(masters, completed=completed, explains=not as_json)
-    columns: Sequence[str] = JSON_COLUMNS if as_json else TABLE_COLUMNS
-    if not as_json and not any(row["unreachable"] for row in rows):
-        columns = [name for name in columns if name != "unreachable"]
-    empty_message = (
-        f"{format_empty_listing('jobs', completed=completed)}; submit one: trimast submit -- CMD"
-    )
+    """List the jobs that are waiting or running."""
+    with open_jobs(master, directory, timeout_s) as client:
+        found = list(client.api.list("/v1/jobs", completed=completed, **filters))
+        waiting = [job for job in found if job["state"] == "waiting" and not job["reason"]]
+        for job in [] if as_json else waiting[:EXPLAINED_MAX]:
+            job["reason"] = _find_reason(client, job["name"])
+    now_ms = round(time.time() * 1000)
+    rows = [_row(job, now_ms) for job in found]
+    columns: Sequence[str] = JSON_COLUMNS
+    if not as_json:
+        unused = [name for name in ("unreachable", "cancelled") if not any(r[name] for r in rows)]
+        columns = [name for name in TABLE_COLUMNS if name not in unused]
+    if any(filters.values()):
+        is_complete = completed or filters["state"]
+        empty_message = "no jobs match" + (
+            "" if is_complete else "; --completed adds finished ones"
+        )
+    else:
+        nothing = format_empty_listing("jobs", completed=completed)
+        empty_message = f"{nothing}; submit one: trimast submit -- CMD"
     print_rows(rows, columns, as_json=as_json, empty_message=empty_message)
 
 
-def job_rows(masters: Masters, *, completed: bool, explains: bool) -> list[Row]:
-    """Return a row for each job. With `explains`, include why jobs are waiting."""
-    with cli_errors(), HttpJobClient(masters) as client:
-        found = client.list_jobs(completed=completed)
-        waiting = [job["name"] for job in found if job["state"] == "waiting" and not job["reason"]]
-        to_explain = waiting[:EXPLAINED_MAX] if explains else []
-        reasons = {name: _reason(client, name) for name in to_explain}
-    now_ms = round(time.time() * 1000)
-    return [
-        {**_row(job, now_ms), "reason": job["reason"] or reasons.get(job["name"], "")}
-        for job in found
-    ]
-
-
-def _reason(client: HttpJobClient, name: str) -> str:
+def _find_reason(client: JobApi, name: str) -> str:
     """Return the main reason, which is the second line. The first line is generic."""
-    return next(iter(client.explain(name)[1:]), "").strip()
+    try:
+        return next(iter(client.explain(name)[1:]), "").strip()
+    except NotFound:  # It was removed after the listing.
+        return ""
 
 
 def _row(job: Row, now_ms: int) -> Row:

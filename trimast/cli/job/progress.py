@@ -8,16 +8,17 @@ import click
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
-from trimast.cli.job.http_client import HttpJobClient
 from trimast.cli.job.task_input import TaskInput
 from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.cli.output import Row
+from trimast.jobs.api import JobApi
 from trimast.jobs.errors import COMMAND_NOT_FOUND, find_remedy
-from trimast.jobs.poll import long_poll_waits_s
 from trimast.model.strings import printable, printable_lines
 
 EXPLAIN_AFTER_S: Final = 3.0
 """Time without a running instance after which the reason is printed."""
+INTERVAL_S: Final = 0.5
+"""How often the progress of an array is shown, and a closed output is noticed."""
 FAILURES_SHOWN: Final = 5
 _OWN_EXIT: Final = re.compile(r"Command exited with status [0-9]+")
 
@@ -37,7 +38,7 @@ class JobWatch:
     def __init__(
         self,
         masters: Masters,
-        client: HttpJobClient,
+        client: JobApi,
         name: str,
         *,
         cancels: bool = False,
@@ -80,22 +81,20 @@ class JobWatch:
 
     def _wait(self) -> Row:
         try:
-            return self._poll()
+            return self._follow()
         finally:
             if self._streams is not None:
                 self._streams.stop()
 
-    def _poll(self) -> Row:
-        waits_s, explained_s = long_poll_waits_s(), time.monotonic()
-        while True:
-            shown = self._client.show(self._name, next(waits_s))
-            self._name = shown["job"]["name"]  # `last` may be another job later.
+    def _follow(self) -> Row:
+        explained_s = time.monotonic()
+        shown: Row = {}
+        for shown in self._client.follow(self._name, None, INTERVAL_S):
             self._on_progress(shown)
-            if shown["job"]["ended_at_ms"] is not None:
-                return shown
             if time.monotonic() - explained_s >= EXPLAIN_AFTER_S:
                 self._explain(shown["job"])
                 explained_s = time.monotonic()
+        return shown
 
     def _on_progress(self, shown: Row) -> None:
         job = shown["job"]
@@ -166,8 +165,10 @@ class JobWatch:
                 remedies[remedy] = None
         for remedy in remedies:
             _print_message(remedy)
+        if job["cancelled"] and not job["reason"]:
+            _print_message(f"{job['cancelled']} of {job['count']} instances were cancelled")
         if job["reason"] and all(job["reason"] != failure["message"] for failure in failures):
-            _print_message(f"{self._name} was cancelled: {job['why']}")
+            _print_message(f"{self._name} was cancelled: {job['reason']}")
 
     def _show_counts(self, job: Row) -> None:
         counts = f"{job['done']} of {job['count']} done, {job['running']} running"

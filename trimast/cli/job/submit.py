@@ -12,7 +12,6 @@ import click
 
 from trimast.cli.connection import masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_signals
-from trimast.cli.job.http_client import HttpJobClient
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.job.scripts import describe_directives, with_script
@@ -25,6 +24,7 @@ from trimast.cli.job.task_input import (
     has_pending_input,
     terminal_size,
 )
+from trimast.jobs.api import JobApi
 from trimast.jobs.description import FILE_NAME_HINT, new_name, validate_utf8
 from trimast.jobs.environment import inherits_environment, is_job_array
 from trimast.model.jobs.names import validate_job_name
@@ -107,7 +107,7 @@ def submit(
     if not is_job_file:
         fields = _prepare_script(fields, is_local=masters.is_local)
     _note_sandboxed_output(fields, is_local=masters.is_local)
-    with cli_errors(), HttpJobClient(masters) as client:
+    with cli_errors(), masters.jobs() as client:
         name = _submit(client, fields)
         if not waits:
             print(name)
@@ -149,16 +149,12 @@ def _read_lines(file: BinaryIO) -> list[str]:
     return lines
 
 
-def _submit(client: HttpJobClient, fields: Mapping[str, Any]) -> str:
+def _submit(client: JobApi, fields: Mapping[str, Any]) -> str:
     submission = client.submit(fields)
     name: str = submission["name"]
-    if submission["has_ended"]:
-        click.echo(
-            f"trimast: {name} was already submitted and has finished. To run it again, "
-            f"choose another --name, or first run: trimast job forget {name}",
-            err=True,
-        )
-    elif submission["warnings"]:
+    if not submission["is_changed"]:
+        click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)
+    if submission["warnings"]:
         lines = "\n  ".join(map(printable, submission["warnings"]))
         click.echo(f"trimast: {name}: {lines}", err=True)
     return name
@@ -222,7 +218,7 @@ def run(
     fields["env"] = {"PYTHONUNBUFFERED": "1", **fields.get("env", {})}
     if options["name"]:  # Each run is a separate job, even under the same name.
         fields["name"] = new_name([options["name"]])
-    with cli_errors(), interrupt_on_signals(), HttpJobClient(masters) as client:
+    with cli_errors(), interrupt_on_signals(), masters.jobs() as client:
         try:
             name = client.submit(fields)["name"]
         except KeyboardInterrupt:

@@ -18,14 +18,14 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-from protos.trimast.v1 import jobs_pb2
 from trimast.cli.errors import Failed, run_async
 from trimast.cli.local.commands import local_cluster_errors
 from trimast.examples import count_words
 from trimast.examples.count_words import words_in
-from trimast.jobs.client import JobClient
+from trimast.jobs.api import JobApi, has_finished
 from trimast.local.failover import Failover, fail_over, leader_of
 from trimast.local.lifecycle import bring_up
+from trimast.net.api_client import ApiClient
 
 
 @click.command()
@@ -169,34 +169,35 @@ async def run_demo(directory: Path, console: Console) -> Result:
     packages = packages_of_standard_library()
     ledger = directory / "words.ledger"
     start_s = time.monotonic()
-    async with JobClient(cluster.master_addresses, WAIT_S) as client:
-        await client.submit(word_count(packages, ledger))
+    api = ApiClient(cluster.master_addresses, WAIT_S, http=list(cluster.http_addresses.values()))
+    with api:
+        await asyncio.to_thread(JobApi(api).submit, word_count(packages, ledger))
     # No client is connected from here on; the masters do the rest.
     console.print(
         f"submitted a job that counts the words of Python's standard library: "
         f"{len(packages)} packages, one task for each"
     )
-    with _progress(console) as progress:
+    with _progress(console) as progress, api:
         bar = progress.add_task("counting", total=len(packages))
 
-        def show(shown: jobs_pb2.ShowJobReply) -> None:
-            job = shown.job
-            progress.update(
-                bar, completed=job.done, description=f"counting ({job.running} running)"
-            )
+        async def follow() -> Any:
+            [job] = await asyncio.to_thread(JobApi(api).states, [NAME], wait_s=0.02)
+            text = f"counting ({job['running']} running)"
+            progress.update(bar, completed=job["done"], description=text)
+            return job
 
-        async with asyncio.timeout(WAIT_S), JobClient(cluster.master_addresses, WAIT_S) as client:
-            while (shown := await client.show(NAME)).job.done < len(packages) // 2:
-                show(shown)
-                await asyncio.sleep(0.02)
-            running = (await client.show(NAME)).job.running
+        async with asyncio.timeout(WAIT_S):
+            while (job := await follow())["done"] < len(packages) // 2:
+                continue
+            running = job["running"]
             console.print(f"[b red]kill -9 {leader.id}[/b red], the leader, with {running} running")
             failover = await fail_over(cluster, leader)
             console.print(f"[b green]{failover.leader} leads[/b green]")
-            ended = await client.wait(NAME, show)
+            while not has_finished(job):
+                job = await follow()
     counted_in_s = time.monotonic() - start_s
     expected = await asyncio.to_thread(count_locally, packages)
-    tally, failed = read_tally(ledger), ended.job.failed
+    tally, failed = read_tally(ledger), job["failed"]
     return Result(len(packages), failed, tally, expected, failover, counted_in_s)
 
 

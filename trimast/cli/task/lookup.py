@@ -1,25 +1,21 @@
 """Finds a task by its id, and its agent."""
 
-import asyncio
 import re
 from typing import Final
 
 import click
-import grpc
-import grpc.aio
 
-from protos.trimast.v1.jobs_pb2 import JobRow, ShowJobReply
 from trimast.cli.connection import Masters
-from trimast.cli.errors import Failed, cli_errors, run_async
-from trimast.cli.leader import job_client
+from trimast.cli.errors import Failed, cli_errors
 from trimast.cli.output import Row
-from trimast.jobs.client import newest_task
+from trimast.jobs.api import newest_task
 from trimast.jobs.outputs import list_files
-from trimast.jobs.poll import POLL_FIRST_S, next_interval_s
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.task_lifecycle import TERMINAL_STATES
+from trimast.net.api_client import WAIT_MS
+from trimast.net.errors import NotFound
 from trimast.net.http_peer import HttpPeer
 
 _INSTANCE: Final = re.compile(r"(.+?)\.(\d+)(?:\.(\d+))?", re.ASCII)
@@ -79,21 +75,21 @@ def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None
     if parsed is None or int(parsed[2]) >= COUNT_MAX:
         return None
     number, attempt = int(parsed[2]), parsed[3]
-    shown = run_async(lambda: _show_instance(masters, parsed[1], number))
+    shown = _show_instance(masters, parsed[1], number)
     newest = newest_task(shown)
-    if newest is not None and (attempt is None or newest.task_id.endswith(f".{attempt}")):
-        return _row(newest.task_id), masters.agent_at(newest.agent_http)
-    waiting = NotStarted(shown.job.name, number)
-    if any(not row.task_id for row in shown.instances):
+    if newest is not None and (attempt is None or newest["task_id"].endswith(f".{attempt}")):
+        return _row(newest["task_id"]), masters.agent_at(newest["agent_http"])
+    waiting = NotStarted(shown["job"]["name"], number)
+    if any(not row["task_id"] for row in shown["instances"]):
         raise waiting
     # The masters know only the newest tasks of each job, but agents keep the files of all.
     registered = _list(masters, "/v1/agents")
     agents = [masters.agent_at(row["http"]) for row in registered if row["http"]]
-    for file in list_files(agents, shown.job, "stdout", {number}).files:
+    for file in list_files(agents, shown["job"], "stdout", {number}).files:
         if attempt in {None, str(file.attempt)}:
-            task_id = task_id_of(JobName(shown.job.name), number, file.attempt)
+            task_id = task_id_of(JobName(shown["job"]["name"]), number, file.attempt)
             return _row(task_id, file.fence), file.agent
-    if shown.instances:
+    if shown["instances"]:
         raise waiting
     return None
 
@@ -103,31 +99,23 @@ def _row(task_id: str, fence: int = 0) -> Row:
     return {"id": task_id, "framework_id": JOBS, "fence": fence}
 
 
-async def _show_instance(masters: Masters, name: str, number: int) -> ShowJobReply:
+def _show_instance(masters: Masters, name: str, number: int) -> Row:
     """Show an instance, or return only the job's name if the masters have removed the job."""
-    async with job_client(masters) as client:
+    with cli_errors(), masters.jobs() as client:
         try:
-            return await client.show(name, number)
-        except grpc.aio.AioRpcError as error:
-            if error.code() is not grpc.StatusCode.NOT_FOUND:
-                raise
-            return ShowJobReply(job=JobRow(name=name))
+            shown: Row = client.show(name, number)
+        except NotFound:
+            shown = {"job": {"name": name, "index": 0}}
+            return {**shown, "instances": [], "failures": [], "successes": []}
+    return shown
 
 
 def wait_for_start(masters: Masters, instance: NotStarted) -> None:
-    """Poll this instance until it has started or will never start."""
-
-    async def wait() -> None:
-        poll_s = POLL_FIRST_S
-        async with job_client(masters) as client:
-            while any(
-                row.state == "waiting"
-                for row in (await client.show(instance.job, instance.number)).instances
-            ):
-                await asyncio.sleep(poll_s)
-                poll_s = next_interval_s(poll_s)
-
-    run_async(wait)
+    """Wait until this instance has started or will never start."""
+    with cli_errors(), masters.jobs() as client:
+        for shown in client.follow(instance.job, instance.number, WAIT_MS / 1000):
+            if all(row["state"] != "waiting" for row in shown["instances"]):
+                return
 
 
 def has_ended(masters: Masters, task_id: str, framework_id: str) -> bool:

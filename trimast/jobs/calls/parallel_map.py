@@ -8,13 +8,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from protos.trimast.v1.jobs_pb2 import JobRow
-from trimast.jobs.background_loop import Connection, connect
+from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.calls.payload import START, chunks_of, pack_calls, result_of, unpack_outcomes
 from trimast.jobs.calls.worker import Outcome
+from trimast.jobs.connections import connect
 from trimast.jobs.description import BadDescription, check_description, new_name
-from trimast.jobs.errors import ClusterError, ClusterUnreachable, JobFailed, warn_about
-from trimast.jobs.outputs import JobFile, collect_outputs, list_files, read_files
+from trimast.jobs.errors import JobFailed, warn_about
+from trimast.jobs.outputs import JobFile, JobRow, collect_outputs, list_files, read_files
+from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
 
 POLL_FIRST_S: Final = 0.05
 POLL_MAX_S: Final = 0.5
@@ -55,7 +56,7 @@ class Receiver:
         count: the number of processes.
     """
 
-    def __init__(self, cluster: Connection, job: str, count: int) -> None:
+    def __init__(self, cluster: JobApi, job: str, count: int) -> None:
         self._cluster = cluster
         self._job = job
         self._received = dict.fromkeys(range(count), 0)
@@ -66,20 +67,20 @@ class Receiver:
         """Yield each call as soon as it has finished, until all processes have exited.
 
         Raises:
-            ClusterUnreachable: results were unreachable for longer than UNREACHABLE_TIMEOUT_S.
+            ClusterError: results were unreachable for longer than UNREACHABLE_TIMEOUT_S.
         """
         poll_s, reached_s = POLL_FIRST_S, time.monotonic()
         while self._received:
             found: list[Call] = []
             try:
                 problem = self._poll(found)
-            except (ClusterUnreachable, ConnectionError) as error:
+            except (NoLeader, OutcomeUnknown, ConnectionError) as error:
                 problem = str(error)
             yield from found
             if problem is None:
                 reached_s = time.monotonic()
             elif time.monotonic() - reached_s > UNREACHABLE_TIMEOUT_S:
-                raise ClusterUnreachable(f"the results of {self._job} cannot be read: {problem}")
+                raise ClusterError(f"the results of {self._job} cannot be read: {problem}")
             if self._received:
                 time.sleep(max(poll_s, POLL_PER_AGENT_S * self._agents))
                 poll_s = min(POLL_MAX_S, poll_s * 1.2)
@@ -87,25 +88,27 @@ class Receiver:
     def _poll(self, found: list[Call]) -> str | None:
         """Append new calls to `found`. Return an error if some cannot be read, or else None."""
         # Read the job's state first: if it has finished, all outcomes have been written.
-        shown = self._cluster.call(lambda client: client.show(self._job))
-        agents = self._cluster.call(lambda client: client.agents())
+        shown = self._cluster.show(self._job)
+        agents = self._cluster.agents()
         self._agents = len(agents)
-        listing = list_files(agents, shown.job, f"{RESULTS}*")
+        listing = list_files(agents, shown["job"], f"{RESULTS}*")
         new = [file for file in listing.files if file.number in self._received]
         new = sorted((file for file in new if file not in self._read), key=_first_position)
-        for file, data in read_files(new, shown.job):
+        for file, data in read_files(new, shown["job"]):
             found += self._calls_in(file, b"".join(data))
             self._read.add(file)
-        for row in shown.failures:
-            if row.number in self._received:
-                self._fail(shown.job, row.number, row.message, found)
-        if not shown.job.HasField("ended_at_ms"):
+        for row in shown["failures"]:
+            if row["number"] in self._received:
+                self._fail(shown["job"], row["number"], row["message"], found)
+        if not has_finished(shown["job"]):
             return None
-        unreachable = self._cluster.call(lambda client: client.agents(unreachable=True))
+        unreachable = self._cluster.agents(unreachable=True)
         if self._received and (listing.missing or unreachable):
             return str(listing.missing or [agent.address for agent in unreachable])
         for number in list(self._received):
-            self._fail(shown.job, number, shown.job.reason or "its results are gone", found)
+            self._fail(
+                shown["job"], number, shown["job"]["reason"] or "its results are gone", found
+            )
         return None
 
     def _calls_in(self, file: JobFile, data: bytes) -> Iterator[Call]:
@@ -119,8 +122,8 @@ class Receiver:
 
     def _fail(self, job: JobRow, number: int, reason: str, found: list[Call]) -> None:
         """Record the failure of a process that exited without the outcomes of its last calls."""
-        shown = self._cluster.call(lambda client: client.show(self._job, number))
-        agents = self._cluster.call(lambda client: client.agents_of(shown))
+        shown = self._cluster.show(self._job, number)
+        agents = self._cluster.agents_of(shown)
         written = collect_outputs(agents, job, "stderr", {number}).by_number.get(number, b"")
         end = written.decode(errors="replace")[-STDERR_CHARS:].strip()
         error = JobFailed("\n".join(filter(None, (f"{self._job}.{number}: {reason}", end))))
@@ -194,7 +197,7 @@ def completed(
     progress: bool = True,
     python: str = sys.executable,
     name: str = "",
-    masters: Sequence[str] = (),
+    masters: str | Sequence[str] = (),
     **fields: Any,
 ) -> Iterator[tuple[int, Call]]:
     """Submit a job, and yield each item's index with its call, in order of completion.
@@ -217,43 +220,43 @@ def completed(
     check_description({**fields, "name": name, "command": command})
     if not isinstance(cpus, int | float) or not cpus > 0:
         raise BadDescription(f"cpus: must be a positive number, not {cpus!r}")
-    with connect(tuple(masters)) as cluster:
-        slots = int(cluster.call(lambda client: client.cpus()) / cpus)
-        chunks = chunks_of(items, slots, chunk)
-        data = pack_calls(function, chunks, retries)
-        uri = cluster.call(lambda client: client.store(data))
-        job = {
-            **fields,
-            "name": name,
-            "command": command,
-            "count": len(chunks),
-            "cpus": cpus,
-            "memory": memory,
-            "retries": retries,
-            "uris": [
-                *(fields.get("uris") or ()),
-                {"value": uri, "output_file": "calls", "cache": True},
-            ],
-        }
-        warn_about(cluster.call(lambda client: client.submission(job)))
-        shown = Progress(name, len(items), is_shown=progress)
-        has_ended = False
-        try:
-            for call in Receiver(cluster, name, len(chunks)).calls():
-                has_failed = isinstance(call.outcome, JobFailed)
-                end = len(chunks[call.number]) if has_failed else call.position + 1
-                for position in range(call.position, end):
-                    shown.add(1)
-                    yield call.number + position * len(chunks), call
-            has_ended = True
-        finally:
-            shown.close()
-            if not has_ended:
-                with suppress(ClusterError):
-                    cluster.call(lambda client: client.order(name, "cancel"))
+    cluster = connect(masters)
+    slots = int(cluster.cpus() / cpus)
+    chunks = chunks_of(items, slots, chunk)
+    data = pack_calls(function, chunks, retries)
+    uri = cluster.api.upload(data)
+    job = {
+        **fields,
+        "name": name,
+        "command": command,
+        "count": len(chunks),
+        "cpus": cpus,
+        "memory": memory,
+        "retries": retries,
+        "uris": [
+            *(fields.get("uris") or ()),
+            {"value": uri, "output_file": "calls", "cache": True},
+        ],
+    }
+    warn_about(cluster.submit(job))
+    shown = Progress(name, len(items), is_shown=progress)
+    has_ended = False
+    try:
+        for call in Receiver(cluster, name, len(chunks)).calls():
+            has_failed = isinstance(call.outcome, JobFailed)
+            end = len(chunks[call.number]) if has_failed else call.position + 1
+            for position in range(call.position, end):
+                shown.add(1)
+                yield call.number + position * len(chunks), call
+        has_ended = True
+    finally:
+        shown.close()
+        if not has_ended:
+            with suppress(ClusterError):
+                cluster.cancel(name)
 
 
-def results(name: str, *, masters: Sequence[str] = ()) -> list[Any]:
+def results(name: str, *, masters: str | Sequence[str] = ()) -> list[Any]:
     """Wait for an earlier `map` and return its results, even if its notebook was closed.
 
     This unpickles what the job wrote, which can run any code, so name only jobs that you trust.
@@ -261,11 +264,11 @@ def results(name: str, *, masters: Sequence[str] = ()) -> list[Any]:
     Args:
         name: the name of the job, as shown in its progress bar.
     """
-    with connect(tuple(masters)) as cluster:
-        count = cluster.call(lambda client: client.show(name)).job.count
-        calls = sorted(
-            Receiver(cluster, name, count).calls(), key=lambda call: (call.position, call.number)
-        )
+    cluster = connect(masters)
+    count = cluster.show(name)["job"]["count"]
+    calls = sorted(
+        Receiver(cluster, name, count).calls(), key=lambda call: (call.position, call.number)
+    )
     return [call.result() for call in calls]
 
 

@@ -1,62 +1,57 @@
-"""`trimast job ...` names what it cannot find."""
+"""The job commands print the state of jobs, and name what they cannot find."""
 
 from typing import Any
 
-from protos.trimast.v1 import jobs_pb2, jobs_pb2_grpc
-from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
-from tests.trimast.jobs.test_client import leader
+from click.testing import CliRunner, Result
+
+from tests.trimast.framework.fake_master import FakeMaster
+from tests.trimast.jobs.fake_jobs import a_job, an_instance, details
+from tests.trimast.net.test_api_client import told
+from trimast.cli.__main__ import cli
+from trimast.net.api_client import ApiClient
 
 
-def test_the_output_of_an_unknown_instance_is_an_error() -> None:
-    async def story() -> None:
-        master = FakeMaster()
-        master.jobs = jobs = leader()
-        jobs.states["web"] = "running"
-        async with master:
-            result = await trimast("job", "logs", "web.9", "--master", master.address)
-        assert (result.code, result.out) == (1, "")
-        assert result.err == "trimast: no agent has output of web.9; see: trimast job show web\n"
-
-    run(story())
+def call(leader: FakeMaster, command: str, responses: dict[str, Any]) -> Result:
+    leader.api.responses |= responses
+    return CliRunner().invoke(cli, [*command.split(), "--master", leader.address])
 
 
-class _Away(jobs_pb2_grpc.JobsServicer):
-    """A job of which two of five instances are unreachable."""
-
-    async def List(self, _request: Any, _context: Any) -> jobs_pb2.ListJobsReply:  # noqa: N802
-        row = jobs_pb2.JobRow(name="web", state="running", count=5, running=3, unreachable=2)
-        return jobs_pb2.ListJobsReply(jobs=[row])
-
-
-def test_unreachable_instances_are_listed_apart_from_running_ones() -> None:
-    async def story() -> None:
-        master = FakeMaster()
-        master.jobs = _Away()  # type: ignore[abstract]
-        async with master:
-            table = await trimast("jobs", "--master", master.address)
-        names, row = (line.split() for line in table.out.splitlines())
-        assert names[:5] == ["name", "state", "count", "running", "unreachable"]
-        assert row[:5] == ["web", "running", "5", "3", "2"]
-
-    run(story())
+@told
+def test_missing_output_is_explained(api: ApiClient, leader: FakeMaster) -> None:
+    ended = call(leader, "logs web.9", {"GET /v1/jobs/web": details(a_job())})
+    assert ended.exit_code == 1
+    assert ended.stderr == "trimast: no agent has output of web.9; see: trimast job show web.9\n"
+    waiting = call(leader, "logs web", {"GET /v1/jobs/web": details(a_job(state="waiting"))})
+    assert (waiting.exit_code, "web has not started yet" in waiting.stderr) == (0, True)
 
 
-class _Unhealthy(jobs_pb2_grpc.JobsServicer):
-    async def Show(self, _request: Any, _context: Any) -> jobs_pb2.ShowJobReply:  # noqa: N802
-        row = jobs_pb2.InstanceRow(
-            task_id="web.0.0", state="unhealthy", agent_id="S1", message="HTTP status 500"
-        )
-        return jobs_pb2.ShowJobReply(job=jobs_pb2.JobRow(name="web", count=1), instances=[row])
+@told
+def test_unreachable_instances_are_listed_apart(api: ApiClient, leader: FakeMaster) -> None:
+    job = a_job(count=5, running=3, unreachable=2)
+    table = call(leader, "jobs --state RUNNING -u ann", {"GET /v1/jobs": [job]})
+    names, row = (line.split() for line in table.stdout.splitlines())
+    assert names[:5] == ["name", "state", "count", "running", "unreachable"]
+    assert row[:5] == ["web", "running", "5", "3", "2"]
+    assert leader.api.received[0].query.items() >= {"state": "running", "owner": "ann"}.items()
 
 
-def test_an_unhealthy_instance_is_shown_with_the_reason() -> None:
-    async def story() -> None:
-        master = FakeMaster()
-        master.jobs = _Unhealthy()  # type: ignore[abstract]
-        async with master:
-            shown = await trimast("job", "show", "web", "--master", master.address)
-        assert "  web.0.0  unhealthy: HTTP status 500  S1\n" in shown.out
-        assert "  1 instance: " in shown.out
+@told
+def test_an_unhealthy_instance_is_shown_with_the_reason(api: ApiClient, leader: FakeMaster) -> None:
+    row = an_instance(task_id="web.0.0", state="unhealthy", agent_id="S1", message="status 500")
+    shown = call(leader, "job show web", {"GET /v1/jobs/web": details(a_job(), instances=[row])})
+    assert "  web.0.0  unhealthy: status 500  S1\n" in shown.stdout
+    assert "  1 instance: " in shown.stdout
 
-    run(story())
+
+@told
+def test_one_unknown_name_does_not_spare_the_others(api: ApiClient, leader: FakeMaster) -> None:
+    responses = {
+        "POST /v1/jobs/a/instances/3/cancel": {"name": "a", "is_changed": True},
+        "POST /v1/jobs/b/cancel": {"name": "b", "is_changed": False},
+    }
+    ended = call(leader, "cancel none a.3 b", responses)
+    assert ended.exit_code == 1
+    assert ended.stderr.splitlines()[1:] == [
+        "a.3 is being cancelled",
+        "b has already finished or been cancelled",
+    ]

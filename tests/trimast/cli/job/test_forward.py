@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from protos.trimast.v1 import jobs_pb2
+from tests.trimast.jobs.fake_jobs import a_job, an_instance, details
 from trimast.cli.errors import Failed
 from trimast.cli.job import forward as subject
 from trimast.cli.job.forward import LOOPBACK, ServicePort
-from trimast.net.leader_finder import NoLeader
+from trimast.net.errors import NoLeader
 
 
 @asynccontextmanager
@@ -28,7 +28,7 @@ async def instance(name: str) -> AsyncIterator[str]:
     server.close()
 
 
-Story = Callable[[jobs_pb2.ShowJobReply, Callable[[], Awaitable[str]], Any], Awaitable[None]]
+Story = Callable[[Any, Callable[[], Awaitable[str]], Any], Awaitable[None]]
 
 
 def told(story: Story, capsys: pytest.CaptureFixture[str]) -> None:
@@ -36,9 +36,9 @@ def told(story: Story, capsys: pytest.CaptureFixture[str]) -> None:
     port, and the client, whose `fault` is raised instead of an answer."""
 
     async def tell() -> None:
-        shown = jobs_pb2.ShowJobReply(job=jobs_pb2.JobRow(name="web"))
+        shown = details(a_job())
 
-        async def show(_name: str) -> jobs_pb2.ShowJobReply:
+        def show(_name: str) -> Any:
             if client.fault is not None:
                 raise client.fault
             return shown
@@ -75,17 +75,17 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_connections_follow_the_service(capsys: pytest.CaptureFixture[str]) -> None:
-    async def story(shown: jobs_pb2.ShowJobReply, ask: Any, client: Any) -> None:
+    async def story(shown: Any, ask: Any, client: Any) -> None:
         async with instance("first") as address:
-            shown.addresses[:] = [address]
+            shown["addresses"] = [address]
             assert await ask() == "first hello"
-            client.fault = NoLeader({})
+            client.fault = NoLeader("no master leads")
             assert await ask() == "first hello"
             client.fault = None
         async with instance("second") as address:
             asking = asyncio.create_task(ask())
             await asyncio.sleep(0)
-            shown.addresses[:] = [address]
+            shown["addresses"] = [address]
             assert await asking == "second hello"
 
     told(story, capsys)
@@ -96,7 +96,7 @@ def test_a_service_without_an_instance_is_named(
 ) -> None:
     monkeypatch.setattr(subject, "INSTANCE_WAIT_MAX_S", 0)
 
-    async def story(_shown: jobs_pb2.ShowJobReply, ask: Any, _client: Any) -> None:
+    async def story(_shown: Any, ask: Any, _client: Any) -> None:
         assert await ask() == ""
         assert capsys.readouterr().err == "trimast: no instance of web is reachable\n"
 
@@ -104,9 +104,9 @@ def test_a_service_without_an_instance_is_named(
 
 
 def test_a_service_without_ports_cannot_be_reached() -> None:
-    async def show(_name: str) -> jobs_pb2.ShowJobReply:
-        running = jobs_pb2.InstanceRow(state="running")
-        return jobs_pb2.ShowJobReply(job=jobs_pb2.JobRow(name="worker"), instances=[running])
+    def show(_name: str) -> Any:
+        running = an_instance(state="running")
+        return details(a_job("worker"), instances=[running])
 
     client: Any = SimpleNamespace(show=show)
     with pytest.raises(Failed, match="worker has no port: submit it with --ports 1"):
@@ -114,8 +114,8 @@ def test_a_service_without_ports_cannot_be_reached() -> None:
 
 
 def test_a_job_that_has_ended_cannot_be_reached() -> None:
-    async def show(_name: str) -> jobs_pb2.ShowJobReply:
-        return jobs_pb2.ShowJobReply(job=jobs_pb2.JobRow(name="web", ended_at_ms=1))
+    def show(_name: str) -> Any:
+        return details(a_job(state="done"))
 
     client: Any = SimpleNamespace(show=show)
     with pytest.raises(Failed, match="web has finished"):

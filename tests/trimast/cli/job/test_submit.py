@@ -5,15 +5,14 @@ from pathlib import Path
 from typing import Any
 
 import click
-import grpc
 import pytest
 from click.testing import CliRunner
 
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
-from tests.trimast.jobs.test_client import leader
 from trimast.cli.__main__ import cli
 from trimast.cli.job.submit import _from_file, _read_lines, add_job_options, build_job_fields
+from trimast.net.http_server import json_error
 
 
 def fields_of(*arguments: str) -> dict[str, Any]:
@@ -144,8 +143,9 @@ def test_an_option_changes_only_its_own_name_in_a_table_of_the_file(
 def test_a_job_that_can_never_start_is_submitted_with_a_warning() -> None:
     async def story() -> None:
         master = FakeMaster()
-        master.jobs = jobs = leader()
-        jobs.warnings = ["no agent can ever run it", "1 agent is too small: a1"]
+        warnings = ["no agent can ever run it", "1 agent is too small: a1"]
+        submitted = {"name": "big", "is_changed": True, "warnings": warnings}
+        master.api.responses["POST /v1/jobs"] = submitted
         async with master:
             to = ("--master", master.address)
             result = await trimast("submit", "--name", "big", *to, "--", "true")
@@ -168,7 +168,7 @@ def test_an_empty_option_is_refused(flag: str) -> None:
 def test_a_job_that_the_master_finds_invalid_is_a_usage_error(verb: str) -> None:
     async def story() -> None:
         master = FakeMaster()
-        master.jobs = leader((grpc.StatusCode.INVALID_ARGUMENT, "retries: must be an integer"))
+        master.api.responses["POST /v1/jobs"] = json_error(400, "retries: must be an integer")
         async with master:
             result = await trimast(verb, "--retries", "x", "--master", master.address, "--", "true")
         assert (result.code, result.err) == (2, "trimast: retries: must be an integer\n")

@@ -1,49 +1,39 @@
 """Tasks are found without asking for all tasks, jobs and sandboxes."""
 
 import asyncio
-from typing import Any
 
 import pytest
 
 from master.views.rows import AgentRow, TaskRow
-from protos.trimast.v1 import jobs_pb2, jobs_pb2_grpc
 from tests.trimast.framework.fake_master import FakeMaster, a_row, run
+from tests.trimast.jobs.fake_jobs import a_job, an_instance, details
 from trimast.cli.connection import Masters
 from trimast.cli.task.lookup import NotStarted, has_ended, locate_task, wait_for_start
 
-NEW = jobs_pb2.InstanceRow(number=3, state="waiting")
-RUNNING = jobs_pb2.InstanceRow(number=3, state="running", task_id="job.3.0", agent_http="a:1")
-
-
-class Jobs(jobs_pb2_grpc.JobsServicer):
-    """
-    Attributes:
-        rows: of instance 3, one for each answer.
-    """
-
-    def __init__(self, *rows: jobs_pb2.InstanceRow) -> None:
-        self.rows = [*rows]
-
-    async def Show(self, request: jobs_pb2.ShowJobRequest, _: Any) -> jobs_pb2.ShowJobReply:  # noqa: N802
-        assert (request.name, request.number) == ("job", 3)
-        return jobs_pb2.ShowJobReply(
-            job=jobs_pb2.JobRow(name="job", index=1), instances=[self.rows.pop(0)]
-        )
+NEW = an_instance(number=3, state="waiting")
+RUNNING = an_instance(number=3, state="running", task_id="job.3.0", agent_http="a:1")
 
 
 def test_a_waiting_instance_costs_one_question_at_a_time() -> None:
     async def story() -> None:
         master = FakeMaster()
-        master.jobs = jobs = Jobs(NEW, NEW, NEW, RUNNING, RUNNING)  # type: ignore[abstract]
+        rows = [NEW, NEW, NEW, RUNNING, RUNNING]
+        master.api.responses["GET /v1/jobs/job"] = lambda _: details(
+            a_job("job"), instances=[rows.pop(0)]
+        )
         async with master:
             masters = Masters((master.address,), timeout_s=10)
             with pytest.raises(NotStarted, match=r"job\.3 has not started") as waiting:
                 await asyncio.to_thread(locate_task, masters, "job.3", "")
             await asyncio.to_thread(wait_for_start, masters, waiting.value)
             row, agent = await asyncio.to_thread(locate_task, masters, "job.3", "")
-        assert (row["id"], agent.address, jobs.rows) == ("job.3.0", "a:1", [])
+        assert (row["id"], agent.address, rows) == ("job.3.0", "a:1", [])
         # Once before and once after the wait; never all tasks, and no agents.
-        assert [each.query.get("task_id") for each in master.api.received] == ["job.3", "job.3"]
+        assert [
+            each.query.get("task_id")
+            for each in master.api.received
+            if "instance" not in each.query
+        ] == ["job.3", "job.3"]
 
     run(story())
 

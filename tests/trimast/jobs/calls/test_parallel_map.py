@@ -7,19 +7,20 @@ from typing import Any
 
 import pytest
 
-from protos.trimast.v1 import jobs_pb2
+from tests.trimast.jobs.fake_jobs import a_job, details
 from tests.trimast.jobs.test_outputs import an_agent
-from trimast.jobs.background_loop import Connection
+from trimast.jobs.api import JobApi
 from trimast.jobs.calls import parallel_map
 from trimast.jobs.calls.parallel_map import Receiver
-from trimast.jobs.errors import ClusterUnreachable, JobFailed
+from trimast.jobs.errors import JobFailed
+from trimast.net.errors import ClusterError, NoLeader
 from trimast.net.http_peer import HttpPeer
 
-ENDED = jobs_pb2.ShowJobReply(job=jobs_pb2.JobRow(name="job", ended_at_ms=1))
-RUNNING = jobs_pb2.ShowJobReply(job=jobs_pb2.JobRow(name="job"))
+ENDED = details(a_job("job", "done"))
+RUNNING = details(a_job("job"))
 
 
-class Cluster(Connection):
+class Cluster(JobApi):
     """
     Args:
         answers: one for each request; an exception is raised.
@@ -28,11 +29,13 @@ class Cluster(Connection):
     def __init__(self, *answers: Any) -> None:
         self._answers: Iterator[Any] = iter(answers)
 
-    def call(self, request: Any) -> Any:
+    def _respond(self, *_: Any, **__: Any) -> Any:
         answer = next(self._answers)
         if isinstance(answer, Exception):
             raise answer
         return answer
+
+    show = agents = agents_of = _respond
 
 
 def outcomes(*results: Any) -> str:
@@ -46,7 +49,7 @@ def results(receiver: Receiver) -> list[Any]:
 
 def test_a_lost_connection_costs_nothing(tmp_path: Path) -> None:
     files = {"results.0": outcomes(1, 2), "results.2.last": outcomes(3)}
-    lost = ClusterUnreachable("no master leads")
+    lost = NoLeader("no master leads")
     with an_agent(tmp_path, {(0, 0): files}) as agent:
         nowhere = HttpPeer("127.0.0.1:1")
         cluster = Cluster(lost, RUNNING, lost, RUNNING, [nowhere], RUNNING, [agent])
@@ -67,7 +70,7 @@ def test_results_on_agents_that_are_away_are_awaited(
         cluster = Cluster(ENDED, [], [agent], ENDED, [agent], [])
         assert results(Receiver(cluster, "job", 1)) == [1]
         monkeypatch.setattr(parallel_map, "UNREACHABLE_TIMEOUT_S", 0)
-        with pytest.raises(ClusterUnreachable, match="cannot be read"):
+        with pytest.raises(ClusterError, match="cannot be read"):
             results(Receiver(Cluster(ENDED, [], [agent]), "job", 1))
     with pytest.raises(JobFailed, match="its results are gone"):
         results(Receiver(Cluster(ENDED, [], [], ENDED, []), "job", 1))

@@ -1,0 +1,22 @@
+"""The documents of the job routes, for fake masters."""
+
+from typing import Any
+
+from master.views.job_rows import InstanceRow, JobRow
+
+
+def a_job(name: str = "web", state: str = "running", **fields: Any) -> dict[str, Any]:
+    row: dict[str, Any] = {
+        key: 0 if kind in (int, bool) else "" for key, kind in JobRow.__annotations__.items()
+    }
+    ended_at_ms = None if state in ("waiting", "running") else 1
+    return row | {"name": name, "state": state, "count": 1, "ended_at_ms": ended_at_ms} | fields
+
+
+def an_instance(**fields: Any) -> dict[str, Any]:
+    return dict.fromkeys(InstanceRow.__annotations__, "") | {"number": 0} | fields
+
+
+def details(job: dict[str, Any], **fields: Any) -> dict[str, Any]:
+    lists: dict[str, Any] = {key: [] for key in ("instances", "failures", "successes", "addresses")}
+    return {"job": job, "request_id": "", **lists, **fields}

@@ -1,0 +1,116 @@
+"""Requests about jobs meet refusals, and leaders that fail before they respond."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from tests.trimast.framework.fake_master import FakeMaster
+from tests.trimast.jobs.fake_jobs import a_job, details
+from tests.trimast.net.fake_api import Received
+from tests.trimast.net.test_api_client import told
+from trimast import jobs
+from trimast.jobs import connections
+from trimast.jobs.api import JobApi
+from trimast.net.api_client import ApiClient
+from trimast.net.http_server import json_error
+
+WEB = {"name": "web", "command": "web"}
+CHANGED = {"name": "web", "is_changed": True, "warnings": []}
+
+
+def writes(leader: FakeMaster) -> list[Received]:
+    return [each for each in leader.api.received if each.route.startswith("POST")]
+
+
+@told
+def test_a_submission_that_took_effect_is_not_repeated(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.responses_to_lose = 1
+    leader.api.responses["GET /v1/jobs/web"] = lambda _: details(a_job(), **writes(leader)[0].query)
+    assert JobApi(api).submit(WEB) == CHANGED
+    assert len(writes(leader)) == 1
+
+
+@told
+def test_an_older_job_is_not_taken_for_the_submission(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.responses_to_lose = 1
+    leader.api.responses |= {"GET /v1/jobs/web": details(a_job()), "POST /v1/jobs": CHANGED}
+    JobApi(api).submit(WEB)
+    first, second = writes(leader)
+    assert first == second
+
+
+@told
+def test_a_submission_is_not_sent_to_a_third_leader(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.responses_to_lose = 2
+    with pytest.raises(jobs.NoLeader, match="nothing was done"):
+        JobApi(api).submit(WEB)
+    assert len(writes(leader)) == 2
+
+
+@told
+def test_last_is_resolved_and_cancelled_once(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.responses_to_lose = 1
+    shown = details(a_job(state="cancelled"))
+    leader.api.responses |= {"GET /v1/jobs/last": shown, "GET /v1/jobs/web": shown}
+    JobApi(api).cancel("last")
+    assert [each.route for each in writes(leader)] == ["POST /v1/jobs/web/cancel"]
+
+
+@told
+def test_each_refusal_has_its_own_exception(api: ApiClient, leader: FakeMaster) -> None:
+    kinds = {400: ValueError, 403: jobs.Denied, 404: jobs.NotFound, 409: jobs.Conflict}
+    for status, kind in kinds.items():
+        leader.api.responses["POST /v1/jobs"] = json_error(status, "no")
+        with pytest.raises(kind, match=r"^no$"):
+            jobs.submit("true", masters=leader.address)
+    leader.api.responses["POST /v1/jobs"] = CHANGED | {"warnings": ["too", "big"]}
+    with pytest.warns(jobs.NeverStarts, match="web: too; big"):
+        jobs.submit("true", masters=leader.address)
+    connections.disconnect()
+
+
+@told
+def test_several_jobs_are_awaited_in_one_request(api: ApiClient, leader: FakeMaster) -> None:
+    rows = {"a": a_job("a"), "b": a_job("b", "done", ended_at_ms=9), "c": a_job("c", "failed")}
+    leader.api.responses["GET /v1/jobs/c"] = details(rows["c"])
+    leader.api.responses["POST /v1/job-states"] = lambda request: {
+        "jobs": [rows.get(name) for name in request.body["names"]]
+    }
+    a, b, c = (jobs.Job(name, (leader.address,)) for name in "abc")
+    assert jobs.states([a, "b", c]) == {"a": "running", "b": "done", "c": "failed"}
+    assert jobs.wait_any([a, b, c]) == c
+    assert len(leader.api.received) == 2
+    with pytest.raises(jobs.NotFound, match="there is no job d"):
+        jobs.states([a, "d"])
+    with pytest.raises(TimeoutError, match="a did not finish within 0 s"):
+        jobs.wait_all([a, b], timeout=0)
+    with pytest.raises(jobs.JobFailed, match="c failed"):
+        jobs.wait_all([b, c])
+    connections.disconnect()
+
+
+def test_requests_work_while_an_event_loop_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "TIMEOUT_S", 0.1)
+
+    async def cell() -> None:
+        with pytest.raises(jobs.NoLeader, match="no master leads"):
+            jobs.Job("sweep", ("127.0.0.1:2",)).cancel()
+
+    asyncio.run(cell())
+
+
+@pytest.mark.parametrize(
+    ("command", "fields", "fault"),
+    [
+        (["cat", "caf\udce9"], {}, r"command: 'caf\\xe9' is not valid UTF-8"),
+        ("true", {"env": {"A": "\udce9"}}, r"env.A: '\\xe9'"),
+        ([], {}, "command: must be"),
+        (" ", {}, "command: must be"),
+    ],
+)
+def test_python_gets_a_value_error_before_anything_is_sent(
+    command: "str | list[str]", fields: dict[str, Any], fault: str
+) -> None:
+    with pytest.raises(ValueError, match=fault):
+        jobs.submit(command, masters="127.0.0.1:1", **fields)

@@ -1,0 +1,122 @@
+"""The client follows the leader, and repeats a request only as often as is safe."""
+
+import asyncio
+import os
+import socket
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from tests.trimast.framework.fake_master import FakeMaster, run
+from trimast.auth import renewal
+from trimast.auth.identity_directory import MASTERS_FILE, MASTERS_HEADER, write_masters
+from trimast.net import api_client
+from trimast.net.api_client import ApiClient
+from trimast.net.errors import ClusterError, Denied, ErrorCode, NotFound, OutcomeUnknown
+from trimast.net.http_server import json_error
+
+Story = Callable[[ApiClient, FakeMaster], object]
+
+
+def told(story: Story) -> Callable[[], None]:
+    """Turn a story into a test with a frozen master, a follower and the leader, in this order."""
+
+    async def main() -> None:
+        # The kernel accepts the connections of the frozen master, but it never responds.
+        with socket.create_server(("127.0.0.1", 0)) as frozen:
+            async with FakeMaster("m2", leads=False) as follower, FakeMaster() as leader:
+                follower.peers, leader.peers = [leader], [follower]
+                http = [f"127.0.0.1:{frozen.getsockname()[1]}", follower.http, leader.http]
+                with ApiClient([follower.address], 10, http=http) as api:
+                    await asyncio.to_thread(story, api, leader)
+
+    return lambda: run(main())
+
+
+@told
+def test_one_connection_serves_all_requests(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.responses["GET /v1/things"] = [1, 2]
+    assert list(api.list("/v1/things")) == [1, 2]
+    [link] = api._idle
+    with pytest.raises(NotFound):
+        api.get("/v1/other")
+    assert api._idle == [link]
+
+
+@told
+def test_threads_get_their_own_responses(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.responses["GET /v1/echo"] = lambda request: request.query
+    with ThreadPoolExecutor(4) as pool:
+        echoed = list(pool.map(lambda n: int(api.get("/v1/echo", n=n)["n"]), range(40)))
+    assert echoed == list(range(40))
+
+
+@told
+def test_a_forked_process_opens_its_own_connection(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.responses["GET /v1/thing"] = {}
+    api.get("/v1/thing")
+    [inherited] = api._idle
+    api._pid = os.getppid()
+    api.get("/v1/thing")
+    assert inherited not in api._idle
+
+
+@told
+def test_a_write_without_a_response_is_repeated_once(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.responses["POST /v1/things"] = {"ok": True}
+    leader.api.responses_to_lose = 1
+    assert api.write("POST", "/v1/things") == {"ok": True}
+    leader.api.responses_to_lose = 3
+    with pytest.raises(OutcomeUnknown, match="m1 failed during this request"):
+        api.write("POST", "/v1/things")
+    assert len(leader.api.received) == 4
+
+
+@told
+def test_a_refused_write_is_not_repeated(api: ApiClient, leader: FakeMaster) -> None:
+    for status, kind in ((403, Denied), (500, ClusterError), (503, ClusterError)):
+        leader.api.responses["POST /v1/things"] = json_error(status, "no")
+        with pytest.raises(kind, match=r"^no$") as refused:
+            api.write("POST", "/v1/things")
+        assert refused.value.code is ErrorCode.for_status(status)
+    assert len(leader.api.received) == 3
+
+
+@told
+def test_a_frozen_leader_is_left_for_its_successor(api: ApiClient, leader: FakeMaster) -> None:
+    [successor] = leader.peers
+    leader.api.responses["POST /v1/things"] = {"by": "m1"}
+    successor.api.responses["POST /v1/things"] = {"by": "m2"}
+    assert api.write("POST", "/v1/things") == {"by": "m1"}
+    leader.api.is_frozen, leader.leads, successor.leads = True, False, True
+    assert api.write("POST", "/v1/things") == {"by": "m2"}
+
+
+def test_frequent_requests_do_not_postpone_the_renewal_of_a_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    renewed: list[object] = []
+
+    async def renew_now(own: object) -> None:
+        renewed.append(own)
+
+    def respond() -> float:
+        headers = {MASTERS_HEADER: '{"m1": {"grpc": "a:1", "http": "a:2"}}'}
+        ApiClient([], 1, tmp_path)._learn(headers)
+        return (tmp_path / MASTERS_FILE).stat().st_mtime
+
+    due: Any = SimpleNamespace(is_renewal_due=lambda: True)
+    monkeypatch.setattr(renewal, "renew_now", renew_now)
+    monkeypatch.setattr(api_client, "load_identity", lambda _directory: due)
+    write_masters(tmp_path, {"m1": {"grpc": "a:1", "http": "a:2"}})
+    earlier_s = (tmp_path / MASTERS_FILE).stat().st_mtime - 60
+    os.utime(tmp_path / MASTERS_FILE, (earlier_s, earlier_s))
+    assert respond() < earlier_s + 1
+    assert not renewed
+    os.utime(tmp_path / MASTERS_FILE, (0, 0))
+    assert respond() > earlier_s
+    assert renewed == [due]

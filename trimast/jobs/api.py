@@ -1,0 +1,203 @@
+"""The job routes of the HTTP API, for the command line and for `trimast.jobs`."""
+
+import os
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from trimast.jobs.description import check_description
+from trimast.jobs.environment import resolve_client_fields
+from trimast.model.identity import IdentityKind
+from trimast.model.jobs.names import LAST
+from trimast.net.api_client import (
+    ELECTION_MAX_S,
+    PAGE_ITEMS,
+    WAIT_MS,
+    ApiClient,
+    Document,
+    quote_name,
+)
+from trimast.net.errors import NoLeader, NotFound
+from trimast.net.http_peer import HttpPeer
+
+
+class JobApi:
+    """Requests about jobs. The results are the documents of the API, and all methods block.
+
+    Args:
+        is_local: Run jobs in the current directory; see `inherit_environment`.
+    """
+
+    def __init__(self, api: ApiClient, *, is_local: bool = False) -> None:
+        self.api: Final = api
+        self._is_local = is_local
+
+    def submit(self, fields: Mapping[str, Any]) -> Document:
+        """Upload the job's files, submit it exactly once, and return the `Submission`.
+
+        Raises:
+            BadDescription: The job is invalid. Nothing was sent.
+        """
+        check_description(fields)
+        body = dict(resolve_client_fields(fields, is_local=self._is_local))
+        if files := fields.get("files"):
+            from trimast.jobs.bundle import bundle
+
+            uri = self.api.upload(bundle([files] if isinstance(files, str) else files))
+            packed = {"value": uri, "output_file": "files.tar.gz", "cache": True}
+            body["uris"] = [*(fields.get("uris") or ()), packed]
+        name, request_id = fields.get("name", ""), os.urandom(12).hex()
+
+        def find_outcome() -> Document:
+            shown = self._find(name)
+            is_this = shown is not None and shown["request_id"] == request_id
+            return is_this and {"name": name, "is_changed": True, "warnings": []}
+
+        return self.api.write(
+            "POST", "/v1/jobs", body, find_outcome=find_outcome, request_id=request_id
+        )
+
+    def show(self, name: str, number: int | None = None) -> Document:
+        """Return the `JobDetails`, with only one instance if its number is given."""
+        return self.api.get(_path(name), instance=number)
+
+    def instance(self, name: str, number: int) -> Document:
+        return self.api.get(_path(name, number))
+
+    def explain(self, name: str) -> list[str]:
+        return list(self.api.get(f"{_path(name)}/explanation")["lines"])
+
+    def control(
+        self, name: str, action: str, reason: str = "", *, number: int | None = None
+    ) -> Document:
+        """Apply an action such as "cancel" to a job or an instance; see `JobActionResult`."""
+        name = self._resolve(name)
+
+        def find_outcome() -> Document:
+            if number is not None or action not in ("cancel", "forget"):
+                return None
+            shown = self._find(name)
+            is_over = shown is None or (action == "cancel" and has_finished(shown["job"]))
+            return is_over and {"name": name, "is_changed": True}
+
+        body = {"reason": reason} if number is None else None
+        path = f"{_path(name, number)}/{action}"
+        return self.api.write("POST", path, body, find_outcome=find_outcome)
+
+    def cancel(self, name: str, reason: str = "") -> None:
+        self.control(name, "cancel", reason)
+
+    def states(
+        self, names: Sequence[str], until: str = "all", wait_s: float = 0.0
+    ) -> list[Document]:
+        """Return the row of each job, after waiting until "any" or "all" have finished."""
+        rows: list[Document] = []
+        for begin in range(0, len(names), PAGE_ITEMS):
+            body = {"names": names[begin : begin + PAGE_ITEMS], "until": until}
+            wait_ms = 0 if begin else round(wait_s * 1000)
+            rows += self.api.query("/v1/job-states", body, wait_ms=wait_ms)["jobs"]
+        if unknown := [name for name, row in zip(names, rows, strict=True) if row is None]:
+            others = f", nor {len(unknown) - 1} of the others" if unknown[1:] else ""
+            raise NotFound(f"there is no job {unknown[0]}{others}; see: trimast jobs --completed")
+        return rows
+
+    def wait(
+        self, names: Sequence[str], until: str = "all", timeout_s: float | None = None
+    ) -> list[Document]:
+        """Return the rows of the jobs once "any" or "all" have finished, or raise TimeoutError."""
+        deadline_s = time.monotonic() + (float("inf") if timeout_s is None else timeout_s)
+        rows: dict[int, Document] = {}
+        pending = dict(enumerate(map(self._resolve, names)))
+        while pending:
+            left_s = max(0.0, deadline_s - time.monotonic())
+            client = JobApi(self.api.limited_to(left_s + ELECTION_MAX_S))
+            try:
+                found = client.states([*pending.values()], until, min(left_s, WAIT_MS / 1000))
+            except NoLeader as error:
+                if time.monotonic() < deadline_s:
+                    raise
+                raise TimeoutError(f"no leader responded within {timeout_s:g} s") from error
+            rows |= zip(pending, found, strict=True)
+            pending = {at: name for at, name in pending.items() if not has_finished(rows[at])}
+            if until == "any" and len(pending) < len(names):
+                break
+            if pending and time.monotonic() >= deadline_s:
+                more = f" and {len(pending) - 1} more" if len(pending) > 1 else ""
+                first = next(iter(pending.values()))
+                raise TimeoutError(f"{first}{more} did not finish within {timeout_s:g} s")
+        return list(rows.values())
+
+    def follow(self, name: str, number: int | None, interval_s: float) -> Iterator[Document]:
+        """Yield the result of `show` at least once per interval, until no instance is left.
+
+        A single instance is reported as soon as it changes. An array changes too often for that.
+        """
+        name = self._resolve(name)
+        changes = self.api.watch(_path(name), instance=number, wait_ms=round(interval_s * 1000))
+        shown = next(changes)
+        while True:
+            yield shown
+            if is_over(shown, number):
+                return
+            if number is None and shown["job"]["count"] > 1:
+                self.states([name], wait_s=interval_s)
+                shown = self.show(name)
+            else:
+                shown = next(changes)
+
+    def agents(self, *, unreachable: bool = False) -> list[HttpPeer]:
+        """Return the reachable agents, or with `unreachable` only the unreachable ones."""
+        return [
+            self.api.peer(row["http"], IdentityKind.AGENT)
+            for row in self.api.list("/v1/agents")
+            if row["http"] and (row["state"] == "unreachable") is unreachable
+        ]
+
+    def agents_of(self, shown: Document) -> list[HttpPeer]:
+        """Return the agents, often just one, that may have the latest files of an instance.
+
+        Args:
+            shown: The result of `show` for that instance.
+        """
+        newest = newest_task(shown)
+        if newest is None:
+            return self.agents()
+        return [self.api.peer(newest["agent_http"], IdentityKind.AGENT)]
+
+    def cpus(self) -> float:
+        """Return the total number of CPUs of all agents, including those in use."""
+        from trimast.model.resource_syntax import resources_from_text
+
+        totals = (resources_from_text(row["resources"]) for row in self.api.list("/v1/agents"))
+        return sum(total.amounts.scalar_milli("cpus") for total in totals) / 1000
+
+    def _resolve(self, name: str) -> str:
+        """Resolve `last`, which could mean another job by the time a request is repeated."""
+        return str(self.show(name)["job"]["name"]) if name == LAST else name
+
+    def _find(self, name: str) -> Document:
+        try:
+            return self.show(name)
+        except NotFound:
+            return None
+
+
+def has_finished(job: Document) -> bool:
+    return job["ended_at_ms"] is not None
+
+
+def is_over(shown: Document, number: int | None) -> bool:
+    """Return whether the shown job, or its instance with this number, has finished."""
+    return has_finished(shown["job"]) or not (number is None or shown["instances"])
+
+
+def newest_task(shown: Document) -> Document:
+    """Return the latest task of the shown instance, or None if its agent is not known."""
+    rows = shown["instances"] or [*shown["failures"], *shown["successes"]]
+    return rows[-1] if rows and rows[-1]["agent_http"] else None
+
+
+def _path(name: str, number: int | None = None) -> str:
+    if name in ("", ".", ".."):  # These would select another route.
+        raise NotFound(f"there is no job {name!r}; see: trimast jobs --completed")
+    return f"/v1/jobs/{quote_name(name)}" + ("" if number is None else f"/instances/{number}")

@@ -1,0 +1,72 @@
+"""Keeps one client per cluster for all threads of a program, so that connections are reused."""
+
+import atexit
+import os
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from trimast.auth.known_clusters import IDENTITY_VARIABLE, VARIABLE
+from trimast.jobs.api import JobApi
+from trimast.jobs.masters import (
+    CLUSTER_VARIABLE,
+    MASTERS_VARIABLE,
+    ClusterNotChosen,
+    FoundCluster,
+    choose_cluster,
+    parse_addresses,
+)
+from trimast.net.api_client import ApiClient
+from trimast.net.errors import ClusterError
+
+TIMEOUT_S: Final = 30.0
+CHOICE_TTL_S: Final = 1.0
+"""Choosing a cluster reads several files, which takes about as long as a request."""
+_VARIABLES: Final = (
+    *(MASTERS_VARIABLE, CLUSTER_VARIABLE, IDENTITY_VARIABLE, VARIABLE),
+    *("HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME"),
+)
+
+# There is no lock, since a forked process could inherit it locked. A race costs one connection.
+_chosen: Final[dict[tuple[object, ...], tuple[float, FoundCluster, JobApi]]] = {}
+
+
+def as_addresses(masters: str | Sequence[str]) -> tuple[str, ...]:
+    """Return the gRPC addresses of a list or a comma-separated string. Raises ValueError."""
+    text = masters if isinstance(masters, str) else ",".join(masters)
+    return parse_addresses(text, "masters") if text else ()
+
+
+def connect(masters: str | Sequence[str]) -> JobApi:
+    """Return the client of a cluster. It connects when it is first used.
+
+    Args:
+        masters: gRPC addresses, or none for the cluster that the CLI would use.
+
+    Raises:
+        ClusterError: The choice of cluster is ambiguous or invalid.
+    """
+    addresses = as_addresses(masters)
+    key = (addresses, *map(os.environ.get, _VARIABLES))
+    chosen_s, known, client = _chosen.get(key) or (0.0, None, None)
+    if client is not None and time.monotonic() - chosen_s < CHOICE_TTL_S:
+        return client
+    try:
+        found = choose_cluster(addresses)
+    except ClusterNotChosen as error:
+        raise ClusterError(str(error)) from None
+    if client is None or found != known:
+        if client is not None:
+            client.api.close()
+        http = list(found.http.values())
+        api = ApiClient(found.masters, TIMEOUT_S, found.identity, http, local_http=found.local_http)
+        client = JobApi(api, is_local=found.is_local)
+    _chosen[key] = time.monotonic(), found, client
+    return client
+
+
+@atexit.register
+def disconnect() -> None:
+    """Close all idle connections."""
+    for _, _, client in list(_chosen.values()):
+        client.api.close()

@@ -1,0 +1,78 @@
+"""Functions for many jobs at once, each of which needs a single request."""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from trimast.jobs.api import JobApi, has_finished
+from trimast.jobs.connections import as_addresses, connect
+from trimast.jobs.job import Job
+
+
+def states(jobs: Iterable[Job | str]) -> dict[str, str]:
+    """Return the state of each job by its name: waiting, running, done, failed or cancelled.
+
+    Raises:
+        NotFound: One of the jobs is unknown.
+    """
+    client, names, _ = _resolve(jobs)
+    rows = client.states(names)
+    return {name: row["state"] for name, row in zip(names, rows, strict=True)}
+
+
+def wait_any(jobs: Iterable[Job | str], timeout: float | None = None) -> Job:
+    """Block until one of the jobs has finished, successfully or not, and return it.
+
+    If several have finished, this is the one that finished first.
+
+    Raises:
+        TimeoutError: None has finished after `timeout` seconds.
+    """
+    client, names, found = _resolve(jobs)
+    if not names:
+        raise ValueError("jobs: is empty, so none can finish")
+    rows = enumerate(client.wait(names, "any", timeout))
+    return found[min((row["ended_at_ms"], at) for at, row in rows if has_finished(row))[1]]
+
+
+def wait_all(jobs: Iterable[Job | str], timeout: float | None = None) -> None:
+    """Block until all jobs have finished.
+
+    Raises:
+        JobFailed: All have finished, but not all successfully. It describes the first of those.
+        TimeoutError: Some have not finished after `timeout` seconds.
+    """
+    client, names, found = _resolve(jobs)
+    for job, row in zip(found, client.wait(names, "all", timeout), strict=True):
+        if row["state"] != "done":
+            job.wait()
+
+
+def list_jobs(
+    *,
+    name: str = "",
+    labels: Mapping[str, str] | None = None,
+    state: str | None = None,
+    owner: str = "",
+    completed: bool = False,
+    masters: str | Sequence[str] = "",
+) -> list[Job]:
+    """Return the jobs that pass all filters, oldest first.
+
+    Args:
+        name: A name, in which `*` stands for any text.
+        completed: Include finished jobs. The `state` of a finished job implies this.
+    """
+    label = [f"{key}={value}" for key, value in (labels or {}).items()]
+    query = {"name": name, "label": label, "state": state, "owner": owner, "completed": completed}
+    addresses = as_addresses(masters)
+    return [Job(row["name"], addresses) for row in connect(masters).api.list("/v1/jobs", **query)]
+
+
+def _resolve(jobs: Iterable[Job | str]) -> tuple[JobApi, list[str], list[Job]]:
+    """Return the client, names and handles of jobs. A name refers to the others' cluster."""
+    given = [jobs] if isinstance(jobs, Job | str) else list(jobs)
+    clusters = {each.masters for each in given if isinstance(each, Job)}
+    if len(clusters) > 1:
+        raise ValueError("jobs: must all have the same `masters`")
+    masters = next(iter(clusters), ())
+    found = [each if isinstance(each, Job) else Job(each, masters) for each in given]
+    return connect(masters), [job.name for job in found], found
