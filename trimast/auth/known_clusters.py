@@ -149,10 +149,10 @@ def _is_superseded(login: KnownCluster, master: KnownCluster) -> bool:
     Such a login was not used during a rotation of the authority, and no master accepts it.
     """
     known, current = (
-        {addresses["grpc"] for addresses in masters_in(each.directory).values()}
+        {addresses.get("grpc") for addresses in masters_in(each.directory).values()}
         for each in (login, master)
     )
-    return login.name == master.name and known <= current
+    return login.name == master.name and bool(known) and known <= current
 
 
 def identity_for(address: str) -> "OwnIdentity | None":
