@@ -232,3 +232,21 @@ def test_a_program_outlives_the_leader_of_its_connection(
     with pytest.raises(Conflict, match="trimast job forget once"):
         submit(f"echo ran >> {ledger}", name="once", masters=masters)
     assert ledger.read_text() == "ran\n"
+
+
+def test_logs_follow_a_job_from_waiting_through_a_retry(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    masters, gate, tried = shared_cluster.master_addresses, tmp_path / "gate", tmp_path / "tried"
+    first = submit(f"until test -e {gate}; do sleep 0.05; done", masters=masters)
+    script = f"test -e {tried} && echo second || {{ echo first; touch {tried}; exit 1; }}"
+    job = submit(script, after=[first.name], retries=1, masters=masters)
+    command = [sys.executable, "-m", "trimast.cli", "logs", "-f", job.name, "--master", masters[0]]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as follower:
+        assert follower.stderr is not None
+        said = follower.stderr.readline()
+        gate.touch()
+        assert "is waiting" in said
+        assert follower.communicate(timeout=60)[0] == "first\nsecond\n"
+    assert follower.returncode == 0
