@@ -1,8 +1,8 @@
 """Keeps one client per cluster for all threads of a program, so that connections are reused."""
 
-import atexit
 import os
 import time
+import weakref
 from collections.abc import Sequence
 from typing import Final
 
@@ -56,17 +56,9 @@ def connect(masters: str | Sequence[str]) -> JobApi:
     except ClusterNotChosen as error:
         raise ClusterError(str(error)) from None
     if client is None or found != known:
-        if client is not None:
-            client.api.close()
         http = list(found.http.values())
         api = ApiClient(found.masters, TIMEOUT_S, found.identity, http, local_http=found.local_http)
         client = JobApi(api, is_local=found.is_local)
+        weakref.finalize(client, api.close)  # At exit, or once it is replaced and unused.
     _chosen[key] = time.monotonic(), found, client
     return client
-
-
-@atexit.register
-def disconnect() -> None:
-    """Close all idle connections."""
-    for _, _, client in list(_chosen.values()):
-        client.api.close()

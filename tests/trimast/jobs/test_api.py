@@ -67,7 +67,7 @@ def test_each_refusal_has_its_own_exception(api: ApiClient, leader: FakeMaster) 
     leader.api.responses["POST /v1/jobs"] = CHANGED | {"warnings": ["too", "big"]}
     with pytest.warns(jobs.NeverStarts, match="web: too; big"):
         jobs.submit("true", masters=leader.address)
-    connections.disconnect()
+    connections._chosen.clear()
 
 
 @told
@@ -87,7 +87,7 @@ def test_several_jobs_are_awaited_in_one_request(api: ApiClient, leader: FakeMas
         jobs.wait_all([a, b], timeout=0)
     with pytest.raises(jobs.JobFailed, match="c failed"):
         jobs.wait_all([b, c])
-    connections.disconnect()
+    connections._chosen.clear()
 
 
 def test_requests_work_while_an_event_loop_runs(monkeypatch: pytest.MonkeyPatch) -> None:
