@@ -103,11 +103,13 @@ class Bundle:
                 continue
             peer = masters.master_at(row.http)
             sources += [(f"masters/{row.id}/{n}", peer, p) for n, p in _MASTER_FILES.items()]
-            if row.id == diagnosis.leader:
-                sources.append(("jobs.json", peer, "/jobs?completed=1"))
+        if diagnosis.quorum:
+            jobs = self._attempt("jobs.json", _list, masters, "/v1/jobs", {"completed": True})
+            if jobs is not None:
+                self._add_json("jobs.json", jobs)
         if not diagnosis.quorum:
             self.errors.append("agents, jobs: no master leads")
-        elif (agents := self._attempt("agents.json", _list_agents, masters)) is not None:
+        elif (agents := self._attempt("agents.json", _list, masters, "/v1/agents", {})) is not None:
             self._add_json("agents.json", agents)
             # Agents that have lost their connection are the most interesting ones.
             order = {"disconnected": 0, "unreachable": 2}
@@ -155,6 +157,6 @@ class Bundle:
         self.files[name] = json.dumps(document, indent=2).encode()
 
 
-def _list_agents(masters: Masters) -> list[Any]:
+def _list(masters: Masters, path: str, query: dict[str, Any]) -> list[Any]:
     with masters.api() as api:
-        return list(api.list("/v1/agents"))
+        return list(api.list(path, **query))
