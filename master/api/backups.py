@@ -15,7 +15,7 @@ import grpc.aio
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from master.api.listings import StreamedReplies, write
+from master.api.streamed_replies import StreamedReplies, write
 from master.config import MasterConfig
 from master.leader.events import CommandRequested
 from master.recovery.archive import ArchiveWriter, format_incomplete

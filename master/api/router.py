@@ -217,6 +217,8 @@ class Router:
         self._leader_check = leader_check
         self._registry = registry
         self._requests = requests
+        # One listing runs at a time, which bounds both their memory and each loop iteration.
+        self._listing_turn = asyncio.Lock()
         self._changes = ChangeWatch(lambda: leader_check.replicated_log.status().applied_index)
 
     def mount(self, app: web.Application, owners: Iterable[object]) -> None:
@@ -264,9 +266,10 @@ class Router:
             return await declared.handler(owner, call, **arguments)
 
         async def evaluate() -> bytes:
+            if PageRequest in declared.options:
+                async with self._listing_turn:
+                    return await encode_page(await call_handler(), page)
             result = await call_handler()
-            if isinstance(result, Listing):
-                return await encode_page(result, page)
             return b"{}" if result is None else msgspec.json.encode(result)
 
         if declared.content_type:

@@ -97,27 +97,10 @@ FOR_MACHINES: Final = frozenset({_CONTENT + "Get"})
 """Methods for agents and masters. Requesting a file requires knowing its hash."""
 
 VERBS: Final[Mapping[str, Verb]] = {
-    **dict.fromkeys(
-        (
-            _CLUSTER + "ListAgents",
-            _CLUSTER + "ListFrameworks",
-            _CLUSTER + "ListTasks",
-            _CLUSTER + "ListOffers",
-            _CLUSTER + "ListUsage",
-            _CLUSTER + "ListMembers",
-            _CLUSTER + "ExplainFramework",
-        ),
-        Verb.VIEW,
-    ),
     _CONTENT + "Put": Verb.RUN,
     _FRAMEWORKS + "Subscribe": Verb.RUN,
     _FRAMEWORKS + "SubscribeBatched": Verb.RUN,
     _CLUSTER + "Teardown": Verb.CONTROL,
-    _CLUSTER + "KillTask": Verb.CONTROL,
-    _CLUSTER + "PauseTask": Verb.CONTROL,
-    _CLUSTER + "ConfirmQuorum": Verb.OPERATE,
-    _CLUSTER + "TransferLeadership": Verb.OPERATE,
-    _CLUSTER + "ChangeMembers": Verb.OPERATE,
     _CLUSTER + "Backup": Verb.ADMIN,
 }
 

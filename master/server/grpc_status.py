@@ -6,8 +6,6 @@ import grpc
 import grpc.aio
 from grpc import StatusCode
 
-from replication.membership import ChangeRefusalCause
-from replication.replicated_log import TransferOutcome
 from trimast.model.refusal import RefusalReason
 
 _STATUS: Final = {
@@ -34,22 +32,6 @@ _STATUS: Final = {
 """FAILED_PRECONDITION and UNAVAILABLE must not appear here, because clients retry such requests
 at the next leader (see `failure_of` in `trimast/net/failover.py`).
 """
-_CHANGE_STATUS: Final = {
-    ChangeRefusalCause.IMPOSSIBLE: StatusCode.INVALID_ARGUMENT,
-    ChangeRefusalCause.NO_QUORUM: StatusCode.ABORTED,
-    ChangeRefusalCause.NOT_LEADING: StatusCode.UNAVAILABLE,
-    ChangeRefusalCause.IN_PROGRESS: StatusCode.ABORTED,
-    ChangeRefusalCause.UNKNOWN: StatusCode.UNAVAILABLE,
-    ChangeRefusalCause.UNREADY: StatusCode.ABORTED,
-}
-_TRANSFER_STATUS: Final = {
-    TransferOutcome.TIMED_OUT: StatusCode.DEADLINE_EXCEEDED,
-    TransferOutcome.NOT_LEADING: StatusCode.UNAVAILABLE,
-    TransferOutcome.UNREACHABLE: StatusCode.ABORTED,
-    TransferOutcome.SHORT_OF_SPACE: StatusCode.ABORTED,
-    TransferOutcome.IN_PROGRESS: StatusCode.ABORTED,
-    TransferOutcome.UNKNOWN_REPLICA: StatusCode.NOT_FOUND,
-}
 _HTTP_STATUS: Final = {
     StatusCode.ABORTED: 409,
     StatusCode.ALREADY_EXISTS: 409,
@@ -62,14 +44,8 @@ _HTTP_STATUS: Final = {
 }
 
 
-def status_of(cause: RefusalReason | ChangeRefusalCause | TransferOutcome) -> StatusCode:
-    match cause:
-        case RefusalReason():
-            return _STATUS[cause]
-        case ChangeRefusalCause():
-            return _CHANGE_STATUS[cause]
-        case TransferOutcome():
-            return _TRANSFER_STATUS[cause]
+def status_of(reason: RefusalReason) -> StatusCode:
+    return _STATUS[reason]
 
 
 def http_status_of(reason: RefusalReason) -> int:

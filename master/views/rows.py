@@ -2,10 +2,8 @@
 
 from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass
-from itertools import chain
 from typing import Final, TypeVar
 
-from master.leader.allocator.ledger import OfferLedger
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Failure, JobRecord, Success
 from master.registry.records import (
@@ -180,37 +178,6 @@ def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
     return state_of
 
 
-def agent_rows(
-    registry: RegistryState,
-    short_of_space: frozenset[AgentId] = frozenset(),
-    connected: frozenset[AgentId] | None = None,
-    *,
-    agent_id: AgentId | None = None,
-) -> Iterator[AgentRow]:
-    """Return a lazy iterator over the agents that are registered at the time of the call.
-
-    Args:
-        short_of_space: The agents to show as SHORT_OF_SPACE.
-        connected: The connected agents. Other active agents are shown as DISCONNECTED. None on a
-            follower, which has no connected agents.
-        agent_id: The only agent to show.
-    """
-
-    def state_of(agent: AgentRecord) -> str:
-        if agent.state is AgentState.ACTIVE:
-            if connected is not None and agent.agent_id not in connected:
-                return DISCONNECTED
-            if agent.agent_id in short_of_space:
-                return SHORT_OF_SPACE
-        return agent_state(agent)
-
-    if agent_id is None:
-        agents = _consume([*registry.agents.values()])
-    else:
-        agents = filter(None, [registry.agents.get(agent_id)])
-    return (agent_row(registry, agent, state_of(agent)) for agent in agents)
-
-
 def framework_rows(
     registry: RegistryState, connected: Container[FrameworkId] | None = None, *, completed: bool
 ) -> Iterator[FrameworkRow]:
@@ -218,45 +185,6 @@ def framework_rows(
     kept = registry.completed_frameworks.values() if completed else ()
     frameworks = _consume([*kept, *registry.frameworks.values()])
     return (framework_row(registry, framework, connected) for framework in frameworks)
-
-
-def task_rows(
-    registry: RegistryState,
-    framework_id: FrameworkId | None,
-    *,
-    completed: bool,
-    task_id: TaskId | None = None,
-) -> Iterator[TaskRow | None]:
-    """Return a lazy iterator over the tasks that match `framework_id` and `task_id`.
-
-    A terminated task counts as completed once its framework acknowledges the terminal update. For
-    jobs, only the latest completed tasks are known.
-
-    The iterator yields None for each task that does not match, so that the caller can pause.
-    """
-    kept = registry.completed_tasks.values() if completed else ()
-    live = registry.tasks.values() if task_id is None else _tasks_with_id(registry, task_id)
-    tasks = _consume([*kept, *live])
-    rows = (
-        task_row(registry, task)
-        if framework_id in (None, task.framework_id) and task_id in (None, task.info.task_id)
-        else None
-        for task in tasks
-    )
-    if not completed or framework_id not in {None, JOBS}:
-        return rows
-    records = registry.jobs.records.items()
-    jobs = _consume(
-        [job for name, job in records if task_id is None or task_id.startswith(f"{name}.")]
-    )
-    finished = chain.from_iterable(map(finished_task_rows, jobs))
-    return chain((row if task_id in (None, row.id) else None for row in finished), rows)
-
-
-def _tasks_with_id(registry: RegistryState, task_id: TaskId) -> list[TaskRecord]:
-    """Look up tasks with this id by key, since the registry may hold a million others."""
-    keys = [(owner, task_id) for owner in registry.frameworks_with_tasks()]
-    return [registry.tasks[key] for key in keys if key in registry.tasks]
 
 
 def finished_task_rows(job: JobRecord) -> Iterator[TaskRow]:
@@ -291,10 +219,6 @@ def offer_row(offer: Offer) -> OfferRow:
     return OfferRow(
         offer.offer_id, "outstanding", offer.framework_id, offer.agent_id, str(offer.resources)
     )
-
-
-def offer_rows(ledger: OfferLedger) -> Iterator[OfferRow]:
-    return (offer_row(opened.offer) for opened in ledger.open_offers.values())
 
 
 def agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> AgentRow:

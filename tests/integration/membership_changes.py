@@ -6,19 +6,16 @@ import itertools
 import json
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from random import Random
 
-import grpc
-import grpc.aio
+import aiohttp
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.integration.registry_client import RegistryClient
 from tests.integration.test_disaster import trimast
 from trimast.local.cluster_file import ClusterFile, Master, save
 from trimast.local.lifecycle import cluster_in, free_ports, start_one
-from trimast.net.grpc_channel import open_channel
 
 GAP_MAX_S = 5.0
 """Longest time between two acknowledged writes, on a busy machine."""
@@ -100,20 +97,30 @@ def voters(directory: Path) -> list[str]:
     return [row["id"] for row in rows if row["votes"]]
 
 
-async def members_by(cluster: ClusterFile, master_id: str) -> cluster_pb2.ListMembersReply:
-    """The members and the role of this master according to itself, once it answers."""
+@dataclasses.dataclass(frozen=True)
+class OwnView:
+    """The members and the role of a master according to itself."""
+
+    configuration: int
+    votes: bool
+    disk_id: str
+    raft: list[str]
+
+
+async def members_by(cluster: ClusterFile, master_id: str) -> OwnView:
+    """Return the view of this master, once it responds."""
     master = cluster.member(master_id)
     assert isinstance(master, Master)
-    async with open_channel(master.grpc, None) as channel:
-        stub = cluster_pb2_grpc.ClusterStub(channel)
-        request = cluster_pb2.ListMembersRequest()
+    async with aiohttp.ClientSession(f"http://{master.http}") as session, asyncio.timeout(30):
         while True:
-            try:
-                return await stub.ListMembers(request, timeout=30, wait_for_ready=True)
-            except grpc.aio.AioRpcError as error:
-                # The connection of the old process is closed only now.
-                if error.code() is not grpc.StatusCode.UNAVAILABLE:
-                    raise
+            with suppress(aiohttp.ClientConnectionError):
+                votes = (await (await session.get("/health")).json())["votes"]
+                shown = await (await session.get("/v1/masters?stale=true")).json()
+                members = shown["members"]
+                disk_id = next((each["disk_id"] for each in members if each["id"] == master_id), "")
+                raft = [each["raft"] for each in members]
+                return OwnView(shown["configuration"], votes, disk_id, raft)
+            await asyncio.sleep(0.05)
 
 
 def only(cluster: ClusterFile, *master_ids: str) -> ClusterFile:

@@ -6,9 +6,9 @@ from random import Random
 import grpc.aio
 
 from protos.mesos.v1.scheduler import scheduler_pb2
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, scheduler_link_pb2_grpc
+from protos.trimast.v1 import scheduler_link_pb2_grpc
 from trimast.local.cluster_file import ClusterFile, Master
-from trimast.net.grpc_channel import batches
+from trimast.net.api_client import ApiClient
 from trimast.net.leader_finder import LeaderFinder, NoLeader
 
 
@@ -47,12 +47,11 @@ class RegistryClient:
         return True
 
     async def frameworks_on(self, master: Master) -> set[str]:
-        stub = cluster_pb2_grpc.ClusterStub(self._finder.channel(master.grpc))
-        request = cluster_pb2.ListFrameworksRequest(completed=True)
-        call = stub.ListFrameworks(request)
-        return {
-            row.id async for reply in batches(call, idle_timeout_s=5) for row in reply.frameworks
-        }
+        def read() -> set[str]:
+            with ApiClient([master.grpc], 5, http=[master.http]) as api:
+                return {row["id"] for row in api.list("/v1/frameworks", completed=True, stale=True)}
+
+        return await asyncio.to_thread(read)
 
     async def close(self) -> None:
         await self._finder.close()

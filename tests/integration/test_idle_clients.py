@@ -16,6 +16,7 @@ import pytest
 from protos.trimast.v1 import agent_link_pb2_grpc, cluster_pb2, cluster_pb2_grpc
 from protos.trimast.v1.scheduler_link_pb2_grpc import SchedulerLinkStub
 from tests.integration.lone_processes import LoneProcess, running_agent, running_master
+from trimast.net.api_client import ApiClient
 from trimast.net.grpc_channel import open_channel
 from trimast.net.leader_finder import LeaderFinder
 
@@ -80,8 +81,8 @@ def test_streams_without_a_hello_lock_out_neither_agents_nor_operators(tmp_path:
                 begun_s = time.monotonic()
                 await asyncio.to_thread(agent.told, "id")
                 assert time.monotonic() - begun_s < CONNECTS_WITHIN_S
-                listing = operator.ListAgents(cluster_pb2.ListAgentsRequest())
-                assert [len(reply.agents) async for reply in listing] == [1]
+                with ApiClient([address], 10) as api:
+                    assert len((await asyncio.to_thread(api.get, "/v1/agents"))["items"]) == 1
 
     limits = ("--agents-max", "50", "--frameworks-max", "5")
     with running_master(tmp_path, *limits) as master:

@@ -5,44 +5,29 @@ import os
 import signal
 import time
 
-from protos.trimast.v1 import cluster_pb2
 from tests.integration.conftest import StartCluster
 from tests.integration.registry_client import RegistryClient
 from trimast.cli.connection import Masters
-from trimast.cli.leader import connect_to_leader
-from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.processes import is_alive
-from trimast.net.grpc_channel import batches
-
-
-async def frameworks_of_the_leader(cluster: ClusterFile) -> set[str]:
-    async with connect_to_leader(Masters(tuple(cluster.master_addresses), 10)) as leader:
-        call = leader.ListFrameworks(cluster_pb2.ListFrameworksRequest(completed=True))
-        replies = [reply async for reply in batches(call, idle_timeout_s=10)]
-    assert all(reply.leading for reply in replies)
-    return {row.id for reply in replies for row in reply.frameworks}
 
 
 def test_leadership_is_transferred_to_the_named_master(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=0)
 
     async def story() -> None:
-        client = RegistryClient(cluster)
+        client, api = RegistryClient(cluster), Masters(tuple(cluster.master_addresses), 10).api()
         try:
             for number in range(6):
                 old = await leader_of(cluster, 10)
                 assert await client.write(f"w-{number}")
                 to = next(master.id for master in cluster.masters if master.id != old.id)
-                async with connect_to_leader(
-                    Masters(tuple(cluster.master_addresses), 10)
-                ) as leader:
-                    request = cluster_pb2.TransferLeadershipRequest(to=to)
-                    reply = await leader.TransferLeadership(request, timeout=5)
-                assert reply.leader_id == to
+                assert api.write("POST", "/v1/leader/transfer", {"to": to}) == {"id": to}
                 assert (await leader_of(cluster, 10)).id == to
-                assert await frameworks_of_the_leader(cluster) >= set(client.acknowledged)
+                listed = {row["id"] for row in api.list("/v1/frameworks", completed=True)}
+                assert listed >= set(client.acknowledged)
         finally:
+            api.close()
             await client.close()
 
     asyncio.run(story())

@@ -208,5 +208,5 @@ def test_a_local_cluster_moves_to_other_ports_while_it_is_down(
             change(cluster.directory, "replace", master.id, shape(again, master.id))
         leader = asyncio.run(leader_of(again, 10))
         reply = asyncio.run(members_by(again, leader.id))
-        assert [member.raft for member in reply.members] == [m.raft for m in again.masters]
+        assert reply.raft == [m.raft for m in again.masters]
         assert reply.configuration == 4

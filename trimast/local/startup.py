@@ -12,7 +12,8 @@ import grpc.aio
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.local.cluster_file import Agent, ClusterFile, Master, Member, save
 from trimast.local.processes import ProcessIdentity, is_alive, start_detached
-from trimast.net.grpc_channel import batches
+from trimast.net.api_client import ApiClient
+from trimast.net.errors import ClusterError
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.gpus import detect_gpus
 
@@ -150,25 +151,22 @@ async def _missing(cluster: ClusterFile, finder: LeaderFinder) -> str:
             return f"{master.id} to know that {leader.master_id} leads"
         if reply.applied_index < leader.commit_index - _LAG_MAX:
             return f"{master.id} to catch up ({reply.applied_index} of {leader.commit_index})"
-    return await _missing_agent(cluster, finder, leader)
+    return await asyncio.to_thread(_missing_agent, cluster, leader.master_id)
 
 
 _LAG_MAX: Final = 8
 """Log entries that a master may lag, since the leader keeps writing during the check."""
 
 
-async def _missing_agent(
-    cluster: ClusterFile, finder: LeaderFinder, leader: cluster_pb2.GetLeaderReply
-) -> str:
-    [address] = (master.grpc for master in cluster.masters if master.id == leader.master_id)
-    stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
+def _missing_agent(cluster: ClusterFile, leader_id: str) -> str:
+    [leader] = (master for master in cluster.masters if master.id == leader_id)
     try:
-        call = stub.ListAgents(cluster_pb2.ListAgentsRequest())
-        replies = [reply async for reply in batches(call, idle_timeout_s=1)]
-    except grpc.aio.AioRpcError:
+        with ApiClient([leader.grpc], 1, http=[leader.http]) as api:
+            serving = {
+                row["http"] for row in api.list("/v1/agents") if row["state"] in SERVING_STATES
+            }
+    except ClusterError:
         return "the leader to respond"
-    rows = (row for reply in replies for row in reply.agents)
-    serving = {row.http for row in rows if row.state in SERVING_STATES}
     for agent in cluster.agents:
         if agent.http not in serving:
             return f"agent {agent.id} to be registered"

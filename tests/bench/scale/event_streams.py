@@ -6,18 +6,15 @@ import time
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from random import Random
 from typing import Any, Final
 
-import grpc.aio
+import aiohttp
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.bench.processes import cpu_s
 from tests.bench.scale.masters import Masters
 from tests.bench.scale.simulators import Simulator
 from tests.bench.scale.watchers import EVENTS
 from tests.bench.scale.workload import with_agents
-from trimast.net.leader_finder import LeaderFinder
 
 COMMIT_EVERY_S: Final = 0.01
 
@@ -116,15 +113,11 @@ async def _round(
 
 async def _commit(masters: Masters, leader_id: str, took_ms: list[float]) -> None:
     """Commit one command after the other, until it is cancelled or the leader fails."""
-    finder = LeaderFinder(masters.cluster.master_addresses, random=Random())
-    [address] = (master.grpc for master in masters.cluster.masters if master.id == leader_id)
-    leader = cluster_pb2_grpc.ClusterStub(finder.channel(address))
-    try:
-        with suppress(grpc.aio.AioRpcError):
+    [address] = (master.http for master in masters.cluster.masters if master.id == leader_id)
+    async with aiohttp.ClientSession(f"http://{address}", raise_for_status=True) as session:
+        with suppress(aiohttp.ClientError):
             while True:
                 began_s = time.perf_counter()
-                await leader.ConfirmQuorum(cluster_pb2.ConfirmQuorumRequest())
+                await (await session.post("/v1/leader/confirm")).read()
                 took_ms.append((time.perf_counter() - began_s) * 1000)
                 await asyncio.sleep(COMMIT_EVERY_S)
-    finally:
-        await finder.close()

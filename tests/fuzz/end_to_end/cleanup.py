@@ -7,8 +7,8 @@ from typing import Any, Final
 import grpc.aio
 from aiohttp import ClientError
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.fuzz.end_to_end.fuzzed_cluster import LASTING, FuzzedCluster
+from trimast.net.api_client import quote_name
 
 ENDS_WITHIN_S: Final = 30.0
 PAUSE_S: Final = 0.02
@@ -78,22 +78,17 @@ class _Work:
 
     async def end_tasks(self) -> None:
         """Those of the framework."""
-        stub = cluster_pb2_grpc.ClusterStub(self._cluster.leader)
-        request = cluster_pb2.ListTasksRequest(
-            framework_id=self._cluster.framework.known.framework_id
-        )
+        framework_id = self._cluster.framework.known.framework_id
+        path = f"/v1/tasks?framework_id={framework_id}&agent_id={self._agent_id}"
         while True:
-            rows = [row async for reply in stub.ListTasks(request) for row in reply.tasks]
-            left = [row for row in rows if row.id != LASTING and row.agent_id == self._agent_id]
+            rows = (await self._cluster.ask("GET", path))["items"]
+            left = [row["id"] for row in rows if row["id"] != LASTING]
             if not left:
                 return
             self.waits_for = f"a task ends, {left[0]}"
-            for row in left:
-                await stub.KillTask(
-                    cluster_pb2.OperatorKillTaskRequest(
-                        framework_id=row.framework_id, task_id=row.id
-                    )
-                )
+            for task_id in left:
+                kill = f"/v1/tasks/{framework_id}/{quote_name(task_id)}/kill"
+                await self._cluster.ask("POST", kill)
             await asyncio.sleep(PAUSE_S)
 
 

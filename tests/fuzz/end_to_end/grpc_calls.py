@@ -76,19 +76,10 @@ def _converse(random: Random, known: KnownIds) -> _Changed:
     return change_message(random, more), [scheduler_link_pb2.Calls(calls=[first]), more]
 
 
-def _transfer(random: Random, _known: KnownIds) -> _Changed:
-    """To a master that does not exist: leadership stays."""
-    message = cluster_pb2.TransferLeadershipRequest(to="m9")
-    change = change_message(random, message)
-    message.to = message.to or "m9"
-    return change, [message]
-
-
 _SPECIAL: Final[Mapping[str, Callable[[Random, KnownIds], _Changed]]] = {
     f"{_PACKAGE}AgentLink/Connect": _connect,
     f"{_PACKAGE}SchedulerLink/Subscribe": _subscribe,
     f"{_PACKAGE}SchedulerLink/SubscribeBatched": _converse,
-    f"{_PACKAGE}Cluster/TransferLeadership": _transfer,
 }
 _OFTEN: Final = 5 * list(_SPECIAL)
 """These have the most fields."""
@@ -96,27 +87,8 @@ _OFTEN: Final = 5 * list(_SPECIAL)
 _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "Cluster/GetLeader": lambda _: cluster_pb2.GetLeaderRequest(),
     "Cluster/WatchLeader": lambda _: cluster_pb2.WatchLeaderRequest(),
-    "Cluster/ListAgents": lambda _: cluster_pb2.ListAgentsRequest(),
-    "Cluster/ListFrameworks": lambda _: cluster_pb2.ListFrameworksRequest(completed=True),
-    "Cluster/ListTasks": lambda known: cluster_pb2.ListTasksRequest(
-        framework_id=known.framework_id
-    ),
-    "Cluster/ListOffers": lambda _: cluster_pb2.ListOffersRequest(),
-    "Cluster/ConfirmQuorum": lambda _: cluster_pb2.ConfirmQuorumRequest(),
-    "Cluster/ListMembers": lambda _: cluster_pb2.ListMembersRequest(),
-    "Cluster/ChangeMembers": lambda _: cluster_pb2.ChangeMembersRequest(remove=["m9"]),
     "Cluster/Teardown": lambda _: cluster_pb2.TeardownRequest(framework_id="none"),
-    "Cluster/KillTask": lambda known: cluster_pb2.OperatorKillTaskRequest(
-        framework_id=known.framework_id, task_id="none", grace_ms=5
-    ),
-    "Cluster/PauseTask": lambda known: cluster_pb2.OperatorPauseTaskRequest(
-        framework_id=known.framework_id, task_id=known.task_id
-    ),
-    "Cluster/ExplainFramework": lambda known: cluster_pb2.ExplainFrameworkRequest(
-        framework_id=known.framework_id
-    ),
     "Cluster/Backup": lambda _: cluster_pb2.BackupRequest(any_master=True),
-    "Cluster/ListUsage": lambda _: cluster_pb2.ListUsageRequest(),
     "Content/Put": lambda _: content_pb2.ContentChunk(data=b"x"),
     "Content/Get": lambda _: content_pb2.GetContentRequest(sha256="0" * 64),
 }

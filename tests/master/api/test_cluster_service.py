@@ -1,4 +1,4 @@
-"""Listings of the gRPC service for operators."""
+"""Backups of followers, and watching for a new leader."""
 
 import asyncio
 import json
@@ -7,18 +7,11 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
-from google.protobuf.message import Message
 
 from master.api import cluster_service
 from master.api.cluster_service import BATCH, ClusterService, LeaderWatch, TooManyWatchers
 from protos.trimast.v1 import cluster_pb2
-from tests.master.led_cluster import (
-    AGENT,
-    FRAMEWORK,
-    TASK,
-    LedCluster,
-    a_cluster_with_agent_and_framework,
-)
+from tests.master.led_cluster import LedCluster, a_cluster_with_agent_and_framework
 from tests.master.server.fake_context import FakeContext
 from trimast.auth.access_log import AccessLog
 
@@ -32,33 +25,6 @@ def follower(cluster: LedCluster, backup_sender: object = None) -> ClusterServic
     return ClusterService(
         cast(Any, leader_check), cast(Any, registry_log), cast(Any, backup_sender), cast(Any, None)
     )
-
-
-def test_listings_have_the_applied_index() -> None:
-    cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.running_task()
-
-    async def story() -> None:
-        service = follower(cluster)
-        context: FakeContext[Message] = FakeContext()
-        asked: Any = context
-        await service.ListAgents(cluster_pb2.ListAgentsRequest(), asked)
-        await service.ListFrameworks(cluster_pb2.ListFrameworksRequest(), asked)
-        await service.ListTasks(cluster_pb2.ListTasksRequest(), asked)
-        await service.ListTasks(cluster_pb2.ListTasksRequest(framework_id="other"), asked)
-        agents, frameworks, tasks, none = cast(list[Any], context.sent)
-        assert [(row.id, row.resources, row.used) for row in agents.agents] == [
-            (AGENT, "cpus:2;mem:1024", "cpus:1;mem:512")
-        ]
-        assert [(row.id, row.state) for row in frameworks.frameworks] == [(FRAMEWORK, "active")]
-        [task] = tasks.tasks
-        assert (task.id, task.fence, task.HasField("exit_code")) == (TASK, fence, False)
-        assert len(none.tasks) == 0
-        for batch in context.sent:
-            said = cast(Any, batch)
-            assert (said.leading, said.applied_index) == (False, 9)
-
-    asyncio.run(story())
 
 
 def test_a_backup_of_any_master_is_in_its_access_log(tmp_path: Path) -> None:

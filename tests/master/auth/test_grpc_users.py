@@ -58,9 +58,9 @@ async def stream() -> AsyncIterator[Any]:
 @pytest.mark.parametrize(
     ("method", "request_", "words"),
     [
-        ("Cluster/TransferLeadership", cluster_pb2.TransferLeadershipRequest(to="m2"),
-         'Cluster/TransferLeadership to: "m2"'),
-        ("Cluster/ConfirmQuorum", cluster_pb2.ConfirmQuorumRequest(), "Cluster/ConfirmQuorum"),
+        ("Cluster/Teardown", cluster_pb2.TeardownRequest(framework_id="f"),
+         'Cluster/Teardown framework_id: "f"'),
+        ("Cluster/Backup", cluster_pb2.BackupRequest(), "Cluster/Backup"),
         ("SchedulerLink/SubscribeBatched", stream(), "run a framework"),
     ],
 )  # fmt: skip

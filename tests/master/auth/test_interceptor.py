@@ -90,10 +90,10 @@ class _Operators(cluster_pb2_grpc.ClusterServicer):
         await asyncio.Event().wait()
         raise AssertionError("nothing ends this")
 
-    async def ListAgents(  # type: ignore[override] # noqa: N802 - gRPC's name
-        self, request: cluster_pb2.ListAgentsRequest, context: _Context
+    async def Backup(  # type: ignore[override] # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.BackupRequest, context: _Context
     ) -> None:
-        await context.write(cluster_pb2.ListAgentsReply(leading=True))
+        await context.write(cluster_pb2.BackupReply(data=b"x"))
 
 
 class _Client:
@@ -138,8 +138,8 @@ def test_many_agents_do_not_lock_out_frameworks_or_operators() -> None:
                 "raise agents_max on every master, or try again later"
             )
             assert (await _first(client.frameworks.SubscribeBatched())).events
-            listed = [r async for r in client.operators.ListAgents(cluster_pb2.ListAgentsRequest())]
-            assert listed == [cluster_pb2.ListAgentsReply(leading=True)]
+            listed = [r async for r in client.operators.Backup(cluster_pb2.BackupRequest())]
+            assert listed == [cluster_pb2.BackupReply(data=b"x")]
             who = await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
             assert who.master_id == "m1"
 
@@ -246,7 +246,7 @@ def test_refused_users_receive_the_reason_from_every_kind_of_call() -> None:
             with pytest.raises(grpc.aio.AioRpcError) as from_call:
                 await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
             with pytest.raises(grpc.aio.AioRpcError) as from_listing:
-                await _first(client.operators.ListAgents(cluster_pb2.ListAgentsRequest()))
+                await _first(client.operators.Backup(cluster_pb2.BackupRequest()))
             for refused in (from_stream, from_call, from_listing):
                 assert refused.value.code() is grpc.StatusCode.PERMISSION_DENIED
                 assert refused.value.details() == "not you"
@@ -262,16 +262,16 @@ def test_refused_calls_are_noted_with_what_they_ask_for(tmp_path: Path) -> None:
         async with _limited(
             CollectorRegistry(), identify=lambda _context: viewer, begin_access_log=log.begin_call
         ) as client:
-            kill = cluster_pb2.OperatorKillTaskRequest(framework_id="f", task_id="t")
+            kill = cluster_pb2.TeardownRequest(framework_id="f")
             with pytest.raises(grpc.aio.AioRpcError, match="does not allow control"):
-                await client.operators.KillTask(kill)
+                await client.operators.Teardown(kill)
             with pytest.raises(grpc.aio.AioRpcError, match="does not allow run"):
                 await _first(client.frameworks.SubscribeBatched())
 
     asyncio.run(main())
     entries = [json.loads(line) for line in log.file.lines()]
     assert [(each["by"], each["from"], each["action"]) for each in entries] == [
-        ("vera", "127.0.0.1", 'Cluster/KillTask framework_id: "f" task_id: "t"'),
+        ("vera", "127.0.0.1", 'Cluster/Teardown framework_id: "f"'),
         ("vera", "127.0.0.1", "run a framework"),
     ]
 
@@ -305,7 +305,7 @@ def test_one_client_cannot_use_up_the_calls_of_all() -> None:
         ("/trimast.v1.SchedulerLink/Subscribe", Caller.FRAMEWORK),
         ("/trimast.v1.Cluster/GetLeader", Caller.LOOKUP),
         ("/trimast.v1.Cluster/WatchLeader", Caller.WATCHER),
-        ("/trimast.v1.Cluster/ListTasks", Caller.OPERATOR),
+        ("/trimast.v1.Cluster/Backup", Caller.OPERATOR),
     ],
 )
 def test_the_kind_of_caller_follows_from_the_method(method: str, caller: Caller) -> None:

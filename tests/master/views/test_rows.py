@@ -4,7 +4,8 @@ from msgspec.structs import replace
 
 from master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
 from master.registry.state import RegistryState
-from master.views.rows import TaskRow, agent_rows, framework_rows, offer_rows, task_rows
+from master.views.rows import TaskRow
+from tests.master.api.listed import agent_rows, framework_rows, offer_rows, task_rows
 from tests.master.job_cluster import JobCluster
 from tests.master.led_cluster import (
     AGENT,
@@ -28,7 +29,7 @@ from trimast.model.task_lifecycle import TaskState
 def shown_tasks(
     registry: RegistryState, framework_id: FrameworkId | None = None, *, completed: bool = False
 ) -> list[TaskRow]:
-    rows = task_rows(registry, framework_id, completed=completed)
+    rows = task_rows(registry, framework_id=framework_id or "", completed=completed)
     return [row for row in rows if row is not None]
 
 
@@ -43,7 +44,7 @@ def test_rows_show_a_running_cluster() -> None:
     [task] = shown_tasks(cluster.registry)
     assert (task.id, task.state, task.fence, task.unacknowledged) == (TASK, "running", fence, 1)
     cluster.next_offer()
-    [offer] = offer_rows(cluster.leader.state.ledger)
+    [offer] = offer_rows(cluster.leader.state)
     assert (offer.agent_id, offer.resources) == (AGENT, "cpus:1;mem:512")
 
 
@@ -118,7 +119,7 @@ def test_completed_tasks_and_frameworks_are_shown_on_request() -> None:
 def test_tasks_of_other_frameworks_are_skipped_one_by_one() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
-    assert [*task_rows(cluster.registry, FrameworkId("other"), completed=False)] == [None]
+    assert [*task_rows(cluster.registry, framework_id=FrameworkId("other"), completed=False)] == []
 
 
 def test_rows_are_consistent_with_the_time_of_the_request() -> None:
@@ -126,7 +127,7 @@ def test_rows_are_consistent_with_the_time_of_the_request() -> None:
     cluster.running_task()
     agents = agent_rows(cluster.registry)
     frameworks = framework_rows(cluster.registry, completed=True)
-    tasks = task_rows(cluster.registry, None, completed=True)
+    tasks = task_rows(cluster.registry, completed=True)
     cluster.feed(TeardownRequested(STREAM))
     cluster.registry.agents[AgentId("a2")] = cluster.registry.agents[AGENT]
     assert [row.id for row in agents] == [AGENT]
@@ -139,7 +140,7 @@ def test_records_forgotten_in_the_meantime_are_still_shown() -> None:
     cluster.running_task()
     agents = agent_rows(cluster.registry)
     frameworks = framework_rows(cluster.registry, completed=False)
-    tasks = task_rows(cluster.registry, None, completed=False)
+    tasks = task_rows(cluster.registry, completed=False)
     nothing = RegistryState()
     for name in RegistryState.__slots__:
         setattr(cluster.registry, name, getattr(nothing, name))
@@ -154,13 +155,17 @@ def test_the_newest_ended_tasks_of_jobs_are_completed() -> None:
     name = cluster.submit(count=2)
     cluster.end("job.0.0")
     cluster.end("job.1.0", state=TaskState.FAILED)
-    assert [*task_rows(cluster.registry, None, completed=False)] == []
-    rows = [row for row in task_rows(cluster.registry, JOBS, completed=True) if row is not None]
+    assert [*task_rows(cluster.registry, completed=False)] == []
+    rows = [
+        row
+        for row in task_rows(cluster.registry, framework_id=JOBS, completed=True)
+        if row is not None
+    ]
     assert [(row.id, row.state, row.name) for row in rows] == [
         ("job.0.0", TaskState.FINISHED, f"{name}.0"),
         ("job.1.0", TaskState.FAILED, f"{name}.1"),
     ]
-    assert [*task_rows(cluster.registry, FrameworkId("other"), completed=True)] == []
+    assert [*task_rows(cluster.registry, framework_id=FrameworkId("other"), completed=True)] == []
 
 
 def test_a_single_task_is_found_without_a_look_at_the_others() -> None:
@@ -171,21 +176,21 @@ def test_a_single_task_is_found_without_a_look_at_the_others() -> None:
     cluster.end("one.0.0")
 
     def found(task_id: str, *, completed: bool) -> list[str | None]:
-        rows = task_rows(cluster.registry, None, completed=completed, task_id=TaskId(task_id))
+        rows = task_rows(cluster.registry, completed=completed, task_id=TaskId(task_id))
         return [None if row is None else row.id for row in rows]
 
     assert found("one.1.0", completed=False) == ["one.1.0"]
     assert found("one.0.0", completed=False) == []
     assert found("one.0.0", completed=True) == ["one.0.0"]
-    assert found("one.0", completed=True) == [None]
+    assert found("one.0", completed=True) == []
 
 
 def test_a_single_agent_is_shown() -> None:
     cluster = JobCluster()
     for name in ("a1", "a2"):
         cluster.connect(name)
-    assert [row.id for row in agent_rows(cluster.registry, agent_id=AgentId("a2"))] == ["a2"]
-    assert [*agent_rows(cluster.registry, agent_id=AgentId("a3"))] == []
+    assert [row.id for row in agent_rows(cluster.registry, name=AgentId("a2"))] == ["a2"]
+    assert [*agent_rows(cluster.registry, name=AgentId("a3"))] == []
 
 
 def test_a_framework_that_has_not_come_back_after_a_failover_is_away() -> None:
@@ -216,6 +221,6 @@ def test_tasks_and_agents_show_gpus_until_the_task_has_ended() -> None:
 
 def shown(cluster: LedCluster) -> tuple[str, str]:
     [agent] = agent_rows(cluster.registry)
-    [task] = task_rows(cluster.registry, None, completed=False)
+    [task] = task_rows(cluster.registry, completed=False)
     assert task is not None
     return task.gpus, agent.gpus

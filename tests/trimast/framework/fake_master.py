@@ -138,7 +138,7 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
                 framework_id=request.query.get("framework_id"),
             ),
         }
-        self.cluster = FakeCluster(self)  # type: ignore[abstract]
+        self.cluster = FakeCluster(self)
         self._streams: asyncio.Queue[FakeStream] = asyncio.Queue()
         self._server = grpc.aio.server()
 
@@ -218,22 +218,14 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
     """Answers with the rows of a test.
 
     Attributes:
-        asked_for_leader: listings that were requested with forwarding to the leader, and of what.
-        answers_to_lose: of teardowns and kills that are carried out.
+        answers_to_lose: of teardowns that are carried out.
     """
 
     def __init__(self, master: FakeMaster) -> None:
         self.is_short_of_space: bool | None = None
         self._master = master
-        self.agents: list[cluster_pb2.AgentRow] = []
-        self.frameworks: list[cluster_pb2.FrameworkRow] = []
-        self.tasks: list[cluster_pb2.TaskRow] = []
-        self.offers: list[cluster_pb2.OfferRow] = []
-        self.killed: list[str] = []
-        self.paused: list[tuple[str, bool]] = []
         self.backup: list[cluster_pb2.BackupReply] = []
         self.answers_to_lose = 0
-        self.asked_for_leader: list[str] = []
 
     async def GetLeader(  # noqa: N802
         self, _request: cluster_pb2.GetLeaderRequest, _context: Any
@@ -260,62 +252,6 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, "this fake cannot be watched")
         raise AssertionError("aborted")
 
-    # One row in each batch, so that clients must read all batches.
-    async def ListAgents(  # noqa: N802
-        self, request: Any, _context: Any
-    ) -> AsyncIterator[cluster_pb2.ListAgentsReply]:
-        if request.ask_leader:
-            self.asked_for_leader.append(f"agents {request.agent_id}".strip())
-        for rows in [[row] for row in self.agents] or [[]]:
-            yield cluster_pb2.ListAgentsReply(agents=rows, leading=True)
-
-    async def ListFrameworks(  # noqa: N802
-        self, request: Any, _context: Any
-    ) -> AsyncIterator[cluster_pb2.ListFrameworksReply]:
-        if request.ask_leader:
-            self.asked_for_leader.append("frameworks")
-        for rows in [[row] for row in self.frameworks] or [[]]:
-            yield cluster_pb2.ListFrameworksReply(frameworks=rows, leading=True)
-
-    async def ListTasks(  # noqa: N802
-        self, request: cluster_pb2.ListTasksRequest, _context: Any
-    ) -> AsyncIterator[cluster_pb2.ListTasksReply]:
-        if request.ask_leader:
-            self.asked_for_leader.append(f"tasks {request.task_id}".strip())
-        found = [
-            row
-            for row in self.tasks
-            if not request.framework_id or row.framework_id == request.framework_id
-        ]
-        for rows in [[row] for row in found] or [[]]:
-            yield cluster_pb2.ListTasksReply(tasks=rows, leading=True)
-
-    async def ListUsage(  # noqa: N802
-        self, request: cluster_pb2.ListUsageRequest, _context: Any
-    ) -> AsyncIterator[cluster_pb2.ListUsageReply]:
-        row = cluster_pb2.UsageRow(name=request.by, cpu_hours=request.since_ms / 3_600_000)
-        yield cluster_pb2.ListUsageReply(usage=[row])
-
-    async def ListOffers(self, request: Any, _context: Any) -> cluster_pb2.ListOffersReply:  # noqa: N802
-        if request.ask_leader:
-            self.asked_for_leader.append("offers")
-        return cluster_pb2.ListOffersReply(offers=self.offers)
-
-    async def ConfirmQuorum(self, request: Any, _context: Any) -> cluster_pb2.ConfirmQuorumReply:  # noqa: N802
-        return cluster_pb2.ConfirmQuorumReply(index=8, epoch=self._master.epoch)
-
-    async def TransferLeadership(  # noqa: N802
-        self, request: cluster_pb2.TransferLeadershipRequest, context: Any
-    ) -> cluster_pb2.TransferLeadershipReply:
-        if request.to == "unknown":
-            await context.abort(grpc.StatusCode.NOT_FOUND, "there is no such master")
-        return cluster_pb2.TransferLeadershipReply(leader_id=request.to or "m2")
-
-    async def ExplainFramework(  # noqa: N802
-        self, request: cluster_pb2.ExplainFrameworkRequest, _context: Any
-    ) -> cluster_pb2.ExplainFrameworkReply:
-        return cluster_pb2.ExplainFrameworkReply(lines=[f"{request.framework_id} is well"])
-
     async def Teardown(  # noqa: N802
         self, request: cluster_pb2.TeardownRequest, context: Any
     ) -> cluster_pb2.TeardownReply:
@@ -325,24 +261,10 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
         await self._lose_answer(context)
         return cluster_pb2.TeardownReply()
 
-    async def KillTask(  # noqa: N802
-        self, request: cluster_pb2.OperatorKillTaskRequest, context: Any
-    ) -> cluster_pb2.OperatorKillTaskReply:
-        self.killed.append(request.task_id)
-        self.tasks.clear()
-        await self._lose_answer(context)
-        return cluster_pb2.OperatorKillTaskReply()
-
     async def _lose_answer(self, context: Any) -> None:
         if self.answers_to_lose:
             self.answers_to_lose -= 1
             await context.abort(grpc.StatusCode.UNAVAILABLE, "Socket closed")
-
-    async def PauseTask(  # noqa: N802
-        self, request: cluster_pb2.OperatorPauseTaskRequest, _context: Any
-    ) -> cluster_pb2.OperatorPauseTaskReply:
-        self.paused.append((request.task_id, request.paused))
-        return cluster_pb2.OperatorPauseTaskReply()
 
     async def Backup(  # noqa: N802
         self, _request: cluster_pb2.BackupRequest, _context: Any

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from master.leader.effects import RescindOffer
-from master.views.rows import agent_rows
+from tests.master.api.listed import agent_rows
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import (
     AGENT,

@@ -1,0 +1,41 @@
+"""Calls the listing routes without a server, and returns their rows."""
+
+import asyncio
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+from master.api.agent_routes import AgentRoutes
+from master.api.framework_routes import FrameworkRoutes
+from master.api.task_routes import TaskRoutes
+from master.leader.state import LeaderState
+from master.registry.state import RegistryState
+from master.views.rows import AgentRow, FrameworkRow, OfferRow, TaskRow
+
+
+def agent_rows(source: RegistryState | LeaderState, **query: Any) -> list[AgentRow]:
+    """List the agents as a leader does, or as a follower with this registry."""
+    return _list(AgentRoutes().list_agents, source, query)
+
+
+def framework_rows(source: RegistryState | LeaderState, **query: Any) -> list[FrameworkRow]:
+    return _list(FrameworkRoutes().list_frameworks, source, query)
+
+
+def offer_rows(source: LeaderState) -> list[OfferRow]:
+    return _list(FrameworkRoutes().list_offers, source, {})
+
+
+def task_rows(source: RegistryState, **query: Any) -> list[TaskRow]:
+    return _list(TaskRoutes().list_tasks, source, query)
+
+
+def _list(
+    handler: Callable[..., Any], source: RegistryState | LeaderState, query: Any
+) -> list[Any]:
+    state = source if isinstance(source, LeaderState) else None
+    registry = source if state is None else state.registry
+    call = SimpleNamespace(registry=registry, state=state, leader=SimpleNamespace(state=state))
+    listing = asyncio.run(handler(call, **query))
+    records = sorted(filter(listing.matches, listing.records), key=listing.key)
+    return [listing.row(each) for each in records]
