@@ -1,7 +1,7 @@
 """Calls the listing routes without a server, and returns their rows."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,29 +13,29 @@ from master.registry.state import RegistryState
 from master.views.rows import AgentRow, FrameworkRow, OfferRow, TaskRow
 
 
-def agent_rows(source: RegistryState | LeaderState, **query: Any) -> list[AgentRow]:
+def agent_rows(source: RegistryState | LeaderState, **query: Any) -> Iterator[AgentRow]:
     """List the agents as a leader does, or as a follower with this registry."""
     return _list(AgentRoutes().list_agents, source, query)
 
 
-def framework_rows(source: RegistryState | LeaderState, **query: Any) -> list[FrameworkRow]:
+def framework_rows(source: RegistryState | LeaderState, **query: Any) -> Iterator[FrameworkRow]:
     return _list(FrameworkRoutes().list_frameworks, source, query)
 
 
-def offer_rows(source: LeaderState) -> list[OfferRow]:
+def offer_rows(source: LeaderState) -> Iterator[OfferRow]:
     return _list(FrameworkRoutes().list_offers, source, {})
 
 
-def task_rows(source: RegistryState, **query: Any) -> list[TaskRow]:
+def task_rows(source: RegistryState, **query: Any) -> Iterator[TaskRow]:
     return _list(TaskRoutes().list_tasks, source, query)
 
 
 def _list(
     handler: Callable[..., Any], source: RegistryState | LeaderState, query: Any
-) -> list[Any]:
+) -> Iterator[Any]:
     state = source if isinstance(source, LeaderState) else None
     registry = source if state is None else state.registry
     call = SimpleNamespace(registry=registry, state=state, leader=SimpleNamespace(state=state))
     listing = asyncio.run(handler(call, **query))
     records = sorted(filter(listing.matches, listing.records), key=listing.key)
-    return [listing.row(each) for each in records]
+    return map(listing.row, records)  # As in a response, rows are built after the snapshot.

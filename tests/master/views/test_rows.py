@@ -1,5 +1,6 @@
 """Rows of listings."""
 
+import pytest
 from msgspec.structs import replace
 
 from master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
@@ -74,14 +75,13 @@ def test_tasks_of_an_unreachable_agent_are_shown_unreachable() -> None:
     assert [row.state for row in shown_tasks(cluster.registry)] == ["unreachable"]
 
 
-def test_an_agent_short_of_space_is_shown_as_such() -> None:
+def test_an_agent_short_of_space_is_shown_as_such(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = a_cluster_with_agent_and_framework()
-    assert [row.state for row in agent_rows(cluster.registry, frozenset({AGENT}))] == [
-        "short_of_space"
-    ]
+    monkeypatch.setattr(type(cluster.leader.state.agents), "short_of_space", lambda _: {AGENT})
+    assert [row.state for row in agent_rows(cluster.leader.state)] == ["short_of_space"]
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(40_000)
-    [row] = agent_rows(cluster.registry, frozenset({AGENT}))
+    [row] = agent_rows(cluster.leader.state)
     assert row.state == "unreachable"
 
 
@@ -89,8 +89,7 @@ def test_an_agent_without_a_connection_is_shown_disconnected_until_it_is_unreach
     cluster = a_cluster_with_agent_and_framework()
 
     def shown() -> str:
-        connected = frozenset(cluster.leader.state.agents.link_of)
-        [row] = agent_rows(cluster.registry, connected=connected)
+        [row] = agent_rows(cluster.leader.state)
         return row.state
 
     assert shown() == "active"
@@ -197,8 +196,7 @@ def test_a_framework_that_has_not_come_back_after_a_failover_is_away() -> None:
     cluster = a_cluster_with_agent_and_framework()
 
     def states() -> list[str]:
-        connected = cluster.leader.state.frameworks.stream_of
-        return [row.state for row in framework_rows(cluster.registry, connected, completed=False)]
+        return [row.state for row in framework_rows(cluster.leader.state)]
 
     assert states() == ["active"]
     cluster.elect("m2")
@@ -224,3 +222,18 @@ def shown(cluster: LedCluster) -> tuple[str, str]:
     [task] = task_rows(cluster.registry, completed=False)
     assert task is not None
     return task.gpus, agent.gpus
+
+
+def test_tasks_are_filtered_by_name_state_owner_and_label() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(name="web", labels={"team": "a"})
+    cluster.submit(name="etl")
+    cluster.end("etl.0.0", state=TaskState.FAILED)
+
+    def ids(**query: object) -> list[str]:
+        return [row.id for row in task_rows(cluster.registry, completed=True, **query)]
+
+    assert ids(label=("team",)) == ids(label=("team=a",)) == ids(name="eb") == ["web.0.0"]
+    assert ids(state="failed") == ["etl.0.0"]
+    assert ids(label=("team=b",)) == ids(owner="somebody") == []
