@@ -23,17 +23,20 @@ from master.api.cluster_service import ClusterService
 from master.api.content_replicator import ContentReplicator
 from master.api.content_service import ContentService
 from master.api.content_store import ContentStore
-from master.api.drills import DrillRoutes
+from master.api.drill_routes import DrillRoutes
 from master.api.framework_routes import FrameworkRoutes
-from master.api.job_requests import JobRequests, JobWaiters
 from master.api.job_routes import JobRoutes
+from master.api.job_waiters import JobWaiters
 from master.api.master_routes import MasterRoutes
-from master.api.openapi.operations import add_openapi_route
+from master.api.openapi.document import OpenApiRoutes
 from master.api.role_routes import RoleRoutes
-from master.api.router import Router, routes_of
+from master.api.router import Router
+from master.api.sandbox_routes import SandboxRoutes
 from master.api.status_routes import StatusRoutes
 from master.api.task_routes import TaskRoutes
-from master.api.web.routes import WebEndpoints, is_from_web_ui
+from master.api.web.routes import WebUi, is_from_web_ui
+from master.api.web.watch import WatchApi
+from master.api.web.watch_hub import WatchHub
 from master.auth.guard import MasterAccess
 from master.auth.interceptor import CallLimits, check_open_files
 from master.config import MasterConfig
@@ -211,7 +214,7 @@ async def run_master(config: MasterConfig) -> None:
     )
     server = new_grpc_server(limits, connections_max=connections.grpc)
     cluster_pb2_grpc.add_ClusterServicer_to_server(cluster, server)
-    job_requests, waits = JobRequests(operator_requests), JobWaiters(registry_log.state)
+    waits = JobWaiters(registry_log.state)
     registry_log.jobs_changed = waits.changed
     content = ContentStore(
         config.data_dir / CONTENT_DIRECTORY,
@@ -253,50 +256,49 @@ async def run_master(config: MasterConfig) -> None:
     certificates = partial(_certificate_expiry_times, access, replicated_log)
     add_metrics_route(app, prometheus, certificates)
     add_recent_log_route(app)
-    if access.identity is not None:
-        from master.auth.join import JoinRoutes  # See `master/auth/guard.py`.
-
-        JoinRoutes(
-            leader_check, operator_requests, access.signer, lambda: registry_log.state.access
-        ).mount(app)
     add_health_routes(app, health, registry_log)
     addresses = AddressReader(registry_log.state, replicated_log)
+    services, sandboxes = ServiceRoutes(addresses), SandboxRoutes(access.identity)
+    services.mount(app)
+    app.on_cleanup.append(sandboxes.close)
+    supervision = Supervision(config.supervisor, own_id, config.local_dir)
     route_owners = [
         AccessRoutes(access),
         BackupRoutes(access.unknown_identities),
         MasterRoutes(leader_check),
         StatusRoutes(config, leader_check, health, addresses, certificates),
+        DrillRoutes(
+            config.cluster, leader_check, leader_changes, supervision, health, config.local_dir
+        ),
         AgentRoutes(),
         FrameworkRoutes(),
         JobRoutes(waits),
         RoleRoutes(),
-        TaskRoutes(),
+        TaskRoutes(registry_log.history),
+        sandboxes,
+        services,
     ]
+    if access.identity is not None:
+        from master.auth.join import JoinRoutes  # See `master/auth/guard.py`.
+
+        route_owners.append(
+            JoinRoutes(
+                leader_check, operator_requests, access.signer, lambda: registry_log.state.access
+            )
+        )
+    route_owners.append(OpenApiRoutes(route_owners))
     Router(leader_check, registry_log.state, operator_requests).mount(app, route_owners)
-    add_openapi_route(app, [each for owner in route_owners for each in routes_of(type(owner))])
-    supervision = Supervision(config.supervisor, own_id, config.local_dir)
-    DrillRoutes(
-        config.cluster,
-        leader_check,
-        operator_requests,
-        leader_changes,
-        supervision,
-        health,
-    ).mount(app)
-    ServiceRoutes(addresses).mount(app)
-    WebEndpoints(
-        config.cluster,
-        leader_check,
-        registry_log,
-        job_requests,
-        connected=lambda: [
+
+    def connected_peers() -> list[str]:
+        return [
             peer.replica_id
             for peer in replicated_log.peers()
             if peer.connected and (peer.contact_ago_ms or 0) < CONTACT_AGO_MAX_MS
-        ],
-        local_dir=config.local_dir,
-        identity=access.identity,
-    ).mount(app)
+        ]
+
+    hub = WatchHub(config.cluster, leader_check, registry_log, connected_peers, config.local_dir)
+    WatchApi(hub, registry_log).mount(app)
+    WebUi(directory).mount(app)
     forwarding = CallForwarder(leader_check, limits, throttle, prometheus)
     on_epoch.append(forwarding.leader_changed)
     MesosEndpoints(

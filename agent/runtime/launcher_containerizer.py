@@ -156,7 +156,7 @@ class LauncherContainerizer:
     def isolation(self) -> dict[str, str]:
         """Return the kind of isolation, with a human-readable reason if there is none."""
         reason = self.no_isolation_reason
-        return {"kind": PROCESS, "why": reason} if reason else {"kind": self.link.isolation}
+        return {"kind": PROCESS, "reason": reason} if reason else {"kind": self.link.isolation}
 
     async def open(self) -> None:
         self._containers.open()

@@ -9,7 +9,8 @@ import structlog
 from msgspec.structs import replace
 
 from master.api.framework_routes import Explanation
-from master.api.job_requests import JobRefused, JobWaiters, parse_job
+from master.api.job_parsing import parse_job
+from master.api.job_waiters import JobWaiters
 from master.api.pages import ITEMS_MAX, Listing
 from master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
 from master.discovery.catalog import read_addresses
@@ -160,8 +161,8 @@ class JobRoutes:
         """
         try:
             job = await read_input(len(body), parse_job, body)
-        except JobRefused as refused:
-            raise ApiError.from_refusal(refused.reason, str(refused)) from None
+        except ValueError as error:
+            raise ApiError(400, str(error)) from None
         principal = current_principal()
         if job.role == DEFAULT_ROLE and principal.grant is not None:
             job = replace(job, role=principal.grant.default_role(principal.name))

@@ -28,6 +28,7 @@ class Role:
         used: The resources of its tasks and executors.
         offered: The resources that are offered to its frameworks.
         reserved: The resources that are reserved for it, whether used or not.
+        consumed: The resources that count toward its limit, because they are used or reserved.
         frameworks: The number of its frameworks.
         waiting_jobs: The number of its jobs with waiting instances.
         set_by: The user who last changed its settings, or "".
@@ -40,6 +41,7 @@ class Role:
     used: str
     offered: str
     reserved: str
+    consumed: str
     frameworks: int
     waiting_jobs: int
     set_by: str
@@ -123,6 +125,7 @@ def _describe(row: RoleRow) -> Role:
         used=str(row.allocated),
         offered=str(row.offered),
         reserved=str(row.reserved),
+        consumed=str(row.consumed),
         frameworks=len(row.all_frameworks),
         waiting_jobs=row.waiting_jobs,
         set_by=settings.set_by,

@@ -65,8 +65,11 @@ def has_labels(labels: Iterable[tuple[str, str]], wanted: Sequence[str]) -> bool
 class ApiError(Exception):
     """A request is refused. The message names the problem and the remedy."""
 
-    def __init__(self, status: int, message: str, code: ErrorCode | None = None) -> None:
+    def __init__(
+        self, status: int, message: str, code: ErrorCode | None = None, *, retry_after_s: int = 0
+    ) -> None:
         super().__init__(message)
+        self.retry_after_s = retry_after_s
         self.status = status
         self.code = code
 
@@ -232,9 +235,12 @@ class Router:
             try:
                 return await self._serve(owner, declared, request)
             except NotLeader:
-                return redirect_to_leader(self._leader_check, request)
+                return _redirect_to_leader(self._leader_check, request)
             except ApiError as error:
-                return json_error(error.status, str(error), error.code)
+                response = json_error(error.status, str(error), error.code)
+                if error.retry_after_s:
+                    response.headers["Retry-After"] = str(error.retry_after_s)
+                return response
             except BodyRefused as error:
                 return json_error(error.status, str(error))
             except LeadershipLost as error:
@@ -279,7 +285,9 @@ class Router:
         deadline_s = asyncio.get_running_loop().time() + reading.wait_ms / 1000
         while _index_of(body) == reading.index and await self._changes.wait_until(deadline_s):
             body = await self._changes.throttle(evaluate)
-        headers = {MASTERS_HEADER: self._describe_masters(), INDEX_HEADER: str(_index_of(body))}
+        headers = {INDEX_HEADER: str(_index_of(body))}
+        if declared.permission is not None:
+            headers[MASTERS_HEADER] = self._describe_masters()
         return web.Response(body=body, content_type="application/json", headers=headers)
 
     def _describe_masters(self) -> str:
@@ -287,7 +295,7 @@ class Router:
         return json.dumps({name: {"grpc": m.grpc, "http": m.http} for name, m in masters.items()})
 
 
-def redirect_to_leader(leader_check: LeaderCheck, request: web.Request) -> web.Response:
+def _redirect_to_leader(leader_check: LeaderCheck, request: web.Request) -> web.Response:
     """Redirect to the same path on the leader, or respond with 503 if none is known."""
     status = leader_check.replicated_log.status()
     leader = leader_check.directory.find(status.leader_id)

@@ -39,7 +39,7 @@ class TargetGroup:
 
     Attributes:
         targets: HTTP addresses, as `host:port`.
-        labels: The labels `cluster` and `role`.
+        labels: The labels of these targets.
     """
 
     targets: list[str]

@@ -1,18 +1,24 @@
 """The routes for the tasks of all frameworks and jobs."""
 
 from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
 
 from master.api.pages import Listing
-from master.api.router import Body, Call, Count, has_labels, route
+from master.api.router import ApiError, Body, Call, Count, has_labels, route
 from master.leader.events import PauseRequested
 from master.registry.jobs.records import JobRecord
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
+from master.views.events import LAUNCHED, ClusterHistory
 from master.views.rows import TaskRow, finished_task_rows, task_row
+from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
+
+EVENTS_MAX: Final = 200
 
 _Record = TaskRecord | tuple[JobRecord, TaskRow]
 """A task of the registry, or a finished task that only its job remembers."""
@@ -28,7 +34,44 @@ class KillRequest(Body, frozen=True):
     grace_ms: Count | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class TaskEvent:
+    """A change of a task's state.
+
+    Attributes:
+        index: The index of its log entry.
+        at_ms: Its time, in milliseconds since the Unix epoch.
+        state: The new state.
+        agent_id: The id of the task's agent.
+    """
+
+    index: int
+    at_ms: int
+    state: str
+    agent_id: str
+
+
+@dataclass(frozen=True, slots=True)
+class TaskDetails:
+    """One launch of a task.
+
+    Attributes:
+        task: The task, or null if only its events are still known.
+        hostname: The name of its agent, or "".
+        command: Its command, or "" if the caller may not read its output.
+        events: The latest changes of its state, oldest first.
+    """
+
+    task: TaskRow | None
+    hostname: str
+    command: str
+    events: list[TaskEvent]
+
+
+@dataclass(frozen=True, slots=True)
 class TaskRoutes:
+    history: ClusterHistory
+
     @route("GET", "/v1/tasks", Verb.VIEW)
     async def list_tasks(
         self,
@@ -93,6 +136,39 @@ class TaskRoutes:
             matches=matches,
         )
 
+    @route("GET", "/v1/tasks/{framework_id}/{task_id}", Verb.VIEW)
+    async def show_task(
+        self, call: Call, framework_id: str, task_id: str, *, fence: Count = 0
+    ) -> TaskDetails:
+        """Show a task with its command and its recent events.
+
+        Args:
+            framework_id: The id of its framework, or `jobs`.
+            task_id: The id of the task.
+            fence: The log index of a launch, or 0 for the latest one. Task ids can be used again.
+        """
+        registry = call.registry
+        task = _find_launch(registry, TaskKey(FrameworkId(framework_id), TaskId(task_id)), fence)
+        events = [
+            TaskEvent(event.index, event.at_ms, event.state, event.agent_id)
+            for event in self.history.ring.after((task.fence if task else fence) - 1)
+            if event.id == task_id and event.framework_id == framework_id
+        ]
+        events = (_until_next_launch(events, fence) if fence else events)[-EVENTS_MAX:]
+        if task is None:
+            if not events:
+                raise ApiError(404, f"no task {task_id!r} is known; see: trimast tasks --completed")
+            return TaskDetails(None, "", "", events)
+        agent, command = registry.agents.get(task.agent_id), task.info.command
+        # The command may contain secrets, like the output.
+        refusal = current_principal().validate_permission(Verb.LOGS, registry.owner_of(task))
+        return TaskDetails(
+            task_row(registry, task),
+            "" if agent is None else agent.info.hostname,
+            "" if refusal else " ".join(command.arguments) or command.value,
+            events,
+        )
+
     @route("POST", "/v1/tasks/{framework_id}/{task_id}/kill", Verb.CONTROL)
     async def kill_task(
         self, call: Call, framework_id: str, task_id: str, body: KillRequest
@@ -126,6 +202,20 @@ class TaskRoutes:
         """
         key = FrameworkId(framework_id), TaskId(task_id)
         await call.submit(lambda number: PauseRequested(number, *key, paused=False))
+
+
+def _find_launch(registry: RegistryState, key: TaskKey, fence: int) -> TaskRecord | None:
+    live, completed = registry.tasks.get(key), registry.completed_tasks
+    if fence:
+        return live if live and live.fence == fence else completed.get((key, fence))
+    return live or next((task for task in reversed(completed.values()) if task.key == key), None)
+
+
+def _until_next_launch(events: list[TaskEvent], fence: int) -> list[TaskEvent]:
+    """Return the events without those of later tasks that have the same id."""
+    later = (event.index for event in events if event.state == LAUNCHED)
+    end = next((index for index in later if index > fence), None)
+    return [event for event in events if end is None or event.index < end]
 
 
 def _snapshot(registry: RegistryState, task_id: TaskId, *, completed: bool) -> Iterator[_Record]:

@@ -26,10 +26,8 @@ from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.auth.access_log import record_refused
 from trimast.auth.http_guard import Routes
-from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.principal import Principal, current_principal
 from trimast.model.access import Verb, validate_run
-from trimast.model.drill import DRILL_PATH
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
@@ -131,13 +129,10 @@ def validate_method_access(method: str, principal: Principal) -> str | None:
 
 MASTER_ROUTES: Final = Routes(
     [
-        (f"{AUTHORITY_PATH}|{JOIN_PATH}|{RENEW_PATH}", "", None),
-        ("/(health|ready|version|redirect|openapi)(/.*)?", "", None),
+        ("/(health|ready|version|redirect)(/.*)?", "", None),
         ("/api/v1/scheduler(/.*)?", "", Verb.RUN),
         # The operator API also has commands, which `validate_event_access` checks.
         ("/api/v1(/.*)?", "", Verb.VIEW),
-        (DRILL_PATH, "", Verb.OPERATE),
-        ("/v1/jobs/[^/]+/addresses", "GET HEAD", Verb.VIEW),
         ("/v1/services?(/.*)?|/v2/apps/?", "GET HEAD", Verb.VIEW),
         (RECENT_LOG_PATH, "GET HEAD", Verb.OPERATE),
         ("/(un)?reserve(/.*)?", "", Verb.CONTROL),
@@ -148,8 +143,7 @@ MASTER_ROUTES: Final = Routes(
         ("/(maintenance|machine|logging)(/.*)?", "", Verb.OPERATE),
         ("/(state|state-summary|slaves|frameworks|tasks|roles)(/.*)?", "", Verb.VIEW),
         ("/(flags|help|metrics|files|system)(/.*)?", "", Verb.VIEW),
-        # The web UI. Its queries are authorized by their handlers.
-        ("/|/page/.*|/watch|/download", "GET HEAD", Verb.VIEW),
+        ("/|/page/.*|/watch", "GET HEAD", Verb.VIEW),
     ]
 )
 

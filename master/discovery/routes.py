@@ -5,13 +5,17 @@ Each master serves them from its own copy of the registry, so they work without 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Final
+from dataclasses import dataclass
+from typing import Any, Final, Literal
 
 from aiohttp import web
 
+from master.api.router import ApiError, Call, route
+from master.api.status_routes import TargetGroup
 from master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
 from master.registry.jobs.records import JobRecord
 from master.views.service_addresses import InstanceAddress, services_of
+from trimast.model.access import Verb
 from trimast.model.ids import JobName
 from trimast.net.http_server import json_error
 from trimast.process.clock import monotonic_ms
@@ -23,13 +27,47 @@ WAIT_MAX_MS: Final = 60_000
 _Handler = Callable[[web.Request], Awaitable[web.Response]]
 
 
+@dataclass(frozen=True, slots=True)
+class Address:
+    """The address of one instance.
+
+    Attributes:
+        address: `host:port`, with the first port.
+        number: The number of the instance.
+        host: The host name that its agent reports.
+        ports: The values of PORT, PORT1 and so on in the instance.
+        task_id: The id of its task.
+        agent_id: The id of its agent.
+    """
+
+    address: str
+    number: int
+    host: str
+    ports: tuple[int, ...]
+    task_id: str
+    agent_id: str
+
+
+@dataclass(frozen=True, slots=True)
+class Addresses:
+    """The addresses of a service.
+
+    Attributes:
+        version: A string that changes whenever the addresses change.
+        addresses: The addresses of its healthy instances.
+    """
+
+    version: str
+    addresses: list[Address]
+
+
 class ServiceRoutes:
     def __init__(self, reader: AddressReader) -> None:
         self._reader = reader
 
     def mount(self, app: web.Application) -> None:
+        """Serve the routes that imitate other systems."""
         for path, handler in (
-            ("/v1/jobs/{name}/addresses", self._addresses),
             # Nomad's endpoints, which Traefik queries.
             ("/v1/services", self._nomad_services),
             ("/v1/service/{name}", self._nomad_service),
@@ -39,20 +77,31 @@ class ServiceRoutes:
         ):
             app.router.add_get(path, _require_current(handler))
 
-    async def _addresses(self, request: web.Request) -> web.Response:
-        """Serve the addresses of a job.
+    @route("GET", "/v1/jobs/{name}/addresses", Verb.VIEW, is_local=True)
+    async def list_addresses(
+        self,
+        call: Call,
+        name: str,
+        *,
+        wait: str = "",
+        format: Literal["trimast", "prometheus"] = "trimast",  # noqa: A002
+    ) -> Addresses | list[TargetGroup]:
+        """List the addresses of a job's healthy instances. This works without a leader.
 
-        `?wait=VERSION` delays the response until the version differs, for at most a minute.
-        `?format=prometheus` selects the format of `http_sd_configs`.
+        Args:
+            name: The name of the job.
+            wait: Wait at most a minute for `version` to differ from this value.
+            format: `prometheus` selects the format of `http_sd_configs`.
         """
-        name = JobName(request.match_info["name"])
-        found = await self._wait_for_change(name, request.query.get("wait", ""))
-        if name not in self._reader.registry.jobs.records:
-            return json_error(404, f"there is no job {name}")
-        if request.query.get("format") == "prometheus":
-            return web.json_response(prometheus_targets(name, found))
-        rows = [{**each._asdict(), "address": each.first} for each in found]
-        return web.json_response({"version": found.version, "addresses": rows})
+        try:
+            found = await self._wait_for_change(JobName(name), wait)
+        except StaleRegistry as error:
+            raise ApiError(503, str(error)) from None
+        if name not in call.registry.jobs.records:
+            raise ApiError(404, f"there is no job {name}")
+        if format == "prometheus":
+            return prometheus_targets(JobName(name), found)
+        return Addresses(found.version, [Address(each.first, *each) for each in found])
 
     async def _wait_for_change(self, name: JobName, known: str) -> ServiceAddresses:
         end_ms = monotonic_ms() + WAIT_MAX_MS
@@ -94,13 +143,12 @@ def _require_current(handler: _Handler) -> _Handler:
 Document = dict[str, Any]
 
 
-def prometheus_targets(name: JobName, addresses: Iterable[InstanceAddress]) -> list[Document]:
+def prometheus_targets(name: JobName, addresses: Iterable[InstanceAddress]) -> list[TargetGroup]:
     """Return the targets for `http_sd_configs`. Source: Prometheus, "HTTP SD"."""
     return [
-        {
-            "targets": [each.first],
-            "labels": {"__meta_trimast_job": name, "__meta_trimast_instance": str(each.number)},
-        }
+        TargetGroup(
+            [each.first], {"__meta_trimast_job": name, "__meta_trimast_instance": str(each.number)}
+        )
         for each in addresses
     ]
 

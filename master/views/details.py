@@ -1,12 +1,11 @@
-"""Views for the web UI: framework details, agent reservations and task search."""
+"""The details of a framework, and the reservations and volumes of an agent."""
 
-from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from master.leader.state import LeaderState
-from master.registry.records import FrameworkRecord, Participant, TaskRecord
+from master.registry.records import FrameworkRecord, Participant
 from master.registry.state import RegistryState
 from master.views.rows import FrameworkRow, framework_row
 from trimast.model.ids import AgentId
@@ -21,6 +20,8 @@ class HeldOffer:
     """An outstanding offer, or resources that the framework has declined.
 
     Attributes:
+        agent_id: The id of the agent.
+        resources: The resources, such as `cpus:8;mem:16000`.
         left_ms: The time until the offer is rescinded or the filter expires.
     """
 
@@ -34,8 +35,10 @@ class FrameworkDetails:
     """The allocation state of one framework.
 
     Attributes:
+        framework: The framework, as in the list of frameworks.
+        roles: The roles with which it has subscribed.
         share_milli: The dominant share of the cluster in thousandths, including offers.
-        offers, filters: At most `ROWS_MAX` of each.
+        offers, filters: At most 100 of each.
         offers_count, filters_count: The total number of each.
     """
 
@@ -83,7 +86,12 @@ def framework_details(
 
 @dataclass(frozen=True, slots=True)
 class ReservationRow:
-    """The resources that are reserved for one role, excluding volumes."""
+    """The resources that are reserved for one role, excluding volumes.
+
+    Attributes:
+        role: The name of the role.
+        resources: The resources, such as `cpus:8;mem:16000`.
+    """
 
     role: str
     resources: str
@@ -94,6 +102,8 @@ class VolumeRow:
     """One persistent volume.
 
     Attributes:
+        id: Its persistence id.
+        role: The role that owns it.
         disk_milli: The size in thousandths of a MiB, or 0 once the volume is destroyed.
         state: "kept", or "removing" until the agent confirms the removal.
     """
@@ -129,45 +139,3 @@ def volume_rows(registry: RegistryState, agent_id: AgentId) -> list[VolumeRow]:
         )
         for record in registry.volumes.get(agent_id, ())
     ]
-
-
-BATCH_SIZE: Final = 1_000
-"""Tasks to inspect before other work may run."""
-
-
-@dataclass(frozen=True, slots=True)
-class TaskFilter:
-    """The criteria of a task search. Empty fields match all tasks.
-
-    Attributes:
-        text: A substring of the id or the name.
-    """
-
-    text: str = ""
-    state: str = ""
-    framework_id: str = ""
-    agent_id: str = ""
-
-    def matches(self, registry: RegistryState, task: TaskRecord) -> bool:
-        info = task.info
-        return (
-            (not self.text or self.text in info.task_id or self.text in info.name)
-            and self.framework_id in ("", task.framework_id)
-            and self.agent_id in ("", task.agent_id)
-            and self.state in ("", registry.state_of(task).value)
-        )
-
-
-def search_tasks(registry: RegistryState, wanted: TaskFilter) -> Iterator[TaskRecord | None]:
-    """Yield the matching tasks, newest first, followed by the completed ones.
-
-    Yield None periodically, so that the caller can pause.
-    """
-    inspected = 0
-    for tasks in (list(registry.tasks.values()), list(registry.completed_tasks.values())):
-        for task in reversed(tasks):
-            inspected += 1
-            if inspected % BATCH_SIZE == 0:
-                yield None
-            if wanted.matches(registry, task):
-                yield task

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Failure, JobRecord, Success
@@ -42,8 +42,6 @@ def broken_gpus(agent: AgentRecord) -> str:
     """Return the broken GPUs with their reasons, such as `1: it has disappeared`."""
     return "; ".join(f"{each.gpu}: {each.why}" for each in agent.broken_gpus)
 
-
-RecordT = TypeVar("RecordT")
 
 SHORT_OF_SPACE: Final = "short_of_space"
 DISCONNECTED: Final = "disconnected"
@@ -178,15 +176,6 @@ def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
     return state_of
 
 
-def framework_rows(
-    registry: RegistryState, connected: Container[FrameworkId] | None = None, *, completed: bool
-) -> Iterator[FrameworkRow]:
-    """Return a lazy iterator over the frameworks. For `connected`, see `framework_row`."""
-    kept = registry.completed_frameworks.values() if completed else ()
-    frameworks = _consume([*kept, *registry.frameworks.values()])
-    return (framework_row(registry, framework, connected) for framework in frameworks)
-
-
 def finished_task_rows(job: JobRecord) -> Iterator[TaskRow]:
     """Yield rows for finished instances, whose tasks are no longer in the registry."""
     results: tuple[Success | Failure, ...] = (*job.successes, *job.failures)
@@ -206,13 +195,6 @@ def finished_task_rows(job: JobRecord) -> Iterator[TaskRow]:
             unacknowledged=0,
             paused=False,
         )
-
-
-def _consume(records: list[RecordT]) -> Iterator[RecordT]:
-    """Yield and release each record in turn, so that replaced records can be freed."""
-    records.reverse()
-    while records:
-        yield records.pop()
 
 
 def offer_row(offer: Offer) -> OfferRow:

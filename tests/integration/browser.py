@@ -24,12 +24,14 @@ def a_page(address: str) -> Iterator[Page]:
         page.on("dialog", lambda dialog: faults.append(dialog.message))
         page.on("request", lambda request: check_host(request.url))
         page.on("websocket", lambda socket: check_host(socket.url))
-        # The browser reports each unreachable master, which is no error of the page.
+        # The browser reports unreachable masters and refused requests, which the page shows.
         page.on(
             "console",
             lambda message: (
                 faults.append(f"{message.text} {message.location}")
-                if message.type in {"error", "warning"} and "WebSocket" not in message.text
+                if message.type in {"error", "warning"}
+                and "WebSocket" not in message.text
+                and "/v1/" not in message.location["url"]
                 else None
             ),
         )

@@ -114,7 +114,7 @@ def test_a_revoked_client_is_disconnected_at_once(cluster: JoinedCluster) -> Non
         assert events.stdout.readline()
         cluster.run("revoke", "user", "mallory")
         assert "was revoked" in events.communicate(timeout=60)[1]
-    assert "was revoked" in cluster.run("agents", "--timeout", "1", user="mallory", code=3)
+    assert "was revoked" in cluster.run("agents", "--timeout", "1", user="mallory", code=1)
 
 
 @pytest.mark.long

@@ -13,8 +13,8 @@ import pytest
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
 from setup import moved
-from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.local.cluster_file import ClusterFile
+from trimast.model.status import RECENT_LOG_PATH
 
 LIST_PATHS: Final = """
 import asyncio, os, sys
@@ -64,13 +64,11 @@ def ask(shared_cluster: ClusterFile) -> Ask:
 
 
 def test_answers_have_the_described_form(ask: Ask) -> None:
-    ask("GET", "/health")
-    ask("GET", "/ready")
     assert "age1" in ask("PUT", "/v1/backups/key", body={"recipient": "x"})["error"]
     assert not ask("GET", "/v1/hold")["is_held"]
     ask("DELETE", "/v1/hold")
-    ask("GET", "/drill")
-    assert "confirm" in ask("POST", "/drill")["error"]
+    ask("GET", "/v1/drill")
+    assert "confirm" in ask("POST", "/v1/drill")["error"]
     ask("GET", "/v1/status/master")
     ask("GET", "/v1/status/cluster")
     for role in ("master", "agent", "other"):
@@ -120,5 +118,5 @@ def test_every_path_of_a_master_is_described_and_no_other(ask: Ask, tmp_path: Pa
         "/v2/apps",
         "/v2/apps/",
     }  # Of Nomad and Marathon.
-    ours |= {AUTHORITY_PATH, JOIN_PATH, RENEW_PATH}  # Of masters with certificates.
-    assert {*ours, "/health", "/roles"} == set(ask("GET", "/openapi.json")["paths"])
+    ours -= {"/", "/page/{file}", "/watch", "/ready", "/metrics", RECENT_LOG_PATH}
+    assert ours == set(ask("GET", "/openapi.json")["paths"])

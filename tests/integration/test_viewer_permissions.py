@@ -5,17 +5,13 @@ import json
 import re
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
-from typing import Any
 
 import aiohttp
 import pytest
-from google.protobuf.message_factory import GetMessageClass
 from msgspec.structs import replace
 
-from master.auth.permissions import VERBS
 from protos.mesos.v1.agent import agent_pb2
 from protos.mesos.v1.master import master_pb2
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.integration.joined_cluster import TOKEN, JoinedCluster
 from tests.integration.test_joined_cluster import answer_to
 from tests.integration.test_watched_tasks import Recorder
@@ -38,7 +34,6 @@ from trimast.framework import (
 )
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
-from trimast.net.grpc_channel import open_channel
 from trimast.net.http_peer import HttpPeer
 
 SECRET = {"hidden-variable": "hidden-value"}
@@ -46,12 +41,10 @@ HIDDEN_COMMAND = CommandInfo("sleep 600 # hidden-line", environment=tuple(SECRET
 LABELS = (("shown-label", "shown-text"),)
 PATHS: Mapping[IdentityKind, str] = {
     IdentityKind.MASTER: "/state /state-summary /slaves /frameworks /tasks /roles /flags /metrics"
-    " /metrics/snapshot /system/stats /health /v1/jobs /v1/jobs/shown-job"
-    " /v1/jobs/shown-job/explanation /v1/jobs/shown-job/instances/0",
+    " /metrics/snapshot /system/stats /health",
     IdentityKind.AGENT: "/state /containers /monitor/statistics /flags /metrics /metrics/snapshot"
     " /system/stats /isolation /health",
 }
-QUESTIONS = ("jobs", "job", "agents", "tasks", "task", "reserved", "frameworks", "framework")
 """Of the web page. The others are about output."""
 JOB: dict[str, object] = {
     "name": "shown-job",
@@ -99,48 +92,30 @@ async def over_http(peer: HttpPeer, about: Mapping[str, str]) -> AsyncIterator[t
                     whole = answer.content.readany() if is_stream else answer.read()
                     yield name, (await whole).decode()
         if peer.kind is IdentityKind.MASTER:
-            async for name, text in on_the_web_page(session, peer, about):
+            async for name, text in over_the_api(session, peer, about):
                 yield name, text
 
 
-async def on_the_web_page(
+async def over_the_api(
     session: aiohttp.ClientSession, peer: HttpPeer, about: Mapping[str, str]
 ) -> AsyncIterator[tuple[str, str]]:
+    """Read the event stream, and every route that a viewer may read."""
     async with session.ws_connect(peer.url("/watch?last=1000"), **peer.options) as socket:
-        others = {"framework": {"id": about["framework_id"]}, "agents": {}, "tasks": {}}
-        for number, ask in enumerate(QUESTIONS):
-            question = {"number": number, "ask": ask, "about": others.get(ask, about)}
-            await socket.send_json(question)
-        answers = 0
         async for message in socket:
             yield "watch", message.data
-            content = json.loads(message.data)
-            assert "error" not in content, content
-            answers += content["type"] == "answer"
-            if answers == len(QUESTIONS):
+            if json.loads(message.data)["type"] == "events":
                 break
-
-
-async def over_grpc(
-    address: str, identity: OwnIdentity, about: Mapping[str, str]
-) -> AsyncIterator[tuple[str, str]]:
-    async with open_channel(address, identity) as channel:
-        services = {
-            "Cluster": (cluster_pb2, cluster_pb2_grpc.ClusterStub(channel)),
-        }
-        for method in (each for each, verb in VERBS.items() if verb is Verb.VIEW):
-            _, service, name = method.split("/")
-            messages, stub = services[service.rpartition(".")[2]]
-            kind = messages.DESCRIPTOR.services_by_name[service.rpartition(".")[2]]
-            request: Any = GetMessageClass(kind.methods_by_name[name].input_type)
-            fields = {"name": "shown-job", "framework_id": about["framework_id"], "completed": True}
-            fields["by"] = "user"
-            known = request.DESCRIPTOR.fields_by_name
-            call = getattr(stub, name)(request(**{n: v for n, v in fields.items() if n in known}))
-            if hasattr(call, "__aiter__"):
-                yield name, "".join([str(reply) async for reply in call])
-            else:
-                yield name, str(await call)
+    async with session.get(peer.url("/openapi.json"), **peer.options) as response:
+        paths = (await response.json())["paths"]
+    for template, methods in paths.items():
+        operation = methods.get("get")
+        if operation is not None and operation["x-permission"] == Verb.VIEW:
+            has_completed = any(each["name"] == "completed" for each in operation["parameters"])
+            path = template.format(**about) + "?completed=true" * has_completed
+            path += "?role=agent" * path.endswith("/targets")
+            async with session.get(peer.url(path), **peer.options) as response:
+                assert response.status == 200, path
+                yield template, await response.text()
 
 
 async def everywhere(cluster: JoinedCluster) -> dict[str, str]:
@@ -156,7 +131,8 @@ async def everywhere(cluster: JoinedCluster) -> dict[str, str]:
         agent_id = json.loads(await asyncio.to_thread(cluster.run, "agents", "--json"))[0]["id"]
         about = {
             "name": "shown-job",
-            "id": "shown-task",
+            "number": "0",
+            "task_id": "shown-task",
             "framework_id": str(driver.framework_id),
             "agent_id": agent_id,
         }
@@ -166,8 +142,6 @@ async def everywhere(cluster: JoinedCluster) -> dict[str, str]:
         ):
             async for name, text in over_http(peer, about):
                 found[f"{peer.kind} {name}"] = found.get(f"{peer.kind} {name}", "") + text
-        async for name, text in over_grpc(f"{master}:5052", identity, about):
-            found[f"gRPC {name}"] = text
     return found
 
 
@@ -193,5 +167,5 @@ def test_secrets_of_tasks_executors_and_jobs_are_in_no_listing(
     assert {name: texts for name, texts in leaks.items() if texts} == {}
     shown = {text for page in found.values() for text in re.findall("shown-[a-z]+", page)}
     assert shown >= {"shown-task", "shown-text", "shown-path", "shown-program"}
-    for name in ("master GET_TASKS", "master /state", "agent /state", "gRPC ListTasks"):
+    for name in ("master GET_TASKS", "master /state", "agent /state", "master /v1/tasks"):
         assert "shown-task" in found[name]

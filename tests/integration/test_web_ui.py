@@ -66,7 +66,7 @@ def test_the_page_shows_the_new_leader_when_the_one_that_served_it_is_killed(
         page.get_by_role("link", name="long").click()
         page.get_by_role("button", name="Cancel job").click()
         page.get_by_role("button", name="Cancel job").click()
-        page.get_by_text("cancelled: on the web page").wait_for()
+        page.get_by_text("cancelled: in the web UI").wait_for()
 
 
 def test_the_page_works_on_the_ports_of_users_whichever_master_leads(
@@ -119,8 +119,10 @@ def a_framework(cluster: ClusterFile) -> Iterator[None]:
     """A framework with one running task, during the block."""
     program = ("-m", "trimast.examples.keep_running", "--master", cluster.masters[0].grpc)
     with subprocess.Popen([sys.executable, *program, "--copies", "1", "sleep", "600"]) as running:
-        yield
-        running.kill()
+        try:
+            yield
+        finally:
+            running.kill()
 
 
 @pytest.mark.long

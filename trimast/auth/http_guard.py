@@ -104,6 +104,8 @@ class HttpAccess:
                 request.match_info.route, request.method, request.path
             )
         except KeyError:
+            if request.match_info.http_exception is not None:
+                raise request.match_info.http_exception from None  # There is no such route.
             return json_error(403, "no permission allows this path")
         if verb is None:
             return await handler(request)

@@ -40,4 +40,4 @@ def _find_missing_limits(agent: Agent) -> str:
         return ""
     if isolation.get("kind") != "process":
         return ""
-    return str(isolation.get("why") or "the agent uses no cgroups")
+    return str(isolation.get("reason") or "the agent uses no cgroups")

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-DRILL_PATH: Final = "/drill"
+DRILL_PATH: Final = "/v1/drill"
 FREEZE_MIN_S: Final = 2
 """A shorter freeze might not cause an election."""
 FREEZE_MAX_S: Final = 15

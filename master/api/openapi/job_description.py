@@ -5,7 +5,6 @@ from typing import Any, Final
 
 import msgspec
 
-from master.api.openapi.schemas import Schema
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.specs import Spec, fields_of
 
@@ -13,7 +12,7 @@ _NULL: Final = {"type": "null"}
 _ANNOTATIONS: Final = ("description", "default", "examples")
 
 
-def _build_schemas() -> Mapping[str, Schema]:
+def _build_schemas() -> Mapping[str, dict[str, Any]]:
     _, schemas = msgspec.json.schema_components(
         [JobSpec], ref_template="#/components/schemas/{name}"
     )

@@ -1,52 +1,15 @@
-"""Serves the web UI and mounts its event stream."""
+"""Serves the web UI, and lets it reach the HTTP API of all masters."""
 
 import secrets
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator
 from importlib.resources import files
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
-from master.api.job_requests import JobRequests
-from master.api.web.agent_proxy import AgentProxy, DownloadRoute
-from master.api.web.commands import Commands, LeaderKiller
-from master.api.web.queries import Queries
-from master.api.web.watch import WatchApi
-from master.api.web.watch_hub import WatchHub
-from master.server.leader_check import LeaderCheck
 from master.server.peers import PeerDirectory
-from master.server.registry_log import RegistryLog
 from trimast.model.addresses import host_in, is_loopback
-
-if TYPE_CHECKING:  # See `master/auth/guard.py`.
-    from trimast.auth.own_identity import OwnIdentity
-
-
-@dataclass(frozen=True, slots=True)
-class WebEndpoints:
-    cluster: str
-    leader_check: LeaderCheck
-    registry_log: RegistryLog
-    job_requests: JobRequests
-    connected: Callable[[], Sequence[str]]
-    local_dir: Path | None
-    identity: "OwnIdentity | None" = None
-
-    def mount(self, app: web.Application) -> None:
-        agent_proxy = AgentProxy(self.registry_log.state, self.identity)
-        app.on_cleanup.append(agent_proxy.close)
-        killer = LeaderKiller(self.local_dir)
-        commands = Commands(self.leader_check, self.job_requests, killer)
-        queries = Queries(self.leader_check, self.registry_log, commands, agent_proxy)
-        hub = WatchHub(
-            self.cluster, self.leader_check, self.registry_log, self.connected, self.local_dir
-        )
-        WatchApi(hub, self.registry_log, queries).mount(app)
-        DownloadRoute(agent_proxy).mount(app)
-        StaticFiles(self.leader_check.directory).mount(app)
-
 
 CONTENT_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript"}
 INDEX_FILE: Final = "index.html"
@@ -60,7 +23,7 @@ POLICY: Final = (
 """Scripts need a nonce instead of 'self', because `?jsonp=` turns other responses into scripts."""
 
 
-class StaticFiles:
+class WebUi:
     """The static files of the web UI.
 
     Args:
@@ -79,14 +42,30 @@ class StaticFiles:
     def mount(self, app: web.Application) -> None:
         app.router.add_get("/", self._index)
         app.router.add_get("/page/{file}", self._file)
+        # A browser sends no credentials with a preflight request, so this precedes the guard.
+        app.middlewares.insert(0, self._answer_preflight)
+        app.on_response_prepare.append(self._allow_origin)
+
+    @web.middleware
+    async def _answer_preflight(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        if request.method == "OPTIONS" and is_from_web_ui(request, self._directory):
+            return web.Response(status=204, headers={"Access-Control-Allow-Methods": "DELETE"})
+        return await handler(request)
+
+    async def _allow_origin(self, request: web.Request, response: web.StreamResponse) -> None:
+        """Let the web UI of another master read the response. Source: Fetch, "CORS protocol"."""
+        if is_from_web_ui(request, self._directory):
+            response.headers["Access-Control-Allow-Origin"] = request.headers["Origin"]
+            response.headers["Access-Control-Allow-Credentials"] = "true"
+            response.headers["Vary"] = "Origin"
 
     async def _index(self, request: web.Request) -> web.Response:
         nonce = secrets.token_urlsafe(16)
         response = _response(INDEX_FILE, self._files[INDEX_FILE].replace(NONCE, nonce))
-        scheme = "ws" if request.scheme == "http" else "wss"
-        sockets = (f"{scheme}://{address}" for address in web_ui_addresses(self._directory))
+        schemes = ("https", "wss") if request.secure else ("http", "ws")
+        masters = (f"{s}://{at}" for at in web_ui_addresses(self._directory) for s in schemes)
         response.headers["Content-Security-Policy"] = POLICY.format(
-            nonce=nonce, connects=" ".join(["'self'", *sockets])
+            nonce=nonce, connects=" ".join(["'self'", *masters])
         )
         response.headers["Referrer-Policy"] = "no-referrer"
         return response
@@ -109,10 +88,10 @@ def web_ui_addresses(directory: PeerDirectory) -> Iterator[str]:
 
 
 def is_from_web_ui(request: web.Request, directory: PeerDirectory) -> bool:
-    """Return whether the web UI of one master is connecting to the event stream of another."""
-    if request.path != "/watch":
+    """Return whether the web UI of one master is using the API or the event stream."""
+    origin = request.headers.get("Origin")
+    if origin is None or not (request.path == "/watch" or request.path.startswith("/v1/")):
         return False
-    origin = request.headers.get("Origin", "")
     return origin in {f"{request.scheme}://{address}" for address in web_ui_addresses(directory)}
 
 

@@ -4,15 +4,12 @@ Each event carries its log index, so `?after=INDEX` resumes a stream from any ot
 """
 
 import asyncio
-import json
-from typing import Any, Final
+from typing import Final
 
 import structlog
-from aiohttp import WSMsgType, web
+from aiohttp import web
 
-from master.api.web.commands import current_transport
-from master.api.web.queries import Queries, QueryFailed
-from master.api.web.watch_hub import WatchHub, encode, failover_fields
+from master.api.web.watch_hub import WatchHub, encode, fields_of
 from master.server.registry_log import RegistryLog
 from master.views.events import ClusterHistory
 from trimast.auth.call_limits import usable_limit
@@ -26,28 +23,17 @@ WATCHERS_MAX: Final = 500
 PING_S: Final = 10.0
 HEARTBEAT_MS: Final = 2_000
 """Browsers hide pings from scripts, so the UI needs messages to know that this master is alive."""
-MESSAGE_BYTES_MAX: Final = 64 * 1024
+MESSAGE_BYTES_MAX: Final = 1024
+"""Clients have nothing to send."""
 SEND_TIMEOUT_S: Final = 30.0
 CATCH_UP_S: Final = 5.0
 INDEX_MAX: Final = 2**63
 
 
-_INVALID: Final = (
-    ArithmeticError,
-    AttributeError,
-    LookupError,
-    RecursionError,
-    TypeError,
-    ValueError,
-)
-"""The exceptions that a malformed query can raise."""
-
-
 class WatchApi:
-    def __init__(self, hub: WatchHub, registry_log: RegistryLog, queries: Queries) -> None:
+    def __init__(self, hub: WatchHub, registry_log: RegistryLog) -> None:
         self._hub = hub
         self._history = registry_log.history
-        self._queries = queries
         self._open: set[web.WebSocketResponse] = set()
 
     def mount(self, app: web.Application) -> None:
@@ -59,11 +45,11 @@ class WatchApi:
 
         * `after`: Resume after this log index. Alternatively, `last`: start with this many past
           events.
-        * `most`: The maximum number of events per message. Older events are skipped.
+        * `limit`: The maximum number of events per message. Older events are skipped.
         * `only=status`: Send only the status of this master, and failovers.
         """
         ring = self._history.ring
-        last, limit = _parse_int_param(request, "last") or 0, _parse_int_param(request, "most")
+        last, limit = _parse_int_param(request, "last") or 0, _parse_int_param(request, "limit")
         after = _parse_int_param(request, "after")
         cursor = ring.before_last(last) if after is None else after
         if len(self._open) >= usable_limit(current_principal(), WATCHERS_MAX):
@@ -78,32 +64,14 @@ class WatchApi:
         watcher = _Watcher(self._hub, self._history, socket, limit)
         is_status = request.query.get("only") == "status"
         sending = asyncio.create_task(watcher.run(cursor, is_status=is_status))
-        # The connection belongs to this WebSocket until it closes, so this needs no reset.
-        current_transport.set(request.transport)
         try:
-            await self._serve_queries(socket)
+            async for _ in socket:  # Reading handles pings and the end of the connection.
+                pass
         finally:
             self._open.discard(socket)
             sending.cancel()
             await asyncio.gather(sending, return_exceptions=True)
         return socket
-
-    async def _serve_queries(self, socket: web.WebSocketResponse) -> None:
-        """Handle the web UI's queries one at a time until the client disconnects."""
-        async for message in socket:
-            if message.type is not WSMsgType.TEXT:
-                continue
-            number: Any = None
-            try:
-                query = json.loads(message.data)
-                number = query["number"]
-                answer = await self._queries.handle(query["ask"], query.get("about", {}))
-                reply = encode("answer", number=number, answer=answer)
-            except QueryFailed as failed:
-                reply = encode("answer", number=number, error=str(failed))
-            except _INVALID:
-                reply = encode("answer", number=number, error="the query is invalid")
-            await socket.send_str(reply)
 
     async def _close_all(self, _app: web.Application) -> None:
         for socket in list(self._open):
@@ -189,7 +157,7 @@ class _Watcher:
             return
         self._failovers_seen = self._history.failovers_changed
         newest = next(reversed(self._history.failovers.values()))
-        await self._send(encode("failover", failover=failover_fields(newest)))
+        await self._send(encode("failover", failover=fields_of(newest)))
 
     async def _send_events(self, cursor: int) -> int:
         """Send the events after the cursor, and return the next cursor."""

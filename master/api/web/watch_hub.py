@@ -13,11 +13,9 @@ from typing import Any, Final
 
 from msgspec import Struct, structs
 
-from master.registry.failovers import RecordFailover
 from master.server.leader_check import LeaderCheck
 from master.server.registry_log import RegistryLog
 from master.views.cluster_counts import cluster_counts
-from master.views.events import LogEvent
 from trimast.process.clock import monotonic_ms
 
 TICK_S: Final = 0.1
@@ -107,7 +105,7 @@ class WatchHub:
             id=self._leader_check.directory.own_id,
             local_dir=self._local_dir,
             newest=history.ring.newest,
-            failovers=[failover_fields(failover) for failover in history.failovers.values()],
+            failovers=list(map(fields_of, history.failovers.values())),
         )
 
     def masters(self) -> str:
@@ -184,7 +182,7 @@ class WatchHub:
         elif len(events) > BATCH:
             cursor = events[BATCH].index
             events = [event for event in events if event.index <= cursor]
-        shown = [event_fields(event) for event in events]
+        shown = list(map(fields_of, events))
         return encode("events", newest=cursor, left_out=left_out, events=shown), cursor
 
 
@@ -197,24 +195,8 @@ def encode(kind: str, **fields: Any) -> str:
     return json.dumps({"type": kind, **fields}, separators=(",", ":"))
 
 
-def event_fields(event: LogEvent) -> Mapping[str, Any]:
-    return {
-        "index": event.index,
-        "at_ms": event.at_ms,
-        "subject": event.subject.value,
-        "id": event.id,
-        "state": event.state,
-        "detail": event.detail,
-        "agent_id": event.agent_id,
-        "framework_id": event.framework_id,
-    }
-
-
-def failover_fields(failover: RecordFailover) -> Mapping[str, Any]:
-    return dict(_as_dict(failover))
-
-
-def _as_dict(value: Any) -> Any:
+def fields_of(value: Any) -> Any:
+    """Return a record, and the records in it, as dictionaries. The log stores them as arrays."""
     if isinstance(value, Struct):
-        return {name: _as_dict(each) for name, each in structs.asdict(value).items()}
-    return tuple(map(_as_dict, value)) if isinstance(value, tuple) else value
+        return {name: fields_of(each) for name, each in structs.asdict(value).items()}
+    return tuple(map(fields_of, value)) if isinstance(value, tuple) else value

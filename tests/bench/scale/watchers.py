@@ -13,7 +13,7 @@ from aiohttp import ClientSession, TCPConnector, WSMsgType
 
 from tests.bench.scale.figures import publish
 
-EVENTS: Final = "last=50&most=100"
+EVENTS: Final = "last=50&limit=100"
 STATUS: Final = "only=status"
 
 

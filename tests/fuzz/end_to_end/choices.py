@@ -7,14 +7,12 @@ from tests.fuzz.end_to_end.grpc_calls import grpc_request
 from tests.fuzz.end_to_end.http_calls import http_request
 from tests.fuzz.end_to_end.mesos_calls import mesos_request
 from tests.fuzz.end_to_end.requests import KnownIds, Port, Request
-from tests.fuzz.end_to_end.web_queries import page_question
 
 
 def request_of(seed: int, number: int, known: KnownIds) -> Request:
     """The same for the same arguments."""
     random = Random(f"{seed}/{number}")
-    kinds = 4 * (http_request, grpc_request, mesos_request), (page_question,)
-    request: Request = random.choice(sum(kinds, ()))(random, known)
+    request: Request = random.choice((http_request, grpc_request, mesos_request))(random, known)
     may_wait = request.call.endswith("WatchLeader")  # Followers answer when the leader changes.
     if request.to is Port.LEADER and not may_wait and random.randrange(20) == 0:
         return replace(request, to=Port.FOLLOWER)

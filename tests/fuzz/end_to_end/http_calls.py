@@ -34,6 +34,7 @@ class _Call(NamedTuple):
 
 _FILE: Final = "path=/frameworks/{framework_id}/executors/{task_id}/latest"
 _TASK: Final = "{framework_id}/{task_id}"
+_SANDBOX: Final = f"/v1/agents/{{agent_id}}/tasks/{_TASK}"
 _DISK: Final = {
     "name": "disk",
     "type": "SCALAR",
@@ -60,11 +61,30 @@ CALLS: Final = (
     _Call("GET", "/metrics"),
     _Call("GET", "/openapi.json"),
     _Call("GET", "/page/page.js"),
-    _Call("GET", "/watch?after=1&last=1&most=1&only=status"),
-    _Call(
-        "GET",
-        "/download?agent_id={agent_id}&framework_id={framework_id}&id={task_id}&path=stdout",
-    ),
+    _Call("GET", "/watch?after=1&last=1&limit=1&only=status"),
+    _Call("GET", "/v1/tasks?completed=true&name=t&state=running&limit=2&after=0&reverse=true"),
+    _Call("GET", f"/v1/tasks/{_TASK}?fence=9&stale=true&index=1&wait_ms=1"),
+    _Call("POST", "/v1/tasks/jobs/none/kill", body={"grace_ms": 1_000}),
+    _Call("POST", "/v1/tasks/jobs/none/resume"),
+    _Call("GET", "/v1/agents?name={agent_id}&state=active&label=a=b"),
+    _Call("GET", "/v1/agents/{agent_id}"),
+    _Call("GET", "/v1/agents/{agent_id}/isolation"),
+    _Call("POST", "/v1/agents/none/drain", body={"deadline_ms": 1_000}),
+    _Call("POST", "/v1/agents/{agent_id}/activate"),
+    _Call("DELETE", "/v1/agents/none"),
+    _Call("GET", f"{_SANDBOX}/download?path=stdout&fence=0"),
+    _Call("GET", f"{_SANDBOX}/file?path=stdout&offset=0"),
+    _Call("GET", f"{_SANDBOX}/directory?path=."),
+    _Call("GET", f"{_SANDBOX}/launches"),
+    _Call("GET", f"{_SANDBOX}/usage"),
+    _Call("GET", "/v1/frameworks?completed=true&name=n&owner=o"),
+    _Call("GET", "/v1/frameworks/{framework_id}"),
+    _Call("GET", "/v1/frameworks/{framework_id}/explanation"),
+    _Call("GET", "/v1/offers?limit=1"),
+    _Call("GET", "/v1/roles?name=r"),
+    _Call("GET", "/v1/usage?period_ms=1000&by=user"),
+    _Call("GET", "/v1/drill?freeze_s=0&canary=c"),
+    _Call("GET", "/v1/jobs/{job}/addresses?format=prometheus"),
     _Call("POST", "/identity/join", body=_TOKEN),
     _Call("POST", "/identity/renew", body={"request": "pem"}),
     _Call("GET", "/state?jsonp=f"),

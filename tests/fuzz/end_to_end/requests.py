@@ -66,17 +66,7 @@ class GrpcRequest:
     answers_stream: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PageQuestion:
-    """A question or an order of the web page, sent over its WebSocket."""
-
-    call: str
-    change: Change
-    to: Port = Port.LEADER
-    text: bytes
-
-
-Request = HttpRequest | GrpcRequest | PageQuestion
+Request = HttpRequest | GrpcRequest
 
 
 @dataclass(frozen=True, slots=True)

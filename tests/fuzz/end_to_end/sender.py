@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from typing import Any, Final, assert_never
 
 import grpc.aio
-from aiohttp import ClientError, ClientSession, ClientTimeout, WSMsgType
+from aiohttp import ClientError, ClientSession, ClientTimeout
 from yarl import URL
 
-from tests.fuzz.end_to_end.requests import GrpcRequest, HttpRequest, PageQuestion, Port, Request
+from tests.fuzz.end_to_end.requests import GrpcRequest, HttpRequest, Port, Request
 from trimast.local.cluster_file import Master
 
 ANSWER_WITHIN_S: Final = 20.0
@@ -78,8 +78,6 @@ class Sender:
                     return await self._send_http(request)
                 case GrpcRequest():
                     return await self._send_grpc(request)
-                case PageQuestion():
-                    return await self._ask(request)
                 case _:
                     assert_never(request)
         except TimeoutError:
@@ -103,15 +101,6 @@ class Sender:
                 async with asyncio.timeout(STREAM_S):
                     text = await response.content.read(TEXT_BYTES_MAX)
             return Answer(str(response.status), text.decode("utf-8", "replace"))
-
-    async def _ask(self, question: PageQuestion) -> Answer:
-        async with self.session.ws_connect(self.url(question.to, "/watch?only=status")) as socket:
-            await socket.send_frame(question.text, WSMsgType.TEXT)
-            async with asyncio.timeout(ANSWER_WITHIN_S):
-                async for message in socket:
-                    if message.type is WSMsgType.TEXT and '"type":"answer"' in message.data:
-                        return Answer("200", message.data[:TEXT_BYTES_MAX])
-            return Answer(_DISCONNECTED, f"with code {socket.close_code}")
 
     async def _send_grpc(self, request: GrpcRequest) -> Answer:
         channel: Any = self._channels[request.to]

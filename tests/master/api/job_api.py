@@ -5,7 +5,7 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
 
-from master.api.job_requests import JobRequests, JobWaiters
+from master.api.job_waiters import JobWaiters
 from master.leader.effects import RespondToOperator
 from master.leader.events import LeaderEvent
 from tests.master.job_cluster import JobCluster
@@ -26,7 +26,6 @@ class JobEdge:
         self.cluster.connect("a1")
         self.leader: Any = self.cluster.leader
         self.has_quorum = True
-        self.requests = JobRequests(self)  # type: ignore[arg-type]
         self.waits = JobWaiters(self.cluster.registry)
 
     async def execute(self, _leader: Any, event: Callable[[int], LeaderEvent]) -> RespondToOperator:

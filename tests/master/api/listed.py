@@ -10,6 +10,7 @@ from master.api.framework_routes import FrameworkRoutes
 from master.api.task_routes import TaskRoutes
 from master.leader.state import LeaderState
 from master.registry.state import RegistryState
+from master.views.events import ClusterHistory
 from master.views.rows import AgentRow, FrameworkRow, OfferRow, TaskRow
 
 
@@ -27,7 +28,7 @@ def offer_rows(source: LeaderState) -> Iterator[OfferRow]:
 
 
 def task_rows(source: RegistryState, **query: Any) -> Iterator[TaskRow]:
-    return _list(TaskRoutes().list_tasks, source, query)
+    return _list(TaskRoutes(ClusterHistory()).list_tasks, source, query)
 
 
 def _list(

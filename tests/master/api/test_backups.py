@@ -9,7 +9,7 @@ from typing import Any, cast
 import grpc
 import pytest
 
-from master.api import backups, listings
+from master.api import backups, streamed_replies
 from master.api.backups import BACKUPS_MAX, BackupScheduler, BackupSender, BackupSource, LogPosition
 from master.config import MasterConfig
 from master.leader.events import CommandRequested
@@ -114,7 +114,7 @@ def test_concurrent_backups_are_limited() -> None:
 
 
 def test_slow_backup_clients_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(listings, "READ_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(streamed_replies, "READ_TIMEOUT_S", 0.01)
 
     async def story() -> None:
         service = a_service(a_registry(1))

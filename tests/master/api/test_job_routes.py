@@ -175,3 +175,13 @@ def test_a_request_waits_for_any_or_all_jobs(for_all: bool) -> None:
             assert waiting.done() is is_over
 
     asyncio.run(story())
+
+
+@served
+async def test_last_is_never_a_run_of_a_cron_job(edge: JobEdge, send: Send) -> None:
+    assert (await send("GET /v1/jobs/last"))["code"] == "not_found"
+    await send("POST /v1/jobs", {"name": "nightly", "command": ["true"], "cron": "* * * * *"})
+    await send("POST /v1/jobs", {**JOB, "name": "build@feature"})
+    edge.cluster.wait(61_000)
+    assert list(edge.cluster.registry.jobs.records)[-1].startswith("nightly@")
+    assert (await send("GET /v1/jobs/last"))["job"]["name"] == "build@feature"

@@ -11,7 +11,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from hypothesis import given
 from hypothesis import strategies as st
 
-from master.api.openapi.routes import ApiDescription
+from master.api.openapi.document import ApiDescription
 from master.api.pages import Listing, PageRequest, _select
 from master.api.router import ApiError, Call, Count, Router, route, routes_of
 from master.registry.state import RegistryState

@@ -14,6 +14,8 @@ from master.leader.events import CommandRequested
 from master.registry.auth import AccessCommand, CreateAuthority, CreateToken
 from master.registry.auth_state import AccessState
 from master.registry.command import Command
+from master.registry.state import RegistryState
+from tests.master.api.served import application
 from tests.trimast.auth.certificates import NOW
 from trimast.auth.access_log import BURST_MAX, EVERY_S
 from trimast.auth.authority import KEY_BYTES, Seal, new_key
@@ -23,7 +25,7 @@ from trimast.auth.paths import JOIN_PATH, RENEW_PATH
 from trimast.model.access import TokenRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.http_server import HttpServer
 
 SECRET = b"s" * 16
 NOW_MS = round(NOW.timestamp() * 1000)
@@ -42,11 +44,8 @@ class Master:
         self.decide(CreateAuthority(self.signer.new_authority(), (), "alice"))
         digest = JoinToken(IdentityKind.AGENT, b"", SECRET, ()).digest
         self.decide(CreateToken(TokenRecord(digest, IdentityKind.AGENT, "", 1, NOW_MS + 1_000)))
-        state = SimpleNamespace(new_agent_id=self._new_agent_id)
-        leader_check = SimpleNamespace(
-            leadership=SimpleNamespace(leader=SimpleNamespace(state=state)),
-            directory=SimpleNamespace(masters={}),
-        )
+        self.state = SimpleNamespace(new_agent_id=self._new_agent_id)
+        leader_check = SimpleNamespace(directory=SimpleNamespace(masters={}))
         self.pages = JoinRoutes(
             cast("Any", leader_check),
             cast("Any", self),
@@ -76,8 +75,7 @@ class Master:
 
 def with_pages(master: Master, story: Callable[[Post], Awaitable[None]]) -> None:
     async def main() -> None:
-        app = new_application()
-        master.pages.mount(app)
+        app = application(master.pages, RegistryState(), master.state)
         server = HttpServer(app, host="127.0.0.1", port=0)
         await server.start()
         async with aiohttp.ClientSession() as session:
@@ -161,7 +159,7 @@ def test_an_address_that_fails_too_often_has_to_wait() -> None:
         bad = good | {"secret": "00"}
         answers = [(await post(JOIN_PATH, bad))[0] for _ in range(BURST_MAX + 1)]
         assert answers == [403] * BURST_MAX + [429]
-        assert (await post(RENEW_PATH, good))[0] == 429
+        assert (await post(RENEW_PATH, {"request": good["request"]}))[0] == 429
         master.now_s += EVERY_S
         assert (await post(JOIN_PATH, good))[0] == 200
 

@@ -9,6 +9,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from master.discovery.catalog import AddressReader
 from master.discovery.routes import ServiceRoutes
+from tests.master.api.served import application
 from tests.master.discovery.applied_log import FakeAppliedLog
 from tests.master.job_cluster import JobCluster
 from tests.master.views.test_service_addresses import a_service, report
@@ -22,8 +23,9 @@ def served(
     log: FakeAppliedLog,
 ) -> None:
     async def run() -> None:
-        app = web.Application()
-        ServiceRoutes(AddressReader(cluster.registry, log)).mount(app)
+        routes = ServiceRoutes(AddressReader(cluster.registry, log))
+        app = application(routes, cluster.registry)
+        routes.mount(app)
         async with TestClient(TestServer(app)) as client:
             await story(client)
 

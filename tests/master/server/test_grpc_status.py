@@ -14,35 +14,17 @@ from master.server.grpc_status import (
     mesos_status_of,
     status_of,
 )
-from replication.membership import ChangeRefusalCause
-from replication.replicated_log import TransferOutcome
 from tests.master.server.fake_context import Aborted, FakeContext
 from trimast.model.refusal import RefusalReason
 from trimast.net.failover import Failure, failure_of
 
-LOST = {
-    ChangeRefusalCause.NOT_LEADING,
-    ChangeRefusalCause.UNKNOWN,
-    TransferOutcome.NOT_LEADING,
-}
-"""With these, another master leads, and the client asks it."""
 
-
-@pytest.mark.parametrize(
-    "why",
-    [
-        *RefusalReason,
-        *ChangeRefusalCause,
-        *(why for why in TransferOutcome if why is not TransferOutcome.TRANSFERRED),
-    ],
-)
-def test_clients_do_not_repeat_what_a_leader_has_refused(
-    why: RefusalReason | ChangeRefusalCause | TransferOutcome,
-) -> None:
+@pytest.mark.parametrize("reason", RefusalReason)
+def test_clients_do_not_repeat_what_a_leader_has_refused(reason: RefusalReason) -> None:
     nothing = grpc.aio.Metadata()
     text = "this request caused an internal error"
-    error = grpc.aio.AioRpcError(status_of(why), nothing, nothing, text)
-    assert failure_of(error) is (Failure.LOST if why in LOST else Failure.ANSWERED)
+    error = grpc.aio.AioRpcError(status_of(reason), nothing, nothing, text)
+    assert failure_of(error) is Failure.ANSWERED
 
 
 def test_every_refusal_has_an_http_status() -> None:

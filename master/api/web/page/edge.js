@@ -4,7 +4,8 @@ import { render } from "./dom.js";
 import { end_ms, moments, SLOWER } from "./failover.js";
 import { Links } from "./links.js";
 import { page } from "./page.js";
-import { hashOf, questions, reduce, routeOf, START } from "./state.js";
+import { requests } from "./requests.js";
+import { hashOf, reduce, routeOf, START } from "./state.js";
 
 const ASK_AGAIN_MS = 1000;
 const REPLAY_PAUSE_MS = 1500;
@@ -38,8 +39,8 @@ const acts = {
     go();
   },
   confirm: (order) => dispatch({ type: "confirming", order }),
-  order({ title, about }) {
-    links.ask({ ask: "order", about, of_leader: true })
+  order({ title, request }) {
+    links.request({ method: "POST", ...request })
       .then(() => `${title}: done.`, (error) => error.message)
       .then((text) => dispatch({ type: "noticed", text }))
       .then(askAll);
@@ -55,9 +56,9 @@ function go() {
 function askAll() {
   const { route } = state;
   asked_at = state.cursor;
-  for (const question of questions(state)) {
-    const answered = (result) => state.route === route && dispatch({ type: "answered", question: question.ask, ...result });
-    links.ask(question).then((answer) => answered({ answer }), (error) => answered({ error: error.message }));
+  for (const [name, request] of Object.entries(requests(state))) {
+    const answered = (result) => state.route === route && dispatch({ type: "answered", name, ...result });
+    links.request(request).then((answer) => answered({ answer }), (error) => answered({ error: error.message, code: error.code }));
   }
 }
 

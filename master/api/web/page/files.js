@@ -3,7 +3,8 @@
 import { h } from "./dom.js";
 import { failed } from "./jobs.js";
 import { ago, count, number, panel, table } from "./parts.js";
-import { agentOf, fileOf, hashOf, PIECE_BYTES } from "./state.js";
+import { sandboxOf } from "./requests.js";
+import { fileOf, hashOf, PIECE_BYTES } from "./state.js";
 
 const OUTPUTS = ["stdout", "stderr"];
 const KINDS = { l: "link", p: "pipe", s: "socket" };
@@ -52,7 +53,7 @@ export function files(state) {
       ["Changed", ({ changed_at_ms }) => ago(changed_at_ms, now)],
       ["Whole file", ({ name, kind }) => kind === "-" && download(state, inside(name), "download", `Download ${name}`)],
     ], answer.entries, { key: ({ name }) => name, empty: "This directory is empty." }),
-    answer.left_off > 0 && h("p", { class: "quiet sum" }, `${count(answer.left_off, "more entry", "more entries")}: trimast task files lists all.`),
+    answer.omitted > 0 && h("p", { class: "quiet sum" }, `${count(answer.omitted, "more entry", "more entries")}: trimast task files lists all.`),
   ]);
 }
 
@@ -69,9 +70,8 @@ function place({ view, id, query }, changes) {
 
 /** From the master that serves the events, which gets it from the agent. */
 function download(state, path, text, label) {
-  const { id, query } = state.route;
-  const about = new URLSearchParams({ agent_id: agentOf(state), framework_id: query.framework ?? "", id, fence: query.fence ?? "", path });
-  return h("a", { href: `//${state.address}/download?${about}`, target: "_blank", rel: "noopener", "aria-label": label }, text);
+  const query = new URLSearchParams({ fence: state.route.query.fence || 0, path });
+  return h("a", { href: `//${state.address}${sandboxOf(state)}/download?${query}`, target: "_blank", rel: "noopener", "aria-label": label }, text);
 }
 
 export function size(bytes) {

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { failed } from "./jobs.js";
-import { badge, link, number, panel, short, table } from "./parts.js";
+import { badge, link, number, pages, panel, short, table } from "./parts.js";
 
 export function frameworks(state) {
   const { answer, error } = state.answers.frameworks ?? {};
@@ -14,13 +14,14 @@ export function frameworks(state) {
       ["User", (row) => row.user],
       ["Tasks", (row) => link(number(row.tasks), "tasks", "", { framework: row.id }), true],
       ["Uses", (row) => row.used],
-    ], answer?.frameworks ?? [], { key: (row) => row.id, empty: answer ? "No framework has subscribed. Jobs need none." : "Loading" }));
+    ], answer?.items ?? [], { key: (row) => row.id, empty: answer ? "No framework has subscribed. Jobs need none." : "Loading" }), pages(state, answer));
 }
 
 export function framework(state) {
   const { answer, error } = state.answers.framework ?? {};
   if (!answer) return panel(state.route.id || "Framework", { wide: true }, failed(error) || "Loading");
-  const { framework: row, roles, share_milli, offers, offers_count, filters, filters_count, explanation } = answer;
+  const { framework: row, roles, share_milli, offers, offers_count, filters, filters_count } = answer;
+  const explanation = state.answers.explanation?.answer?.lines ?? [];
   const facts = [
     ["id", row.id],
     ["user", row.user],

@@ -2,12 +2,12 @@
 
 import { h } from "./dom.js";
 import { buttons, jobOrders } from "./orders.js";
-import { ago, badge, bar, command, count, link, number, panel, short, table } from "./parts.js";
+import { ago, badge, bar, command, count, link, number, pages, panel, short, table } from "./parts.js";
 
 export function jobs(state) {
   const { answer, error } = state.answers.jobs ?? {};
-  const rows = answer?.jobs ?? [];
-  return panel("Jobs", { wide: true, aside: answer && count(answer.count, "job") }, failed(error),
+  const rows = answer?.items ?? [];
+  return panel("Jobs", { wide: true, aside: answer && !answer.next && !state.route.query.after && count(rows.length, "job") }, failed(error),
     table([
       ["Job", (job) => link(job.name, "job", job.name)],
       ["State", (job) => badge(job.is_held ? "held" : job.state)],
@@ -17,13 +17,14 @@ export function jobs(state) {
       ["Done", (job) => number(job.done), true],
       ["Failed", (job) => number(job.failed), true],
       ["Submitted", (job) => ago(job.submitted_at_ms, state.now)],
-    ], rows, { key: (job) => job.name, empty: answer ? ["No jobs yet. ", command("trimast submit -- sleep 60")] : "Loading" }));
+    ], rows, { key: (job) => job.name, empty: answer ? ["No jobs yet. ", command("trimast submit -- sleep 60")] : "Loading" }), pages(state, answer));
 }
 
 export function job(state, acts) {
   const { answer, error } = state.answers.job ?? {};
   if (!answer) return panel(state.route.id, { wide: true }, failed(error) || "Loading");
-  const { job: row, instances, failures, successes, explanation } = answer;
+  const { job: row, instances, failures, successes } = answer;
+  const explanation = state.answers.explanation?.answer?.lines ?? [];
   return [
     panel(row.name, { wide: true, aside: badge(row.state) }, failed(error), progress(row),
       h("p", { class: "sum" }, `${number(row.done)} of ${count(row.count, "instance")} done, ${away(row, `${number(row.running)} running`)}, ${number(row.waiting)} waiting, ${number(row.failed)} failed.`),
@@ -31,9 +32,9 @@ export function job(state, acts) {
       buttons(state, jobOrders(row), acts)),
     panel("Open instances", { wide: true, aside: instances.length > 0 && instances.length < row.running + row.unreachable + row.waiting && "those with the lowest numbers" },
       instanceTable("open instances", instances, "No instance is running or waiting for a retry.")),
-    failures.length > 0 && panel("Failures", { wide: true }, instanceTable("failures", failures, "")),
+    failures.length > 0 && panel("Failures", { wide: true }, instanceTable("failures", failures.toReversed(), "")),
     successes.length > 0 && panel("Done", { wide: true, aside: successes.length < row.done && "the newest ones" },
-      instanceTable("done", successes, "")),
+      instanceTable("done", successes.toReversed(), "")),
   ];
 }
 

@@ -3,7 +3,7 @@
 const RETRY_MS = 250;
 const RETRY_MAX_MS = 4000;
 const SILENCE_MAX_MS = 6000;
-const ANSWER_MAX_MS = 10000;
+const RESPONSE_MAX_MS = 10000;
 const LOOPBACK = /^(localhost|127\.\d+\.\d+\.\d+|\[::1\])$/;
 
 /**
@@ -15,7 +15,6 @@ export class Links {
     this.receive = receive;
     this.cursor = cursor;
     this.byAddress = new Map();
-    this.number = 0;
     this.open(location.host);
     this.follow(location.host);
   }
@@ -43,7 +42,7 @@ export class Links {
     const cursor = this.cursor();
     const begin = cursor === null ? "last=50" : `after=${cursor}`;
     const is_stream = true;
-    new Link(address, `${begin}&most=100`, (message) => this.receive({ ...message, is_stream, address }), (id) => {
+    new Link(address, `${begin}&limit=100`, (message) => this.receive({ ...message, is_stream, address }), (id) => {
       // At once if this master has served until now. If not, others may be down, too.
       setTimeout(() => this.follow(this.best(address)), id ? 0 : RETRY_MS);
     });
@@ -63,14 +62,22 @@ export class Links {
     return [...this.byAddress.values()].filter((link) => link.isOpen).sort((a, b) => rank(b) - rank(a));
   }
 
-  ask({ ask, about, of_leader }) {
+  /** Send a request to the HTTP API. Without `of_leader`, any master may respond from its replica. */
+  async request({ method = "GET", path, query = {}, body, of_leader = method !== "GET", is_local }) {
     const connected = this.connected();
     const leading = connected.find((link) => link.status?.state === "leading");
     const following = connected.find((link) => link.status?.state === "following");
     // Followers know the same, and have less to do.
     const link = of_leader ? leading : (following ?? leading);
-    if (!link) return Promise.reject(new Error("no master leads at this moment"));
-    return link.ask({ number: ++this.number, ask, about });
+    if (!link) throw new Error("no master leads at this moment");
+    const given = Object.entries({ ...query, ...(of_leader || is_local ? {} : { stale: true }) }).filter(([, value]) => value !== "");
+    const options = { method, body: body && JSON.stringify(body), credentials: "include", cache: "no-store", signal: AbortSignal.timeout(RESPONSE_MAX_MS) };
+    const response = await fetch(`//${link.address}${path}?${new URLSearchParams(given)}`, options).catch(() => {
+      throw new Error(method === "GET" ? "the master does not respond" : "the master did not respond, so the outcome is unknown");
+    });
+    const content = await response.json();
+    if (!response.ok) throw Object.assign(new Error(content.error), { code: content.code });
+    return content;
   }
 }
 
@@ -79,7 +86,6 @@ class Link {
     this.address = address;
     this.status = null;
     this.id = null;
-    this.waiting = new Map();
     this.socket = new WebSocket(`${location.protocol === "https:" ? "wss" : "ws"}://${address}/watch?${query}`);
     this.socket.onmessage = ({ data }) => this.on(JSON.parse(data), receive);
     this.socket.onclose = () => this.end(receive, closed);
@@ -92,7 +98,6 @@ class Link {
 
   on(message, receive) {
     this.listen();
-    if (message.type === "answer") return this.answer(message);
     if (message.type === "hello") this.id = message.id;
     if (message.type === "masters") this.status = message.own;
     receive(message);
@@ -109,24 +114,8 @@ class Link {
     this.socket.onclose = this.socket.onmessage = null;
     this.socket.close();
     this.status = null;
-    for (const { reject } of this.waiting.values()) reject(new Error("the master has disconnected"));
     if (this.id) receive({ type: "disconnected", id: this.id });
     closed(this.id);
-  }
-
-  ask(question) {
-    return new Promise((resolve, reject) => {
-      this.waiting.set(question.number, { resolve, reject });
-      setTimeout(() => reject(new Error("the request timed out")), ANSWER_MAX_MS);
-      this.socket.send(JSON.stringify(question));
-    });
-  }
-
-  answer({ number, answer, error }) {
-    const waiting = this.waiting.get(number);
-    this.waiting.delete(number);
-    if (error) waiting?.reject(new Error(error));
-    else waiting?.resolve(answer);
   }
 }
 

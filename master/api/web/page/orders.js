@@ -2,8 +2,9 @@
 
 import { h } from "./dom.js";
 import { command, quoted } from "./parts.js";
+import { api } from "./requests.js";
 
-/** An order has `title`, `effect`, `command`, `about` for the master, and `danger` if something stops. */
+/** An order has `title`, `effect`, `command`, the `request` for the leader, and `danger` if something stops. */
 export function buttons(state, orders, acts) {
   const asked = orders.find((order) => order && order.title === state.pending);
   if (asked) return confirmation(asked, state, acts);
@@ -27,7 +28,7 @@ export function inCluster({ localDir }, text) {
 
 export function jobOrders(job) {
   const order = (verb, title, effect, danger = false) =>
-    ({ title, effect, danger, command: `trimast job ${verb} ${quoted(job.name)}`, about: { what: "job", name: job.name, order: verb } });
+    ({ title, effect, danger, command: `trimast job ${verb} ${quoted(job.name)}`, request: { path: api`/v1/jobs/${job.name}/${verb}`, body: { reason: "in the web UI" } } });
   const is_open = job.ended_at_ms === null;
   return [
     is_open && !job.is_held && job.state !== "cancelled" && order("hold", "Hold", "No new instances are started. Running instances continue."),
@@ -39,25 +40,25 @@ export function jobOrders(job) {
 }
 
 export function agentOrders({ id, state, tasks }) {
-  const about = { what: "drain", id };
-  if (state === "draining") return [{ title: "Activate", effect: "It takes new tasks again.", command: `trimast agent activate ${quoted(id)}`, about: { ...about, activate: true } }];
+  const path = api`/v1/agents/${id}`;
+  if (state === "draining") return [{ title: "Activate", effect: "It takes new tasks again.", command: `trimast agent activate ${quoted(id)}`, request: { path: `${path}/activate` } }];
   return [{
-    title: "Drain", danger: true, command: `trimast agent drain ${quoted(id)}`, about: { ...about, activate: false },
+    title: "Drain", danger: true, command: `trimast agent drain ${quoted(id)}`, request: { path: `${path}/drain` },
     effect: `It takes no new tasks, and instances of jobs move to other agents. It has ${tasks} tasks now.`,
   }, state === "unreachable" && {
-    title: "Remove", danger: true, command: `trimast agent remove ${quoted(id)}`, about: { what: "remove", id },
+    title: "Remove", danger: true, command: `trimast agent remove ${quoted(id)}`, request: { method: "DELETE", path },
     effect: `Remove the agent only if it will never return. Its ${tasks} tasks are reported as gone, and jobs reschedule their instances.`,
   }];
 }
 
 export function taskOrders({ id, framework_id, state, paused, is_over }) {
-  const about = { id, framework_id };
+  const path = api`/v1/tasks/${framework_id}/${id}`;
   const pause = (title, effect, verb) =>
-    ({ title, effect, command: `trimast task ${verb} ${quoted(id)}`, about: { ...about, what: "pause", paused: verb === "pause" } });
+    ({ title, effect, command: `trimast task ${verb} ${quoted(id)}`, request: { path: `${path}/${verb}` } });
   return [
     state === "running" && !paused && pause("Pause", `All processes of ${id} stop, and keep their memory and resources.`, "pause"),
     state === "running" && paused && pause("Resume", `${id} continues where it was paused.`, "resume"),
-    !is_over && { title: "Kill task", danger: true, effect: `${id} is stopped.`, command: `trimast task kill ${quoted(id)}`, about: { ...about, what: "kill" } },
+    !is_over && { title: "Kill task", danger: true, effect: `${id} is stopped.`, command: `trimast task kill ${quoted(id)}`, request: { path: `${path}/kill` } },
   ];
 }
 
@@ -65,12 +66,12 @@ export const TRANSFER = {
   title: "Transfer leadership",
   effect: "Another master takes over. Tasks keep running, and no work is lost.",
   command: "trimast transfer-leader",
-  about: { what: "transfer" },
+  request: { path: "/v1/leader/transfer" },
 };
 
 export function killLeader({ id }, spare) {
   return {
-    title: "Kill the leader", danger: true, command: "trimast kill-leader", about: { what: "kill-leader" },
+    title: "Kill the leader", danger: true, command: "trimast kill-leader", request: { path: "/v1/leader/kill" },
     effect: `${id} is killed (kill -9). ${spare > 0 ? "Another master takes over, and tasks keep running." : "This loses quorum: tasks keep running, but changes wait until it is started again."}`,
   };
 }

@@ -75,6 +75,20 @@ export function link(text, ...place) {
   return h("a", { href: hashOf(...place) }, text);
 }
 
+/** Links to the first and the next page of a listing. */
+export function pages({ route }, listing) {
+  const page = (text, after) => h("a", { href: hashOf(route.view, route.id, { ...route.query, after }), key: text }, text);
+  return (route.query.after || listing?.next) && h("nav", { class: "pages", "aria-label": "pages" },
+    route.query.after && page("first page", ""), listing?.next && page("next page", listing.next));
+}
+
+/** The scalars of resources such as `cpus(eng):2;mem:128;ports:[1-2]`, in thousandths by name. */
+export function amountsIn(resources) {
+  const amounts = {};
+  for (const [, name, value] of resources.matchAll(/(?:^|;)([^:;([]+)[^;]*:([\d.]+)(?=;|$)/g)) amounts[name] = (amounts[name] ?? 0) + Math.round(1000 * value);
+  return amounts;
+}
+
 /** Amounts are in thousandths. Memory and disk are in MiB. */
 export function amount(name, milli) {
   const value = milli / 1000;

@@ -18,7 +18,7 @@ export const START = {
   replay: null, // { epoch, ms }: how far the replay of a failover is
   gap: false, // events are missing in the list
   route: { view: "cluster", id: "", query: {} },
-  answers: {}, // by question, for the current view
+  answers: {}, // by the name of the request, for the current view
   samples: [], // what the task of this view uses, oldest first
   pending: null, // title of the order that waits for a confirmation
   notice: "",
@@ -61,9 +61,10 @@ const CHANGES = {
     const is_same = route.view === state.route.view && route.id === state.route.id && route.query.fence === state.route.query.fence;
     return { route, answers: is_same ? state.answers : {}, samples: is_same ? state.samples : [], pending: null, notice: "" };
   },
-  answered: (state, { question, answer, error }) => ({
-    answers: { ...state.answers, [question]: error ? { ...state.answers[question], error } : { answer } },
-    samples: question === "usage" && answer ? withSample(state.samples, answer) : state.samples,
+  answered: (state, { name, answer, error, code }) => ({
+    // The last response outlasts an error, unless its subject is gone.
+    answers: { ...state.answers, [name]: error ? { ...(code !== "not_found" && state.answers[name]), error } : { answer } },
+    samples: name === "usage" && answer ? withSample(state.samples, answer) : state.samples,
   }),
   confirming: (_state, { order }) => ({ pending: order, notice: "" }),
   noticed: (_state, { text }) => ({ notice: text, pending: null }),
@@ -100,44 +101,6 @@ export function maySpare(state) {
   const masters = Object.values(state.masters);
   const running = masters.filter((each) => isRunning(state, each)).length;
   return running - (Math.floor(masters.length / 2) + 1);
-}
-
-/** The questions that a view needs answered. `of_leader`: only the leader knows the answer. */
-export function questions(state) {
-  const { view, id, query } = state.route;
-  switch (view) {
-    case "jobs":
-      return [{ ask: "jobs", about: {} }];
-    case "job":
-      return [{ ask: "job", about: { name: id }, of_leader: true }];
-    case "agents":
-      return [{ ask: "agents", about: {} }];
-    case "agent":
-      return [{ ask: "agents", about: { id } }, { ask: "tasks", about: { agent_id: id, skip: query.skip ?? 0 } }, { ask: "reserved", about: { agent_id: id } }];
-    case "tasks":
-      return [{ ask: "tasks", about: { text: query.text ?? "", state: query.state ?? "", framework_id: query.framework ?? "", skip: query.skip ?? 0 } }];
-    case "task": {
-      const about = { framework_id: query.framework ?? "", id, fence: Number(query.fence ?? 0) };
-      const agent_id = agentOf(state);
-      if (!agent_id) return [{ ask: "task", about }];
-      const part = query.at ? { offset: Number(query.at) } : {};
-      return [
-        { ask: "task", about },
-        { ask: "file", about: { ...about, agent_id, path: fileOf(state.route), ...part } },
-        { ask: "directory", about: { ...about, agent_id, path: query.directory ?? "" } },
-        { ask: "launches", about: { ...about, agent_id } },
-        { ask: "usage", about: { ...about, agent_id } },
-      ];
-    }
-    case "framework":
-      return [{ ask: "framework", about: { id }, of_leader: true }];
-    case "roles":
-      return [{ ask: "roles", about: {}, of_leader: true }];
-    case "frameworks":
-      return [{ ask: "frameworks", about: {} }];
-    default:
-      return [];
-  }
 }
 
 /** The agent of the task that the address names. The registry forgets ended tasks of jobs, events keep them longer. */

@@ -2,26 +2,24 @@
 
 import { h } from "./dom.js";
 import { failed } from "./jobs.js";
-import { ago, badge, link, panel, short, table } from "./parts.js";
-import { hashOf } from "./state.js";
+import { ago, badge, link, pages, panel, short, table } from "./parts.js";
 
 const STATES = ["", "staging", "starting", "running", "killing", "unreachable", "finished", "failed", "killed", "lost"];
-const ROWS = 100;
 
 export function tasks(state, acts) {
   const { query } = state.route;
   const found = state.answers.tasks;
   return panel("Tasks", { wide: true },
     h("form", { class: "filters", on: { submit: (event) => event.preventDefault() } },
-      h("label", {}, "Id or name ", h("input", { type: "search", value: query.text ?? "", on: { input: (event) => acts.search({ text: event.target.value, skip: 0 }) } })),
-      h("label", {}, "State ", h("select", { value: query.state ?? "", on: { change: (event) => acts.search({ state: event.target.value, skip: 0 }) } },
+      h("label", {}, "Id or name ", h("input", { type: "search", value: query.text ?? "", on: { input: (event) => acts.search({ text: event.target.value, after: "" }) } })),
+      h("label", {}, "State ", h("select", { value: query.state ?? "", on: { change: (event) => acts.search({ state: event.target.value, after: "" }) } },
         STATES.map((each) => h("option", { value: each, key: each }, each || "all")))),
       query.framework && h("span", {}, `of framework ${short(query.framework)} `, link("show all", "tasks"))),
-    failed(found?.error), taskTable(found, state.now), more(state, found));
+    failed(found?.error), taskTable(found, state.now), pages(state, found?.answer));
 }
 
 export function taskTable(found, now, { has_agent = true } = {}) {
-  const rows = found?.answer?.tasks ?? [];
+  const rows = found?.answer?.items ?? [];
   const own_name = ({ id, name }) => (id.startsWith(name) ? "" : name);
   return table([
     ["Task", (task) => link(task.id, "task", task.id, { framework: task.framework_id, agent: task.agent_id, fence: task.fence })],
@@ -32,11 +30,4 @@ export function taskTable(found, now, { has_agent = true } = {}) {
     ["Launched", (task) => ago(task.launched_at_ms, now)],
     ["Exit code", (task) => task.exit_code ?? "", true],
   ].filter(Boolean), rows, { key: (task) => `${task.framework_id} ${task.id} ${task.fence}`, empty: found?.answer ? "No tasks." : "Loading" });
-}
-
-export function more({ route }, found) {
-  const skip = Number(route.query.skip ?? 0);
-  const page = (text, next) => h("a", { href: hashOf(route.view, route.id, { ...route.query, skip: next }), key: text }, text);
-  return (skip > 0 || found?.answer?.more) && h("nav", { class: "pages", "aria-label": "pages" },
-    skip > 0 && page("newer", Math.max(0, skip - ROWS)), found?.answer?.more && page("older", skip + ROWS));
 }

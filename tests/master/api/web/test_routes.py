@@ -1,17 +1,19 @@
 """The files of the web page: packaged, small, and guarded."""
 
+import asyncio
 import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
-from aiohttp.test_utils import make_mocked_request
+from aiohttp.test_utils import TestClient, TestServer, make_mocked_request
 
 from master.api.web import routes
 from master.api.web.routes import CONTENT_TYPES, is_from_web_ui, web_ui_addresses
 from master.server.peers import MasterAddress, PeerDirectory
 from replication.membership import Configuration
 from trimast.model.ids import MasterId
+from trimast.net.http_server import new_application
 
 DIRECTORY = Path(routes.__file__).parent / "page"
 FILES = sorted(DIRECTORY.iterdir())
@@ -54,7 +56,20 @@ def test_the_page_of_one_master_may_watch_the_others() -> None:
         return is_from_web_ui(make_mocked_request("GET", path, {"Origin": origin}), masters)
 
     assert is_trusted("/watch", "http://10.0.0.1:5050")
-    assert not is_trusted("/jobs", "http://10.0.0.1:5050")
+    assert is_trusted("/v1/jobs", "http://10.0.0.1:5050")
+    assert not is_trusted("/api/v1", "http://10.0.0.1:5050")
     assert not is_trusted("/watch", "http://10.0.0.1:8080")
     assert not is_trusted("/watch", "http://evil.example:5050")
     assert not is_trusted("/watch", "null")
+
+
+def test_only_the_page_of_a_master_may_read_responses_of_another() -> None:
+    async def preflight(origin: str) -> tuple[int, str | None]:
+        app = new_application()
+        routes.WebUi(directory(m1="10.0.0.1:5050")).mount(app)
+        async with TestClient(TestServer(app)) as client:
+            response = await client.options("/v1/agents/a1", headers={"Origin": origin})
+            return response.status, response.headers.get("Access-Control-Allow-Origin")
+
+    assert asyncio.run(preflight("http://10.0.0.1:5050")) == (204, "http://10.0.0.1:5050")
+    assert asyncio.run(preflight("http://other.example:5050")) == (404, None)

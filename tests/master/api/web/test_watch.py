@@ -1,7 +1,6 @@
 """The event stream over a WebSocket: where it begins, what it leaves out, and what it refuses."""
 
 import asyncio
-import json
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -9,14 +8,12 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
-from master.api.job_requests import JobRequests
 from master.api.web import watch
-from master.api.web.routes import WebEndpoints
+from master.api.web.watch_hub import WatchHub
 from master.leader.settings import LeaderSettings
 from master.metrics.counters import MasterMetrics
 from master.server.leader_check import LeaderCheck
 from master.server.leadership import Leadership
-from master.server.operator_requests import OperatorRequests
 from master.server.peers import MasterAddress, PeerDirectory
 from master.server.registry_log import RegistryLog
 from master.views.events import LogEvent, Subject
@@ -45,8 +42,8 @@ def with_a_follower(test: Callable[[Client, RegistryLog], Awaitable[None]]) -> N
         directory = PeerDirectory(OWN, masters, lambda: Configuration(0, {}))
         app = new_application()
         leader_check = LeaderCheck(leadership, directory, log)
-        requests = JobRequests(OperatorRequests())
-        WebEndpoints("c", leader_check, registry_log, requests, list, None).mount(app)
+        hub = WatchHub("c", leader_check, registry_log, list, None)
+        watch.WatchApi(hub, registry_log).mount(app)
         async with asyncio.timeout(20), TestClient(TestServer(app)) as client:
             await test(client, registry_log)
 
@@ -70,7 +67,7 @@ def test_the_stream_begins_where_the_client_wants() -> None:
         assert indexes(await first(client, "after=13", "events")) == [14, 15]
         assert indexes(await first(client, "last=3", "events")) == [13, 14, 15]
         assert indexes(await first(client, "", "events")) == []
-        newest = await first(client, "last=5&most=2", "events")
+        newest = await first(client, "last=5&limit=2", "events")
         assert (indexes(newest), newest["left_out"], newest["newest"]) == ([14, 15], 3, 15)
 
     with_a_follower(test)
@@ -94,26 +91,6 @@ def test_a_client_that_is_ahead_waits_until_this_master_has_caught_up() -> None:
                 event = LogEvent(index, 0, Subject.TASK, "new", "running")
                 log.history.ring.add(index, [event])
             assert indexes(await socket.receive_json()) == [17]
-
-    with_a_follower(test)
-
-
-def test_questions_are_answered_one_by_one() -> None:
-    async def ask(client: Client, text: str) -> Any:
-        async with client.ws_connect("/watch?only=status") as socket:
-            await socket.send_str(text)
-            while (message := await socket.receive_json())["type"] != "answer":
-                pass
-            return message
-
-    async def test(client: Client, _log: RegistryLog) -> None:
-        agents = await ask(client, json.dumps({"number": 1, "ask": "agents"}))
-        assert agents["answer"] == {"agents": []}
-        order = {"what": "transfer"}
-        refused = await ask(client, json.dumps({"number": 2, "ask": "order", "about": order}))
-        assert refused["error"] == "this master is not the leader; try again"
-        for text in ("", "[]", "{}", '{"number": 3, "ask": "job"}', '{"number":3,"ask":{}}'):
-            assert (await ask(client, text))["error"] == "the query is invalid"
 
     with_a_follower(test)
 

@@ -6,16 +6,14 @@ from typing import Any
 
 import pytest
 
-from master.api.job_requests import DESCRIPTION_BYTES_MAX, JobRefused, JobWaiters, parse_job
-from master.registry.jobs.records import JobState
+from master.api.job_parsing import parse_job
+from master.api.job_waiters import JobWaiters
 from master.registry.jobs.submission import SubmitJob
 from tests.master.api.job_api import JobEdge
 from tests.master.job_cluster import JobCluster
 from trimast.model.ids import JobName
 from trimast.model.jobs.spec import DURATION_MAX
 from trimast.model.jobs.validation import ITEMS_BYTES_MAX
-from trimast.model.refusal import RefusalReason
-from trimast.model.task_lifecycle import TaskState
 
 
 def submitted(edge: JobEdge, description: str) -> str:
@@ -26,11 +24,8 @@ def submitted(edge: JobEdge, description: str) -> str:
 
 
 def refusal(description: str) -> str:
-    edge = JobEdge()
-    with pytest.raises(JobRefused) as refused:
-        submitted(edge, description)
-    assert edge.cluster.registry.jobs.records == {}
-    assert refused.value.reason is RefusalReason.INVALID
+    with pytest.raises(ValueError) as refused:  # noqa: PT011 - Callers check the message.
+        parse_job(description)
     return str(refused.value)
 
 
@@ -61,7 +56,6 @@ def text_of(**fields: Any) -> str:
         (text_of(network=["none"]), "network: must be one of"),
         (text_of(user=["x" * 100_000]), "user: must be a string, not ['xxx"),
         (text_of(items=["x" * ITEMS_BYTES_MAX, "y"]), "items: must have at most"),
-        (text_of(command=["x" * DESCRIPTION_BYTES_MAX]), "the description has more than"),
     ],
 )
 def test_17_invalid_descriptions_are_refused_with_the_reason(description: str, why: str) -> None:
@@ -83,45 +77,9 @@ def test_the_longest_durations_are_accepted() -> None:
     assert submitted(JobEdge(), text_of(**limits, health={"command": "true", **health})) == "job"
 
 
-def test_orders_change_the_job_and_unknown_ones_are_refused() -> None:
-    edge = JobEdge()
-    submitted(edge, text_of())
-    with pytest.raises(JobRefused, match="unknown action 'stop'; use hold, release, cancel"):
-        asyncio.run(edge.requests.control(edge.leader, "job", "stop", ""))
-    with pytest.raises(JobRefused, match="why: has more than 1000 characters"):
-        asyncio.run(edge.requests.control(edge.leader, "job", "cancel", "x" * 1_001))
-    asyncio.run(edge.requests.control(edge.leader, "job", "cancel", "no longer needed"))
-    edge.cluster.wait(1_000)
-    assert edge.cluster.killed == {"job.0.0"}
-    assert edge.cluster.job().cancelled == "no longer needed"
-    assert edge.cluster.state() is JobState.RUNNING, "until its task has ended"
-    edge.cluster.end("job.0.0", state=TaskState.KILLED)
-    with pytest.raises(JobRefused, match="job has finished, so it cannot be restarted"):
-        asyncio.run(edge.requests.control(edge.leader, "job", "restart", ""))
-
-
 def test_names_with_a_meaning_of_their_own_are_refused() -> None:
     for name in ("last", "first:any", "nightly@2026-11-23T01:30Z"):
         assert refusal(text_of(name=name)).startswith("name: ")
-
-
-def test_last_is_the_newest_job_that_a_user_has_submitted() -> None:
-    edge = JobEdge()
-    submitted(edge, text_of(name="nightly", cron="* * * * *"))
-    for name in ("other", "build@feature"):
-        submitted(edge, text_of(name=name))
-    edge.cluster.wait(61_000)
-    assert list(edge.cluster.registry.jobs.records)[-1].startswith("nightly@")
-    assert edge.requests.find(edge.leader, "last").info.name == "build@feature"
-
-
-def test_last_is_the_newest_job() -> None:
-    edge = JobEdge()
-    with pytest.raises(JobRefused, match="there is no job last"):
-        edge.requests.find(edge.leader, "last")
-    for name in ("b", "a"):
-        submitted(edge, text_of(name=name))
-    assert edge.requests.find(edge.leader, "last").info.name == "a"
 
 
 JOB = JobName("job")

@@ -1,19 +1,26 @@
-"""Derives OpenAPI operations and schemas from the declarations of routes."""
+"""Derives the OpenAPI document from the declarations of routes, and serves it."""
 
 import re
 from collections.abc import Iterable
 from dataclasses import fields
+from functools import cached_property
 from inspect import cleandoc
 from typing import Annotated, Any, Final, get_args, get_origin
 
 import msgspec
 
+from master.api.openapi.job_description import JOB_SCHEMAS
 from master.api.pages import Listing
-from master.api.router import ReadOptions, Route
+from master.api.router import Call, ReadOptions, Route, route, routes_of
+from trimast.model.version import VERSION
 from trimast.net.errors import INDEX_HEADER, ErrorCode
 
 Schema = dict[str, Any]
 
+_ABOUT: Final = (
+    "The HTTP API of a master. docs/http-api.md describes its conventions, and the paths that are "
+    "not part of it: the Mesos API, probes, metrics and the event stream."
+)
 _REFERENCE: Final = "#/components/schemas/{name}"
 _PLACEHOLDER: Final = re.compile(r"\{(\w+)(?::[^}]*)?\}")
 _ERROR: Final = {
@@ -31,6 +38,28 @@ _REDIRECT: Final = {
 _INDEX: Final = {"description": "For blocking queries: see `index`.", "schema": {"type": "integer"}}
 
 
+class OpenApiRoutes:
+    """Describes the routes of these objects, and its own."""
+
+    def __init__(self, owners: Iterable[object]) -> None:
+        self._routes = [each for owner in (*owners, self) for each in routes_of(type(owner))]
+
+    @route("GET", "/openapi.json", None, is_local=True)
+    async def get_openapi(self, _call: Call) -> dict[str, Any]:
+        """Return this OpenAPI document."""
+        return self.document
+
+    @cached_property
+    def document(self) -> Schema:
+        derived = ApiDescription(self._routes)
+        return {
+            "openapi": "3.1.0",
+            "info": {"title": "Trimast", "version": VERSION, "description": _ABOUT},
+            "paths": derived.paths,
+            "components": {"schemas": {**derived.schemas, **JOB_SCHEMAS}},
+        }
+
+
 class ApiDescription:
     """The `paths` and the component `schemas` of an OpenAPI document."""
 
@@ -41,56 +70,58 @@ class ApiDescription:
             path = _PLACEHOLDER.sub(r"{\1}", each.path)
             self.paths.setdefault(path, {})[each.method.lower()] = self._operation(each)
 
-    def _operation(self, route: Route) -> Schema:
-        docstring = cleandoc(route.handler.__doc__ or "")
+    def _operation(self, declared: Route) -> Schema:
+        docstring = cleandoc(declared.handler.__doc__ or "")
         summary, _, details = docstring.partition("\nArgs:")[0].partition("\n\n")
         texts = parse_section(docstring, "Args")
-        defaults = {name: each.default for name, each in route.query.items()}
-        for group in route.options:
+        defaults = {name: each.default for name, each in declared.query.items()}
+        for group in declared.options:
             texts |= parse_section(group.__doc__ or "", "Attributes")
             defaults |= {each.name: each.default for each in fields(group)}
         parameters = [
             {"name": name, "in": "path", "required": True, "schema": {"type": "string"}}
-            for name in _PLACEHOLDER.findall(route.path)
+            for name in _PLACEHOLDER.findall(declared.path)
         ]
-        for name, kind in route.query_types.items():
-            is_required = name in route.query and defaults[name] is route.query[name].empty
+        for name, kind in declared.query_types.items():
+            is_required = name in declared.query and defaults[name] is declared.query[name].empty
             schema = _without_null(self._schema(kind))
             if not is_required and defaults[name] is not None:
                 schema["default"] = msgspec.to_builtins(defaults[name])
             parameters.append(
                 {"name": name, "in": "query", "required": is_required, "schema": schema}
             )
-        permission = f"It needs the permission `{route.permission}`." if route.permission else ""
+        permission = (
+            f"It needs the permission `{declared.permission}`." if declared.permission else ""
+        )
         operation: Schema = {
-            "operationId": route.handler.__name__,
+            "operationId": declared.handler.__name__,
             "summary": " ".join(summary.split()),
             "description": " ".join(f"{details} {permission}".split()),
-            "x-permission": route.permission,
+            "x-permission": declared.permission,
             "parameters": [
                 each | {"description": texts.get(str(each["name"]), "")} for each in parameters
             ],
-            "responses": self._responses(route),
+            "responses": self._responses(declared),
         }
-        if "body" in route.types:
-            kind = route.types["body"]
+        if "body" in declared.types:
+            kind = declared.types["body"]
             kind = get_args(kind)[1] if get_origin(kind) is Annotated else kind
             operation["requestBody"] = {"required": True, "content": _json(self._schema(kind))}
         return operation
 
-    def _responses(self, route: Route) -> Schema:
-        kind = route.types["return"]
-        if route.content_type:
-            content: Schema = {route.content_type: {}}
+    def _responses(self, declared: Route) -> Schema:
+        kind = declared.types["return"]
+        if declared.content_type:
+            content: Schema = {declared.content_type: {}}
         elif get_origin(kind) is Listing:
             content = _json(_page_of(self._schema(get_args(kind)[0])))
         else:
             content = _json({"type": "object"} if kind is type(None) else self._schema(kind))
-        headers = {"headers": {INDEX_HEADER: _INDEX}} if ReadOptions in route.options else {}
+        headers = {"headers": {INDEX_HEADER: _INDEX}} if ReadOptions in declared.options else {}
         error = _json({"$ref": _REFERENCE.format(name="Error")})
         return {
             "200": {"description": "Success.", "content": content, **headers},
-            **({} if route.is_local else {"307": _REDIRECT}),
+            **({} if declared.is_local else {"307": _REDIRECT}),
             "4XX": {"description": "The request is refused.", "content": error},
             "5XX": {"description": "The request cannot be served now.", "content": error},
         }

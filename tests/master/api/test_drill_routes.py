@@ -1,15 +1,24 @@
+import asyncio
+import os
 from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.api.drills import validate_quorum
+from master.api import drill_routes
+from master.api.drill_routes import DrillRoutes, validate_quorum
+from master.api.router import ApiError
+from master.config import MasterConfig
 from master.registry.command import Entry
 from master.registry.failovers import BeginDrill, Reconnections, RecordFailover
 from master.server.health import validate_follower
 from master.server.leader_changes import LeaderChanges
 from master.server.supervision import Supervision, is_restarted_by
 from replication.node.raft_log import PeerStatus
+from trimast.auth.connection_owner import ConnectionOwners
 from trimast.model.ids import JobName, MasterId
 
 PEER = PeerStatus("m2", "host", 5053, connected=True, contact_ago_ms=50, lag_entries=0)
@@ -66,3 +75,40 @@ def test_each_change_of_the_leader_is_counted_once_with_its_cause() -> None:
     name = "trimast_master_leader_changes_total"
     for cause in ("drill", "failure", "transfer"):
         assert registry.get_sample_value(name, {"cause": cause}) == 1
+
+
+def kill_leader(local_dir: Path | None, uid: int, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Send the request as a user of this machine, wait for the kill, and return the audit log."""
+    monkeypatch.setattr(drill_routes, "STRIKE_DELAY_S", 0.0)
+    monkeypatch.setattr(ConnectionOwners, "uid", lambda *_: uid)
+    audited: list[str] = []
+
+    async def audit(action: str) -> None:
+        audited.append(action)
+
+    async def story() -> None:
+        killed = asyncio.Event()
+        monkeypatch.setattr(os, "kill", lambda *_: killed.set())
+        transport = SimpleNamespace(get_extra_info=lambda _name: ("127.0.0.1", 5050))
+        call: Any = SimpleNamespace(request=SimpleNamespace(transport=transport), audit=audit)
+        unused: Any = None
+        await DrillRoutes("c", unused, unused, unused, unused, local_dir).kill_leader(call)
+        await killed.wait()
+
+    asyncio.run(story())
+    return audited
+
+
+def test_only_root_and_the_owner_can_kill_the_leader_of_a_local_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert kill_leader(tmp_path, 0, monkeypatch) == ["kill the leading master"]
+    with pytest.raises(ApiError, match="and root may kill"):
+        kill_leader(tmp_path, 4711, monkeypatch)
+    with pytest.raises(ApiError, match="not made by trimast up"):
+        kill_leader(None, 0, monkeypatch)
+
+
+def test_a_master_beyond_loopback_is_not_local(tmp_path: Path) -> None:
+    with pytest.raises(ValueError, match="local_dir is only for masters on loopback"):
+        MasterConfig(data_dir=tmp_path, host="10.0.0.1", open=True, local_dir=tmp_path)

@@ -1,0 +1,74 @@
+"""The OpenAPI document of all routes is valid and complete."""
+
+import importlib
+import json
+import pkgutil
+from collections.abc import Iterator
+from functools import cache
+from typing import Any
+
+from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
+
+import master.api
+from master.api.openapi.document import OpenApiRoutes
+from master.api.router import routes_of
+from master.auth.join import JoinRoutes
+from master.discovery.routes import ServiceRoutes
+
+
+@cache
+def document() -> Any:
+    modules = pkgutil.iter_modules(master.api.__path__, f"{master.api.__name__}.")
+    members = (
+        each for found in modules for each in vars(importlib.import_module(found.name)).values()
+    )
+    classes = {each for each in members if isinstance(each, type) and routes_of(each)}
+    owners: Iterator[object] = map(object.__new__, {*classes, JoinRoutes, ServiceRoutes})
+    return json.loads(json.dumps(OpenApiRoutes(owners).document))
+
+
+def values_of(word: str, within: Any) -> Iterator[Any]:
+    if isinstance(within, dict):
+        yield from (value for name, value in within.items() if name == word)
+        within = list(within.values())
+    if isinstance(within, list):
+        for each in within:
+            yield from values_of(word, each)
+
+
+def operations() -> list[Any]:
+    return [each for methods in document()["paths"].values() for each in methods.values()]
+
+
+def test_every_schema_is_valid_and_every_reference_leads_to_one() -> None:
+    schemas = document()["components"]["schemas"]
+    for schema in [*schemas.values(), *values_of("schema", document()["paths"])]:
+        Draft202012Validator.check_schema(schema)
+    used = {reference.rpartition("/")[2] for reference in values_of("$ref", document())}
+    assert used == set(schemas)
+
+
+def test_operations_have_unique_names() -> None:
+    names = [each["operationId"] for each in operations()]
+    assert len(set(names)) == len(names)
+
+
+def test_only_these_routes_are_public() -> None:
+    public = {each["operationId"] for each in operations() if each["x-permission"] is None}
+    assert public == {"get_openapi", "get_authorities", "join", "renew"}
+
+
+def test_every_parameter_and_field_is_explained() -> None:
+    unexplained = [
+        f"{operation['operationId']}: {parameter['name']}"
+        for operation in operations()
+        for parameter in operation["parameters"]
+        if not parameter["description"]
+    ]
+    unexplained += [
+        f"{title}.{name}"
+        for title, schema in document()["components"]["schemas"].items()
+        for name, field in schema.get("properties", {}).items()
+        if not field.get("description")
+    ]
+    assert unexplained == []

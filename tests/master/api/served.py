@@ -1,0 +1,21 @@
+"""Mounts routes on a real router, for a master that leads without a log."""
+
+from types import SimpleNamespace
+from typing import Any
+
+from aiohttp import web
+
+from master.api.router import Router
+from master.registry.state import RegistryState
+from master.server.operator_requests import OperatorRequests
+from trimast.net.http_server import new_application
+
+
+def application(owner: object, registry: RegistryState, state: object = None) -> web.Application:
+    leader_check: Any = SimpleNamespace(
+        leadership=SimpleNamespace(leader=SimpleNamespace(state=state)),
+        directory=SimpleNamespace(masters={}),
+    )
+    app = new_application()
+    Router(leader_check, registry, OperatorRequests()).mount(app, [owner])
+    return app

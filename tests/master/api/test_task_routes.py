@@ -1,0 +1,73 @@
+"""The details of one launch of a task."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from master.api.router import ApiError
+from master.api.task_routes import TaskDetails, TaskRoutes
+from master.leader.events import ReportAcknowledged
+from master.registry.state import RegistryState
+from master.views.events import ClusterHistory, LogEvent, Subject
+from tests.master.led_cluster import (
+    FRAMEWORK,
+    STREAM,
+    TASK,
+    a_cluster_with_agent_and_framework,
+    a_report,
+)
+from trimast.auth.principal import Principal, acting_for
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
+from trimast.model.task_lifecycle import TaskState
+
+
+def show(registry: RegistryState, history: ClusterHistory, fence: int = 0) -> TaskDetails:
+    call: Any = SimpleNamespace(registry=registry)
+    return asyncio.run(TaskRoutes(history).show_task(call, FRAMEWORK, TASK, fence=fence))
+
+
+def test_each_launch_of_a_task_is_shown_by_its_fence() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    first = cluster.running_task()
+    ended = a_report(TaskState.FINISHED, 2, fence=first)
+    cluster.report(ended)
+    for uuid in (a_report(TaskState.RUNNING, 1, fence=first).uuid, ended.uuid):
+        cluster.feed(ReportAcknowledged(STREAM, TASK, uuid))
+    second = cluster.running_task()
+    history = ClusterHistory()
+    for index, state in ((first, "staging"), (first + 1, "finished"), (second, "staging")):
+        event = LogEvent(index, 0, Subject.TASK, TASK, state, framework_id=FRAMEWORK)
+        history.ring.add(index, [event])
+
+    def shown(fence: int) -> tuple[int, str, list[str]]:
+        details = show(cluster.registry, history, fence)
+        assert details.task is not None
+        return details.task.fence, details.task.state, [event.state for event in details.events]
+
+    assert shown(0) == shown(second) == (second, "running", ["staging"])
+    assert shown(first) == (first, "finished", ["staging", "finished"])
+    assert show(RegistryState(), history).task is None
+
+
+def test_an_unknown_task_is_not_found() -> None:
+    with pytest.raises(ApiError, match="no task"):
+        show(RegistryState(), ClusterHistory())
+
+
+def test_the_command_of_a_task_is_only_for_those_who_may_read_its_output() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    record = cluster.registry.frameworks[FRAMEWORK]
+    mine = replace(record, info=replace(record.info, principal="ann"))
+    cluster.registry.frameworks[FRAMEWORK] = mine
+
+    def shown_to(name: str, level: Level) -> str:
+        with acting_for(Principal(IdentityKind.USER, name, Grant(level))):
+            return show(cluster.registry, ClusterHistory()).command
+
+    assert shown_to("ann", Level.DEVELOPER) == shown_to("olga", Level.OPERATOR) == "true"
+    assert shown_to("bob", Level.DEVELOPER) == shown_to("eve", Level.VIEWER) == ""
