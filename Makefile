@@ -12,7 +12,7 @@ SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 REQUEST_FUZZ_SECONDS ?= 3600
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
+.PHONY: help help-all setup demo quick test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz fuzz-api bench bench-setup pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
@@ -36,6 +36,7 @@ help-all: help
 	@echo "make test-upgrade       a rolling upgrade from an earlier build (FROM=COMMIT)"
 	@echo "make soak               hours of simulations, killed processes, full disks and malformed requests"
 	@echo "make fuzz               fuzz each parser of untrusted input (FUZZ_SECONDS=60)"
+	@echo "make fuzz-api           check the HTTP API against its OpenAPI document, with schemathesis"
 	@echo "make bench              benchmarks, each beside a peer in the same run"
 	@echo "make bench-setup        install the peers: etcd, nghttp2, HyperQueue and Nomad"
 	@echo "make pictures           retake the screenshots of the README"
@@ -183,6 +184,9 @@ soak: setup test-long test-containers
 fuzz: setup
 	@$(call install,'atheris>=3$(comma)<4')
 	$(BIN)/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
+
+fuzz-api: setup
+	$(BIN)/python -m tests.fuzz.api_schema
 
 bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.tasks
