@@ -233,7 +233,7 @@ class Forwarder:
                     return await self._connect(request, master)
                 return await self._forward(request, master, body)
             except ResponseLost as lost:
-                # The request may have crashed the master; see `submit_to_leader`.
+                # The request may have crashed the master; see `ApiClient.write`.
                 if request.method not in _SAFE_METHODS:
                     return json_error(502, str(lost))
                 failures.append(str(lost))

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import enum
 import itertools
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Final, TypeVar
 
@@ -50,13 +50,6 @@ def failure_of(error: grpc.aio.AioRpcError) -> Failure:
             return Failure.ANSWERED
 
 
-class Outcome(enum.Enum):
-    """The outcome of a request whose response was lost, unless it is known to have succeeded."""
-
-    NOTHING_DONE = "nothing was done"
-    UNKNOWN = "it is unknown whether it was carried out"
-
-
 class NoResponse(Exception):
     """A request got no response and is not retried. The message describes its outcome."""
 
@@ -64,78 +57,41 @@ class NoResponse(Exception):
 class LeadersFailed(NoResponse):
     """The leaders with these ids failed while they handled a request."""
 
-    def __init__(self, leaders: list[str], outcome: Outcome = Outcome.UNKNOWN) -> None:
+    def __init__(self, leaders: list[str]) -> None:
         names = " and ".join(dict.fromkeys(leaders))  # One may have been restarted in between.
         super().__init__(
-            f"{names} failed during this request, and {outcome.value}; check the logs for "
-            "the cause before you retry"
+            f"{names} failed during this request, and it is unknown whether it was carried out; "
+            "check the logs for the cause before you retry"
         )
         self.leaders = leaders
 
 
-async def query_leader(finder: LeaderFinder, ask: Request[ReplyT], *, timeout_s: float) -> ReplyT:
-    """Send a read-only request, and retry it after failovers.
+async def submit_to_leader(
+    finder: LeaderFinder, request: Request[ReplyT], *, timeout_s: float
+) -> ReplyT:
+    """Send an idempotent request, and repeat it once if the leader fails before it responds.
+
+    The request may have caused the failure, so a third attempt could cost the cluster its quorum.
 
     Args:
         timeout_s: The timeout for finding the leader, and for each response.
 
     Raises:
-        NoLeader: No leader was found in time.
-        NoResponse: The leader did not respond in time, or the last one failed.
+        NoLeader: No leader was found in time, and nothing was sent.
+        NoResponse: The leader did not respond in time, or it failed.
         AioRpcError: The leader responded with an error.
     """
-    now_s = asyncio.get_running_loop().time
-    deadline_s = now_s() + timeout_s
-    while True:
-        try:
-            return await _send_once(finder, ask, timeout_s)
-        except LeadersFailed:
-            if now_s() > deadline_s:
-                raise
-        await asyncio.sleep(RETRY_S)
-
-
-async def submit_to_leader(
-    finder: LeaderFinder,
-    request: Request[ReplyT],
-    find_outcome: Request[ReplyT | Outcome] | None = None,
-    lost: Sequence[str] = (),
-    *,
-    timeout_s: float,
-) -> ReplyT:
-    """Send a request that changes state. Raises the same errors as `query_leader`.
-
-    If the leader fails before it responds, ask the next leader for the outcome, and retry once if
-    the request had no effect. The request may have caused the failure, so a third attempt could
-    cost the cluster its quorum.
-
-    Args:
-        request: Must be idempotent.
-        find_outcome: Returns the reply if the request was applied. The next leader knows this for
-            certain, since it has all committed commands and rejects late ones.
-        lost: The ids of leaders that already received this request and did not respond.
-    """
     failed: list[str] = []
-    try:
-        while True:
-            if not lost:
-                try:
-                    return await _send_once(finder, request, timeout_s)
-                except LeadersFailed as error:
-                    lost = error.leaders
-            failed += lost
-            lost = ()
-            outcome: ReplyT | Outcome = Outcome.UNKNOWN
-            if find_outcome is not None:
-                outcome = await query_leader(finder, find_outcome, timeout_s=timeout_s)
-            if not isinstance(outcome, Outcome):
-                return outcome
-            if len(failed) == LEADERS_MAX:
-                raise LeadersFailed(failed, outcome)
-    except NoLeader as error:
-        if not failed:
-            raise
-        raise LeadersFailed(failed) from error
+    while len(failed) < LEADERS_MAX:
+        try:
+            return await _send_once(finder, request, timeout_s)
+        except LeadersFailed as error:
+            failed += error.leaders
+        except NoLeader as error:
+            if not failed:
+                raise
+            raise LeadersFailed(failed) from error
+    raise LeadersFailed(failed)
 
 
 async def _send_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: float) -> ReplyT:

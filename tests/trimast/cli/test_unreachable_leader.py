@@ -2,13 +2,8 @@
 
 import pytest
 
-from protos.trimast.v1 import cluster_pb2
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
-from trimast.cli import leader as cli_leader
-from trimast.cli.connection import Masters
-from trimast.cli.unreachable_leader import find_hidden_leader
-from trimast.net.leader_finder import LeaderFinder
 
 NOWHERE = "127.0.0.1:1"
 HIDDEN = f"m1 is the leader, as m2 and m3 say, but cannot be reached from here at {NOWHERE}"
@@ -32,24 +27,6 @@ def test_a_follower_serves_listings_from_its_replica() -> None:
             f"trimast: the leader at {NOWHERE} cannot be reached from here, although m2 follows "
             "it; showing the state of m2\n"
         )
-
-    run(story())
-
-
-def test_followers_that_are_late_at_first_still_forward(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def too_late(_finder: LeaderFinder) -> None:
-        monkeypatch.setattr(cli_leader, "find_hidden_leader", find_hidden_leader)
-
-    monkeypatch.setattr(cli_leader, "find_hidden_leader", too_late)
-    monkeypatch.setattr(cli_leader, "LEADER_SEARCH_S", 0.01)
-
-    async def story() -> None:
-        async with FakeMaster("m2", leads=False) as two:
-            two.peers = [out_of_reach()]
-            async with cli_leader.connect_to_leader_or_follower(
-                Masters((two.address,), 10)
-            ) as stub:
-                assert (await stub.GetLeader(cluster_pb2.GetLeaderRequest())).master_id == "m2"
 
     run(story())
 

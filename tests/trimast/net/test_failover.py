@@ -16,10 +16,8 @@ from trimast.net.failover import (
     Heartbeats,
     LeadersFailed,
     NoResponse,
-    Outcome,
     Request,
     next_leader,
-    query_leader,
     submit_to_leader,
 )
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder
@@ -73,12 +71,12 @@ FAILED = error(
 REFUSED = error(grpc.StatusCode.ABORTED, "m2 is not connected")
 
 
-def answering(*answers: "str | Outcome | Exception") -> tuple[Request[Any], list[str]]:
+def answering(*answers: "str | Exception") -> tuple[Request[Any], list[str]]:
     """A request with these answers, one after the other, and a list that grows with each."""
-    left: Iterator[str | Outcome | Exception] = iter(answers)
+    left: Iterator[str | Exception] = iter(answers)
     sent: list[str] = []
 
-    async def ask(_channel: grpc.aio.Channel) -> str | Outcome:
+    async def ask(_channel: grpc.aio.Channel) -> str:
         answer = next(left)
         sent.append(str(answer))
         if isinstance(answer, Exception):
@@ -88,12 +86,12 @@ def answering(*answers: "str | Outcome | Exception") -> tuple[Request[Any], list
     return ask, sent
 
 
-def ordered(order: Request[str], became: Request[str | Outcome] | None = None) -> str:
+def ordered(order: Request[str]) -> str:
     async def story() -> str:
         async with master(master_id="m1", leading=True) as fake:
             finder = LeaderFinder([fake.address], random=Random(1))
             try:
-                return await submit_to_leader(finder, order, became, timeout_s=5)
+                return await submit_to_leader(finder, order, timeout_s=5)
             finally:
                 await finder.close()
 
@@ -116,38 +114,22 @@ def test_a_request_that_was_not_handled_is_sent_to_the_leader() -> None:
 @pytest.mark.parametrize("lost", [CLOSED, DEPOSED, CUT])
 def test_a_request_without_an_answer_is_repeated_once(lost: grpc.aio.AioRpcError) -> None:
     order, _ = answering(lost, "done")
-    became, asked = answering(Outcome.NOTHING_DONE)
-    assert ordered(order, became) == "done"
-    assert len(asked) == 1
-
-
-def test_a_request_that_was_carried_out_is_not_repeated() -> None:
-    order, sent = answering(CLOSED)
-    became, _ = answering(CLOSED, CLOSED, "done")
-    assert ordered(order, became) == "done"
-    assert len(sent) == 1
+    assert ordered(order) == "done"
 
 
 def test_a_request_that_ended_two_leaders_is_not_sent_to_a_third() -> None:
     order, sent = answering(CLOSED, DEPOSED)
-    became, _ = answering(Outcome.NOTHING_DONE, Outcome.NOTHING_DONE)
-    with pytest.raises(LeadersFailed, match="m1 failed during this request, and nothing was done"):
-        ordered(order, became)
-    assert len(sent) == 2
-    order, sent = answering(CLOSED, CLOSED)
     with pytest.raises(LeadersFailed, match="it is unknown whether it was carried out"):
         ordered(order)
     assert len(sent) == 2
 
 
-def test_requests_that_only_read_are_repeated_and_end_in_time() -> None:
+def test_a_request_ends_at_its_timeout() -> None:
     async def story() -> None:
         async with master(master_id="m1", leading=True) as fake:
             finder = LeaderFinder([fake.address], random=Random(1))
-            ask, _ = answering(CLOSED, CLOSED, CLOSED, "row")
-            assert await query_leader(finder, ask, timeout_s=5) == "row"
             with pytest.raises(NoResponse, match=r"the leader m1 has not responded for 0\.2 s"):
-                await query_leader(finder, lambda _: asyncio.Event().wait(), timeout_s=0.2)
+                await submit_to_leader(finder, lambda _: asyncio.Event().wait(), timeout_s=0.2)
             await finder.close()
 
     asyncio.run(story())
