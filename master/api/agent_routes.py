@@ -1,6 +1,7 @@
 """The routes for agents."""
 
 from dataclasses import dataclass
+from typing import Literal
 
 from master.api.pages import Listing
 from master.api.router import ApiError, Body, Call, Count, has_labels, route
@@ -15,6 +16,8 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
 from trimast.model.resource_syntax import resources_from_text
 from trimast.process.clock import wall_ms
+
+_State = Literal["active", "draining", "short_of_space", "disconnected", "unreachable"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +60,12 @@ class Trust(Body, frozen=True):
 class AgentRoutes:
     @route("GET", "/v1/agents", Verb.VIEW)
     async def list_agents(
-        self, call: Call, *, name: str = "", state: str = "", label: tuple[str, ...] = ()
+        self,
+        call: Call,
+        *,
+        name: str = "",
+        state: _State | None = None,
+        label: tuple[str, ...] = (),
     ) -> Listing[AgentRow]:
         """List agents, ordered by id.
 
@@ -71,7 +79,7 @@ class AgentRoutes:
         def matches(agent: AgentRecord) -> bool:
             return (
                 name in ("", agent.agent_id, agent.info.hostname)
-                and state in ("", state_of(agent))
+                and state in (None, state_of(agent))
                 and has_labels(((each.name, each.text) for each in agent.info.attributes), label)
             )
 

@@ -15,9 +15,10 @@ import inspect
 import json
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import EnumMeta
 from functools import cached_property
 from hashlib import blake2b
-from typing import Annotated, Any, Final, TypeVar, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, TypeVar, get_args, get_origin, get_type_hints
 
 import msgspec
 from aiohttp import web
@@ -337,7 +338,18 @@ def _convert(name: str, value: str | list[str], kind: Any) -> Any:
     try:
         return msgspec.convert(value, kind, strict=False)
     except msgspec.ValidationError as error:
-        raise ApiError(400, f"{name}: {value!r:.80} is invalid: {error}") from None
+        choices = ", ".join(_list_choices(kind))
+        reason = f"it must be one of {choices}" if choices else error
+        raise ApiError(400, f"{name}: {value!r:.80} is invalid: {reason}") from None
+
+
+def _list_choices(kind: Any) -> list[str]:
+    """Return the values of an enum or a literal type, which may be optional."""
+    if get_origin(kind) is Literal:
+        return [str(each) for each in get_args(kind)]
+    if isinstance(kind, EnumMeta):
+        return list(map(str, kind))
+    return [choice for each in get_args(kind) for choice in _list_choices(each)]
 
 
 def _pop_options(group: Any, arguments: dict[str, Any]) -> Any:

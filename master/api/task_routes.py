@@ -17,6 +17,7 @@ from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
+from trimast.model.task_lifecycle import TaskState
 
 EVENTS_MAX: Final = 200
 
@@ -80,7 +81,7 @@ class TaskRoutes:
         completed: bool = False,
         task_id: str = "",
         name: str = "",
-        state: str = "",
+        state: TaskState | None = None,
         owner: str = "",
         label: tuple[str, ...] = (),
         framework_id: str = "",
@@ -92,13 +93,14 @@ class TaskRoutes:
             completed: Include the most recent tasks that have terminated.
             task_id: Only the launches with exactly this id.
             name: Only the tasks whose id or name contains this string.
-            state: Only the tasks in this state.
+            state: Only the tasks in this state. A terminal state implies `completed`.
             owner: Only the tasks of this user.
             label: Only the tasks with these labels, each as `KEY` or `KEY=VALUE`.
             framework_id: Only the tasks of this framework. Those of jobs have the id `jobs`.
             agent_id: Only the tasks on this agent.
         """
         registry = call.registry
+        completed = completed or (state is not None and state.is_terminal)
 
         def matches(record: _Record) -> bool:
             if isinstance(record, TaskRecord):
@@ -122,7 +124,7 @@ class TaskRoutes:
             return (
                 task_id in ("", its_id)
                 and (name in its_id or name in its_name)
-                and state in ("", its_state)
+                and state in (None, its_state)
                 and owner in ("", its_owner)
                 and framework_id in ("", where[0])
                 and agent_id in ("", where[1])

@@ -11,8 +11,10 @@ from msgspec.structs import replace
 from master.api.agent_routes import AgentRoutes
 from master.api.job_routes import JobRoutes
 from master.api.router import Router
+from master.api.task_routes import TaskRoutes
 from master.registry.jobs.records import StopReason
 from master.registry.jobs.reports import StopInstances
+from master.views.events import ClusterHistory
 from tests.master.api.job_api import JobEdge
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.http_server import new_application
@@ -29,7 +31,7 @@ def served(story: Story) -> Callable[[], None]:
         edge: Any = JobEdge()
         app = new_application()
         Router(edge.leader_check, edge.cluster.registry, edge).mount(
-            app, [JobRoutes(edge.waits), AgentRoutes()]
+            app, [JobRoutes(edge.waits), AgentRoutes(), TaskRoutes(ClusterHistory())]
         )
         async with TestClient(TestServer(app)) as client:
 
@@ -185,3 +187,11 @@ async def test_last_is_never_a_run_of_a_cron_job(edge: JobEdge, send: Send) -> N
     edge.cluster.wait(61_000)
     assert list(edge.cluster.registry.jobs.records)[-1].startswith("nightly@")
     assert (await send("GET /v1/jobs/last"))["job"]["name"] == "build@feature"
+
+
+@served
+async def test_an_unknown_state_is_refused_with_the_known_ones(edge: JobEdge, send: Send) -> None:
+    for listing, known in (("jobs", "waiting"), ("tasks", "finished"), ("agents", "draining")):
+        refused = await send(f"GET /v1/{listing}?state=runing")
+        assert (refused["status"], known in refused["error"]) == (400, True)
+    assert len((await send("GET /v1/agents?state=active"))["items"]) == 1

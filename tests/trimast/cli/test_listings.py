@@ -61,11 +61,9 @@ def test_json_listings_are_arrays_of_objects_with_id_and_state() -> None:
             table = await trimast("tasks", "--master", master.address)
             master.tasks[0]["gpus"] = "0,2"
             with_gpus = await trimast("tasks", "--master", master.address)
-        none_now = (
-            "no current tasks (--completed lists earlier ones); run one: trimast run -- echo hi\n"
-        )
+        none_now = "no current tasks match (--completed lists earlier ones)\n"
         assert (tasks.out, tasks.err) == ("", none_now)
-        assert tasks_ever.err == "no tasks; run one: trimast run -- echo hi\n"
+        assert tasks_ever.err == "no tasks match\n"
         assert table.out.split()[:2] == ["id", "state"]
         assert "t1  failed" in table.out
         assert "gpus" not in table.out, "most clusters have none"

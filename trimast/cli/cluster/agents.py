@@ -38,7 +38,9 @@ def agents(
     with open_api(master, directory, timeout_s) as api:
         rows = list(api.list("/v1/agents", state=state, label=labels))
     distrusted = [row for row in rows if row["distrusted"]]
-    empty_message = "no agents; add one: trimast join --help"
+    empty_message = (
+        "no agents match" if state or labels else "no agents; add one: trimast join --help"
+    )
     print_rows(
         rows,
         COLUMNS,

@@ -24,7 +24,6 @@ COLUMNS = (
     "gpus",
 )
 TABLE_COLUMNS = (*COLUMNS[:6], "gpus", *COLUMNS[6:8])
-_LIVE_STATES = ("staging", "starting", "running", "killing", "unreachable")
 
 
 @click.command()
@@ -48,7 +47,6 @@ def tasks(
     **filters: Any,
 ) -> None:
     """List tasks. A terminal --state implies --completed."""
-    completed = completed or filters["state"] not in (None, *_LIVE_STATES)
     with open_api(master, directory, timeout_s) as api:
         rows = list(api.list("/v1/tasks", completed=completed, **filters))
     columns = COLUMNS if as_json else TABLE_COLUMNS
@@ -57,6 +55,10 @@ def tasks(
     empty_message = (
         f"{format_empty_listing('tasks', completed=completed)}; run one: trimast run -- echo hi"
     )
+    if any(filters.values()):
+        empty_message = format_empty_listing(
+            "tasks match", completed=completed or bool(filters["state"])
+        )
     print_rows(
         rows, columns, as_json=as_json, empty_message=empty_message, optional_columns=("gpus",)
     )
