@@ -329,6 +329,8 @@ async def _control(
     name = job.info.name
     if action in (JobAction.RESTART, JobAction.HOLD) and job.ended_at_ms is not None:
         raise ApiError(409, f"cannot {action} {name}: it has finished; see: trimast job retry")
+    if action is JobAction.FORGET and job.ended_at_ms is None:
+        raise ApiError(409, f"{name} has not finished; first run: trimast cancel {name}")
     if name not in call.registry.jobs.records:
         if action is JobAction.RETRY:
             raise ApiError(409, f"only the result of {name} is still known; submit it again")

@@ -195,3 +195,10 @@ async def test_an_unknown_state_is_refused_with_the_known_ones(edge: JobEdge, se
         refused = await send(f"GET /v1/{listing}?state=runing")
         assert (refused["status"], known in refused["error"]) == (400, True)
     assert len((await send("GET /v1/agents?state=active"))["items"]) == 1
+
+
+@served
+async def test_forgetting_an_unfinished_job_is_a_conflict(edge: JobEdge, send: Send) -> None:
+    await send("POST /v1/jobs", JOB)
+    refused = await send("POST /v1/jobs/job/forget")
+    assert (refused["code"], "trimast cancel job" in refused["error"]) == ("conflict", True)
