@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from itertools import islice
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -40,6 +41,7 @@ log = structlog.get_logger()
 
 _Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX + TIME_CHARS)]
 _UNFINISHED: Final = (None, JobState.WAITING, JobState.RUNNING)
+_SUGGESTED_JOBS_MAX: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -346,7 +348,23 @@ def _find(call: Call, name: str) -> JobRecord:
         return job
     if name == LAST:
         raise ApiError(404, f"`{LAST}` is your newest job, but you have none; see: trimast jobs")
-    raise ApiError(404, f"there is no job {name:.250}; see: trimast jobs --completed")
+    advice = _suggest_name(call, name) or "see: trimast jobs --completed"
+    raise ApiError(404, f"there is no job {name:.250}; {advice}")
+
+
+def _suggest_name(call: Call, name: str) -> str | None:
+    """Recognize Slurm's JOB_INDEX, and the name of a recent job without its random suffix."""
+    stem, _, index = name.rpartition("_")
+    array = call.registry.jobs.find(JobName(_newest_own(call) if stem == LAST else stem))
+    if array is not None and index.isdecimal():
+        items = array.info.items
+        if not items or index in items:
+            number = items.index(index) if items else index
+            return f"the instance with the index {index:.20} is {array.info.name}.{number}"
+    user = current_principal().by
+    recent = islice(reversed(call.registry.jobs.records.values()), _SUGGESTED_JOBS_MAX)
+    own = (job.info.name for job in recent if job.owner == user)
+    return next((f"did you mean {each}?" for each in own if each.startswith(f"{name}-")), None)
 
 
 def _newest_own(call: Call) -> str:

@@ -30,7 +30,7 @@ def new_name(command: str | Sequence[str]) -> str:
     """
     _check_command(command)
     words = command.split() if isinstance(command, str) else command
-    name = Path(words[0]).name
+    name = Path(words[0]).stem
     stem = "".join(c for c in name if c.isascii() and (c.isalnum() or c in "_-")) or "job"
     return f"{stem[:40]}-{os.urandom(5).hex()}"
 

@@ -202,3 +202,16 @@ async def test_forgetting_an_unfinished_job_is_a_conflict(edge: JobEdge, send: S
     await send("POST /v1/jobs", JOB)
     refused = await send("POST /v1/jobs/job/forget")
     assert (refused["code"], "trimast cancel job" in refused["error"]) == ("conflict", True)
+
+
+@served
+async def test_a_name_in_the_style_of_slurm_leads_to_ours(edge: JobEdge, send: Send) -> None:
+    await send("POST /v1/jobs", {"name": "train-1f", "command": ["true"], "array": "1-3"})
+    for name, advice in (
+        ("train-1f_2", "is train-1f.1"),
+        ("last_3", "is train-1f.2"),
+        ("train-1f_0", "--completed"),
+        ("train", "did you mean train-1f?"),
+    ):
+        refused = await send(f"POST /v1/jobs/{name}/cancel")
+        assert (refused["status"], refused["error"].endswith(advice)) == (404, True)

@@ -14,7 +14,12 @@ from trimast.model.jobs.spec import ClientJobSpec
 
 @pytest.mark.parametrize(
     ("command", "stem"),
-    [(["./simulate", "-x"], "simulate"), ("gzip file", "gzip"), (["/bin/ü"], "job")],
+    [
+        (["./simulate", "-x"], "simulate"),
+        ("gzip file", "gzip"),
+        (["train.sh"], "train"),
+        (["/bin/ü"], "job"),
+    ],
 )
 def test_a_job_is_named_after_its_program(command: str | list[str], stem: str) -> None:
     name = new_name(command)
