@@ -76,10 +76,12 @@ class JobActionResult:
     Attributes:
         name: The name of the job, also if the request said `last`.
         is_changed: False if there was nothing to do, as when a finished job is cancelled.
+        item: The array index or item of the instance that the action applied to, or "".
     """
 
     name: str
     is_changed: bool
+    item: str = ""
 
 
 class JobStatesRequest(Body, frozen=True):
@@ -305,9 +307,9 @@ class JobRoutes:
                 f"(trimast job move {name}.{index})",
             )
         if instance_row(call.registry, job, index).state in ("done", "failed", "cancelled"):
-            return JobActionResult(name, is_changed=False)
+            return JobActionResult(name, is_changed=False, item=_item_of(job, index))
         await call.commit(StopInstances(name, (index,), StopReason.WITHDRAWN))
-        return JobActionResult(name, is_changed=True)
+        return JobActionResult(name, is_changed=True, item=_item_of(job, index))
 
     @route("POST", "/v1/jobs/{name}/instances/{number}/move", Verb.CONTROL)
     async def move_instance(self, call: Call, name: str, number: str) -> JobActionResult:
@@ -321,7 +323,9 @@ class JobRoutes:
         name, index = job.info.name, _parse_number(job, number)
         instance = call.registry.jobs.instance(name, index)
         await call.commit(StopInstances(name, (index,), StopReason.MOVED))
-        return JobActionResult(name, instance is not None and instance.is_running)
+        return JobActionResult(
+            name, instance is not None and instance.is_running, _item_of(job, index)
+        )
 
 
 async def _control(
@@ -372,6 +376,10 @@ def _newest_own(call: Call) -> str:
     user, jobs = current_principal().by, call.registry.jobs
     own = (name for name, job in reversed(jobs.records.items()) if job.owner == user)
     return next((name for name in own if not jobs.records[name].is_run), LAST)
+
+
+def _item_of(job: JobRecord, number: int) -> str:
+    return job.info.items[number] if number < len(job.info.items) else ""
 
 
 def _parse_number(job: JobRecord, text: str) -> int:

@@ -88,7 +88,7 @@ def test_jobs_from_python_and_over_http(shared_cluster: ClusterFile, tmp_path: P
     assert states[job.name] == "done"
     assert states["web"] in {"waiting", "running"}
     with urlopen(Request(f"http://{master.http}/v1/jobs/web/cancel", method="POST")) as response:
-        assert json.load(response) == {"name": "web", "is_changed": True}
+        assert json.load(response) == {"name": "web", "is_changed": True, "item": ""}
 
 
 def test_a_notebook_submits_jobs_and_reads_their_output(shared_cluster: ClusterFile) -> None:

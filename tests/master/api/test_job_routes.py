@@ -58,7 +58,10 @@ async def test_a_job_can_be_submitted_shown_held_and_cancelled(edge: JobEdge, se
     shown = await send("GET /v1/jobs/last")
     assert [each["task_id"] for each in shown["instances"]] == ["job.0.0", "job.1.0"]
     held = await send("POST /v1/jobs/last/hold", {"reason": "lunch"})
-    assert (held, edge.cluster.job().held) == ({"name": "job", "is_changed": True}, "lunch")
+    assert (held, edge.cluster.job().held) == (
+        {"name": "job", "is_changed": True, "item": ""},
+        "lunch",
+    )
     assert "2 of 3 instances running" in (await send("GET /v1/jobs/job/explanation"))["lines"][0]
     assert not (await send("POST /v1/jobs/job/retry"))["is_changed"]
     await send("POST /v1/jobs/job/cancel")

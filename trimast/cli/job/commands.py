@@ -147,13 +147,16 @@ def _apply(
             exit_code = 1
             continue
         what = result["name"] if number is None else f"{result['name']}.{number}"
+        if (item := result.get("item")) and item != str(number):
+            what += f" (item {printable(item)})"
         click.echo(f"{what} {messages[result['is_changed']]}", err=True)
     return exit_code
 
 
 _add_action(
     "cancel",
-    "Cancel jobs, or single instances.\n\nNAME can be `last`, and NAME.3 selects one instance.",
+    "Cancel jobs, or single instances.\n\nNAME can be `last`, and NAME.3 selects one instance. "
+    "Instances are numbered from 0, whatever the indexes of --array are.",
     "is being cancelled",
     "has already finished or been cancelled",
 )

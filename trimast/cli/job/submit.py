@@ -27,6 +27,7 @@ from trimast.cli.job.task_input import (
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import FILE_NAME_HINT, new_name, validate_utf8
 from trimast.jobs.environment import inherits_environment, is_job_array
+from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
 
@@ -157,7 +158,20 @@ def _submit(client: JobApi, fields: Mapping[str, Any]) -> str:
     if submission["warnings"]:
         lines = "\n  ".join(map(printable, submission["warnings"]))
         click.echo(f"trimast: {name}: {lines}", err=True)
+    _note_numbering(name, fields)
     return name
+
+
+def _note_numbering(name: str, fields: Mapping[str, Any]) -> None:
+    """Say so if NAME.3 is not the instance with the array index 3, as it would be in Slurm."""
+    if "array" not in fields:
+        return
+    indexes, _ = parse_array(str(fields["array"]))
+    for number, index in enumerate(indexes):
+        if number != index:
+            note = f"instances are numbered from 0, so the index {index} is {name}.{number}"
+            click.echo(f"trimast: {note}", err=True)
+            return
 
 
 def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:

@@ -55,3 +55,16 @@ def test_one_unknown_name_does_not_spare_the_others(api: ApiClient, leader: Fake
         "a.3 is being cancelled",
         "b has already finished or been cancelled",
     ]
+
+
+@told
+def test_an_index_is_told_apart_from_the_instance_number(
+    api: ApiClient, leader: FakeMaster
+) -> None:
+    responses = {
+        "POST /v1/jobs": {"name": "a", "is_changed": True, "warnings": []},
+        "POST /v1/jobs/a/instances/1/cancel": {"name": "a", "is_changed": True, "item": "2"},
+    }
+    assert "the index 1 is a.0\n" in call(leader, "submit --array 1-3 true", responses).stderr
+    assert call(leader, "submit --array 0-3 true", responses).stderr == ""
+    assert call(leader, "cancel a.1", responses).stderr == "a.1 (item 2) is being cancelled\n"
