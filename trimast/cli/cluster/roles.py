@@ -21,6 +21,7 @@ COLUMNS: Final = (
 )
 _EMPTY: Final = (str(NO_QUANTITIES), str(NOTHING))
 _AMOUNTS: Final = "cpus:8;mem:16GB"
+_QUOTA_GUESSES: Final = ("--cpu", "--cpus", "--mem", "--memory", "--gpus", "--disk", "--quota")
 
 
 @click.group()
@@ -49,7 +50,20 @@ def list_roles(master: str | None, directory: Path | None, timeout_s: float, as_
     print_rows(rows, columns, as_json=as_json, empty_message="no role is set up or in use")
 
 
-@role.command("set")
+class _SetCommand(click.Command):
+    """A command that names `--limit` to users who pass a resource as an option."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if error.option_name not in _QUOTA_GUESSES:
+                raise
+            message = f"{error.option_name} is not an option here: use --limit '{_AMOUNTS}'"
+            raise click.UsageError(message, ctx) from None
+
+
+@role.command("set", cls=_SetCommand)
 @click.argument("name", shell_complete=complete_role)
 @click.option("--weight", help="Relative share: weight 2 gets twice as much as weight 1.")
 @click.option("--limit", metavar=_AMOUNTS, help="Quota limit: maximum usage. `none` removes it.")

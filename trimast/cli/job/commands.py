@@ -43,6 +43,7 @@ names_argument = click.argument(
         **dict.fromkeys(("stop", "kill"), "trimast job cancel"),
         **dict.fromkeys(("rm", "delete", "purge"), "trimast job forget"),
         "run": "trimast submit",
+        **dict.fromkeys(("scale", "update"), "trimast submit --name NAME --count N ..."),
         "requeue": "trimast job retry",
     },
 )
