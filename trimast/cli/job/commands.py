@@ -87,7 +87,10 @@ def show(
 def wait(
     names: tuple[str, ...], master: str | None, directory: Path | None, timeout_s: float
 ) -> None:
-    """Wait for jobs to finish, and exit with the first nonzero exit code."""
+    """Wait for jobs to finish, and exit with the first nonzero exit code.
+
+    This waits as long as the jobs take: --timeout applies only to finding a leader.
+    """
     masters = resolve_masters(master, directory, timeout_s)
     with cli_errors(), masters.jobs() as client:
         found = client.states([_require_job(name, "wait") for name in names])

@@ -11,8 +11,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--name",
         "name",
-        "Name of the job. Submitting a job under an existing name updates that job.  [default: "
-        "the program and a random suffix]",
+        "Name of the job. Submitting under the name of a service or cron job updates it.  "
+        "[default: the program and a random suffix]",
         metavar="NAME",
     ),
     JobOption(

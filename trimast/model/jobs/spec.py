@@ -182,7 +182,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     name: Annotated[
         Name | None,
         doc(
-            "Name of the job. Submitting a job under an existing name updates that job.",
+            "Name of the job. Submitting under the name of a service or cron job updates it.",
             metavar="NAME",
             unset="the program and a random suffix",
         ),
