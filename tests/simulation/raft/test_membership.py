@@ -5,7 +5,6 @@ from collections.abc import Callable
 
 import pytest
 
-from replication.config import PeerAddress
 from replication.membership import (
     ChangeOutcome,
     ChangeRefusalCause,
@@ -15,7 +14,7 @@ from replication.membership import (
 from replication.replicated_log import Committed
 from tests.simulation.raft import replica
 from tests.simulation.raft.replica import Replica
-from tests.simulation.raft.world import World, simulated
+from tests.simulation.raft.world import World, address_of, simulated
 
 
 def wait_for(world: World, outcomes: list[ChangeOutcome], *, within_s: float = 60.0) -> object:
@@ -291,9 +290,7 @@ def test_a_member_that_knows_no_current_member_finds_one_by_its_settings() -> No
             world.replicas[gone].crash(power=True)
         commit(world, b"2")
         c = world.replicas["c"]
-        c.config = dataclasses.replace(
-            c.config, peers={name: PeerAddress("localhost", 1) for name in "abde"}
-        )
+        c.config = dataclasses.replace(c.config, peers={name: address_of(name) for name in "abde"})
         c.start()
         assert world.run(20.0, until=have_all(world, "cde"))
         assert world.run(5.0, until=lambda: c.engine.membership().is_voter)

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from typing import Any, Final
+from zlib import crc32
 
 from replication.config import PeerAddress, ReplicationConfig
 from replication.membership import ChangeOutcome, Configuration, Member, MembershipChange, NewMember
@@ -62,7 +63,7 @@ class World:
             cluster_id="simulated",
             replica_id=name,
             data_directory=Path("nowhere"),
-            peers={other: PeerAddress("localhost", 1) for other in peers if other != name},
+            peers={other: address_of(other) for other in peers if other != name},
             **self._settings,
         )
         replica = self.replicas[name] = self._replica_type(self, config)
@@ -76,7 +77,7 @@ class World:
 
     def _found(self, names: str) -> None:
         """Write the first configuration. Creating a cluster has tests of its own."""
-        members = {n: Member(f"{n}1", PeerAddress("localhost", 1)) for n in names}
+        members = {n: Member(f"{n}1", address_of(n)) for n in names}
         for replica in self.replicas.values():
             replica.open_disk().adopt(Configuration(1, members))
 
@@ -144,7 +145,7 @@ class World:
             assert not outcomes, "answered twice"
             outcomes.append(outcome)
 
-        added = {name: NewMember(PeerAddress("localhost", 1)) for name in add}
+        added = {name: NewMember(address_of(name)) for name in add}
         replica.change_members(MembershipChange(added, frozenset(remove)), on_outcome)
         return outcomes
 
@@ -194,3 +195,8 @@ def simulated(seed: int, names: str = "abc", **settings: Any) -> Iterator[World]
         finally:
             TOLD.simulated_s += worlds[0].now_s - START_S
             TOLD.took_s += time.perf_counter() - began_s
+
+
+def address_of(name: str) -> PeerAddress:
+    """Return a replica's address. A replica at another one's address counts as its successor."""
+    return PeerAddress("localhost", 1 + crc32(name.encode()) % 65_535)
