@@ -214,6 +214,7 @@ class MasterMetrics:
         )
         # The counters are cached, because a lookup by labels is slower than an increment.
         self._calls: dict[tuple[str, str], Counter] = {}
+        self.calls.labels("scheduler", "SUBSCRIBE")  # The metric must exist before the first call.
         for end in (*sorted(TERMINAL_STATES), _RETURNED):
             self.tasks_ended.labels(str(end))
         self._offers_by_fate = {

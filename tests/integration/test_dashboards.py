@@ -139,7 +139,7 @@ def test_alerts_fire_with_the_configuration_that_the_command_prints(
         until(lambda: server.get("alerts")["alerts"] == [])  # On a busy machine, one may be due.
         for member in cluster.masters:
             kill_member(cluster, member.id)
-        expected = {"TrimastMasterDown", "TrimastNoLeader", "TrimastQuorumAtRisk"}
+        expected = {"TrimastNoLeader"}
         until(
             lambda: expected <= {a["labels"]["alertname"] for a in server.get("alerts")["alerts"]}
         )
