@@ -53,7 +53,8 @@ def test_nothing_expires_on_day_31(sites: Sites) -> None:
     site = sites.create(clock_ahead_s=-31 * 86400)
     for machine in site.network.machines:
         machine.set_clock(0)
-    assert site.status()["failure_tolerance"] == 2  # The operator's certificate has expired.
+    # The operator's certificate has expired, and the masters have just seen their clocks jump.
+    wait_until(lambda: site.status()["failure_tolerance"] == 2, "all masters are healthy")
     for agent in site.agents:
         health = section("deploying", "Updates").command(":5051", HOST=agent.address)
         wait_until(lambda: site.laptop.try_to_run(health).code == 0, "it has renewed")  # noqa: B023

@@ -235,7 +235,7 @@ def test_of_two_jobs_with_one_name_at_the_same_moment_one_is_refused(
 
 @pytest.mark.long
 def test_the_work_of_a_revoked_client_is_listed_and_can_be_ended(cluster: JoinedCluster) -> None:
-    assert "there is no user nobody" in cluster.run("revoke", "user", "nobody", code=1)
+    assert "there is no user nobody" in cluster.run("revoke", "user", "nobody", code=2)
     cluster.token("user", "new", "--level", "developer")
     cluster.run("revoke", "user", "new")
     assert "new was revoked at" in cluster.run(
