@@ -23,6 +23,8 @@ from trimast.auth.principal import Principal, acting_for, current_principal
 from trimast.model.access import Grant, Level
 from trimast.model.addresses import is_loopback
 from trimast.model.identity import IdentityKind
+from trimast.net.http_peer import PASSWORD_VARIABLE
+from trimast.net.http_server import json_error
 
 log = structlog.get_logger()
 
@@ -177,7 +179,11 @@ class Authentication:
                 return await handler(request)
         realm = f"mesos-master-{_realm(request.method, path)}"
         headers = {"WWW-Authenticate": f'Basic realm="{realm}"'}
-        return web.Response(status=401, headers=headers)
+        if not path.startswith("/v1/"):  # Mesos sends no body.
+            return web.Response(status=401, headers=headers)
+        response = json_error(401, f"a password is required; set {PASSWORD_VARIABLE}=NAME:SECRET")
+        response.headers.update(headers)
+        return response
 
     def principal(self, request: web.Request) -> Principal | None:
         """Return the user whom the request's password authenticates, or None.

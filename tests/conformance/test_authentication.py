@@ -13,6 +13,8 @@ from tests.conformance.strict_client import JSON, Answer, Client, as_json
 from tests.integration.conftest import RESOURCES
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in
+from trimast.net.api_client import ApiClient
+from trimast.net.errors import Denied
 
 
 @pytest.fixture(scope="module")
@@ -111,3 +113,16 @@ def test_secrets_are_not_in_the_log(guarded: ClusterFile) -> None:
     text = "".join(path.read_text(errors="replace") for path in logs)
     assert "authentication_failed" in text
     assert "s3cret" not in text
+
+
+def test_the_api_client_sends_the_password_of_its_environment(
+    guarded: ClusterFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def list_agents() -> list[object]:
+        with ApiClient(guarded.master_addresses, 10, http=[guarded.masters[0].http]) as api:
+            return list(api.list("/v1/agents"))
+
+    with pytest.raises(Denied, match="set TRIMAST_PASSWORD"):
+        list_agents()
+    monkeypatch.setenv("TRIMAST_PASSWORD", "alice:s3cret")
+    assert list_agents() == []

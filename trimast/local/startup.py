@@ -13,7 +13,8 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.local.cluster_file import Agent, ClusterFile, Master, Member, save
 from trimast.local.processes import ProcessIdentity, is_alive, start_detached
 from trimast.net.api_client import ApiClient
-from trimast.net.errors import ClusterError
+from trimast.net.errors import ClusterError, Denied
+from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.gpus import detect_gpus
 
@@ -165,12 +166,22 @@ def _missing_agent(cluster: ClusterFile, leader_id: str) -> str:
             serving = {
                 row["http"] for row in api.list("/v1/agents") if row["state"] in SERVING_STATES
             }
+    except Denied:  # The masters require a password, so ask the agents.
+        serving = {agent.http for agent in cluster.agents if _is_ready(agent.http)}
     except ClusterError:
         return "the leader to respond"
     for agent in cluster.agents:
         if agent.http not in serving:
             return f"agent {agent.id} to be registered"
     return ""
+
+
+def _is_ready(address: str) -> bool:
+    try:
+        with HttpPeer(address).connect(1) as connection:
+            return connection.ask("GET", "/ready", timeout_s=1).status == 200
+    except (OSError, ValueError):
+        return False
 
 
 async def _who_leads(finder: LeaderFinder, master: Master) -> cluster_pb2.GetLeaderReply | None:

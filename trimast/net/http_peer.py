@@ -1,8 +1,10 @@
 """The HTTP server of a master or an agent, as its clients connect to it."""
 
 import json
+import os
+from binascii import b2a_base64
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from trimast.model.identity import IdentityKind, host_name_of
 from trimast.net.short_http import ShortConnection
@@ -13,6 +15,9 @@ if TYPE_CHECKING:  # Short commands do not need these modules, which are slow to
     from urllib.request import OpenerDirector
 
     from yarl import URL
+
+PASSWORD_VARIABLE: Final = "TRIMAST_PASSWORD"
+"""`NAME:SECRET`, for masters that have `--credentials` but no certificates."""
 
 
 class HasContext(Protocol):
@@ -62,7 +67,11 @@ class HttpPeer:
     def connect(self, timeout_s: float) -> ShortConnection:
         """Open a blocking connection, or raise OSError."""
         context = None if self.identity is None else self.identity.client_context()
-        return ShortConnection(self.address, context, self.host_name, timeout_s)
+        connection = ShortConnection(self.address, context, self.host_name, timeout_s)
+        password = os.environb.get(PASSWORD_VARIABLE.encode())
+        if password and context is None and self.kind is IdentityKind.MASTER:
+            connection.authorization = f"Basic {b2a_base64(password, newline=False).decode()}"
+        return connection
 
     @property
     def host_name(self) -> str:

@@ -33,12 +33,16 @@ class ShortConnection:
         context: The TLS context; None for plain HTTP.
         server_name: The name in the server's certificate.
         timeout_s: The timeout for connecting.
+
+    Attributes:
+        authorization: The value of the header `Authorization`, or "" for none.
     """
 
     def __init__(
         self, address: str, context: "ssl.SSLContext | None", server_name: str, timeout_s: float
     ) -> None:
         self._address = address
+        self.authorization = ""
         host, port = split_host_port(address)
         # Pass bytes, since Python imports `encodings.idna` for a string.
         name: Any = host.encode("ascii" if host.isascii() else "idna")
@@ -82,6 +86,8 @@ class ShortConnection:
         """Send a request; see `ask`."""
         self._socket.settimeout(timeout_s)
         head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {len(body)}"
+        if self.authorization:
+            head += f"\r\nAuthorization: {self.authorization}"
         self._socket.sendall(f"{head}\r\n\r\n".encode("ascii") + body)
 
     def is_readable(self, timeout_s: float) -> bool:
