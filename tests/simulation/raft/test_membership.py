@@ -135,7 +135,7 @@ def test_an_unreachable_replica_is_not_added() -> None:
         outcome = wait_for(world, world.change_members(leader_of(world), add="d"))
         assert isinstance(outcome, ChangeRefused)
         assert outcome.cause is ChangeRefusalCause.UNREADY
-        assert "d was not reached at localhost:1" in outcome.detail
+        assert f"d was not reached at localhost:{address_of('d').port}" in outcome.detail
         commit(world, b"y")
 
 
