@@ -12,7 +12,7 @@ NOWHERE = ("--master", "127.0.0.1:1", "--timeout", "0")
 @pytest.mark.parametrize(
     ("arguments", "told"),
     [
-        (("job", "cancel", "caf\udce9"), r"'NAME': 'caf\xe9' is not valid UTF-8"),
+        (("job", "cancel", "caf\udce9"), r"'NAME...': 'caf\xe9' is not valid UTF-8"),
         (("run", "--user", "\udce9", "--", "true"), r"'--user': '\xe9' is not"),
         (
             ("submit", "--constraint", "a", "--constraint", "\udce9", "--", "true"),
@@ -37,7 +37,7 @@ def test_a_value_is_refused_by_the_name_of_its_argument(
         (("run", *NOWHERE, "--", "cat", "\udce9"), 2, r"command: '\xe9' is not valid UTF-8; if it"),
         (("run", *NOWHERE, "--env", "A=\udce9", "--", "true"), 2, r"env.A: '\xe9' is not valid"),
         (("task", "exec", *NOWHERE, "t1", "--", "\udce9"), 2, r"command: '\xe9' is not valid"),
-        (("job", "move", *NOWHERE, "a.99999999999999999999"), 2, "should look like web.3"),
+        (("job", "move", *NOWHERE, "a.99999999999999999999"), 2, "as in: trimast job move web.3"),
         (("health", "http://[::1"), 2, "is not a valid address"),
     ],
 )

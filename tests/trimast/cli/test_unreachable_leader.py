@@ -6,7 +6,6 @@ from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
 
 NOWHERE = "127.0.0.1:1"
-HIDDEN = f"m1 is the leader, as m2 and m3 say, but cannot be reached from here at {NOWHERE}"
 FOLLOWED = f"the leader at {NOWHERE} cannot be reached from here, although m2 follows it"
 
 
@@ -33,7 +32,7 @@ def test_a_follower_serves_listings_from_its_replica() -> None:
 
 @pytest.mark.parametrize(
     ("command", "problem"),
-    [(["transfer-leader"], FOLLOWED), (["run", "--", "true"], HIDDEN)],
+    [(["transfer-leader"], FOLLOWED), (["run", "--", "true"], FOLLOWED)],
     ids=["transfer-leader", "run"],
 )
 def test_other_commands_say_where_they_searched_for_the_leader(

@@ -53,6 +53,6 @@ def test_use_is_listed() -> None:
         assert master.api.received[0].query.items() >= {("period_ms", "172800000"), ("by", "user")}
         assert result.document == [{"name": "user", **numbers}]
         assert wrong.code == 2
-        assert "is not a valid duration (examples: 90s, 1h30m)" in wrong.err
+        assert "is not a valid duration (examples: 90s, 1h30m, 2:00:00)" in wrong.err
 
     run(story())
