@@ -9,6 +9,9 @@ import pytest
 from playwright.sync_api import Page, sync_playwright
 
 CHROMIUM = shutil.which("chromium")
+RELOAD_IF_ABORTED = (
+    "addEventListener('error', (event) => event.target.tagName && location.reload(), true)"
+)
 
 needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="needs Debian's package chromium")
 
@@ -20,6 +23,8 @@ def a_page(address: str) -> Iterator[Page]:
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         page = browser.new_context().new_page()
+        # Chromium aborts all requests whenever another test creates a network interface.
+        page.add_init_script(RELOAD_IF_ABORTED)
         page.on("pageerror", lambda error: faults.append(str(error)))
         page.on("dialog", lambda dialog: faults.append(dialog.message))
         page.on("request", lambda request: check_host(request.url))
@@ -31,6 +36,7 @@ def a_page(address: str) -> Iterator[Page]:
                 faults.append(f"{message.text} {message.location}")
                 if message.type in {"error", "warning"}
                 and "WebSocket" not in message.text
+                and "ERR_NETWORK_CHANGED" not in message.text
                 and "/v1/" not in message.location["url"]
                 else None
             ),
@@ -41,7 +47,11 @@ def a_page(address: str) -> Iterator[Page]:
                 faults.append(url)
 
         page.goto(f"http://{address}/")
-        yield page
+        try:
+            yield page
+        except Exception as error:
+            error.add_note(f"The browser has reported: {faults}")
+            raise
         browser.close()
     assert faults == []
 
