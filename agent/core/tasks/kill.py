@@ -103,7 +103,7 @@ def _kill_unstarted(
         state,
         stamps,
         task,
-        TaskState.KILLED if by_order else TaskState.LOST,
+        TaskState.KILLED if by_order else TaskState.DROPPED,
         StatusReason.TASK_KILLED_DURING_LAUNCH if by_order else StatusReason.AGENT_RESTARTED,
         "Killed before it was started" if by_order else "The agent was stopped",
     )

@@ -164,9 +164,12 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING}
     message = event.reason
-    if task.kill is not None:
+    if task.kill is not None and task.kill.by_order:
         task_state, reason = TaskState.KILLED, StatusReason.TASK_KILLED_DURING_LAUNCH
         message = "Killed before it was started" if event.is_revoked else message
+    elif task.kill is not None:
+        task_state, reason = TaskState.DROPPED, StatusReason.AGENT_RESTARTED
+        message = "The agent was stopped before it started the task"
     elif event.is_revoked or task.is_revoked:
         task_state, reason = TaskState.DROPPED, StatusReason.TASK_KILLED_DURING_LAUNCH
     else:
