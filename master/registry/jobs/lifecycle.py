@@ -13,6 +13,7 @@ from master.registry.records import KillRequest, TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.ids import AgentId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
+from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.value import Value
 
@@ -21,6 +22,7 @@ LOSSES_MAX: Final = 5
 AVOIDED_MAX: Final = 5
 HEALTHY_MS: Final = 300_000
 """An attempt that runs this long resets the backoff, but not the number of retries."""
+NEVER_AGAIN: Final = "has `at_most_once`, so no instance can start again; submit a new job"
 FIRST_DELAY_MS: Final = 1_000
 LONGEST_DELAY_MS: Final = 300_000
 
@@ -33,11 +35,16 @@ class AttemptOutcome(Enum):
     KILLED = auto()
     """A user killed it with `trimast task kill`."""
     LOST = auto()
-    """It never started, or was lost with its agent."""
+    """Its process may have started, and was lost with its agent."""
+    REVOKED = auto()
+    """It never started, because the masters took it back or its agent was stopped."""
+    DECLINED = auto()
+    """It never started, because its agent cannot start tasks at the moment."""
     INVALID = auto()
     """It was refused, and every other agent would refuse it too."""
 
 
+_NEVER_STARTED: Final = {AttemptOutcome.REVOKED, AttemptOutcome.DECLINED}
 _NO_FAILURES: Final = {AttemptOutcome.SUCCEEDED, AttemptOutcome.KILLED}
 
 
@@ -67,8 +74,14 @@ _OUTCOMES: Final = {
 }
 
 
-def outcome_of(state: TaskState) -> AttemptOutcome:
-    return _OUTCOMES.get(state, AttemptOutcome.LOST)
+def outcome_of(update: StatusUpdate, *, is_killed_by_user: bool) -> AttemptOutcome:
+    """Return the outcome that the terminal status update of an attempt records."""
+    if update.state is TaskState.DROPPED:
+        is_declined = update.reason is StatusReason.CONTAINER_LAUNCH_FAILED
+        return AttemptOutcome.DECLINED if is_declined else AttemptOutcome.REVOKED
+    if update.reason is StatusReason.TASK_KILLED_DURING_LAUNCH and not is_killed_by_user:
+        return AttemptOutcome.REVOKED
+    return _OUTCOMES.get(update.state, AttemptOutcome.LOST)
 
 
 def next_step(
@@ -78,6 +91,8 @@ def next_step(
     is_done = finished.outcome is AttemptOutcome.SUCCEEDED and not job.is_service
     if is_done and not (job.is_gang and instance.stopping is not None):
         return Result.DONE
+    if job.is_at_most_once and finished.outcome not in _NEVER_STARTED:
+        return Result.FAILED
     waiting = replace(
         instance,
         is_running=False,
@@ -89,7 +104,11 @@ def next_step(
     if instance.stopping is not None:
         is_moved = instance.stopping is StopReason.MOVED
         return _avoid(waiting, finished.agent_id) if is_moved else waiting
-    if finished.outcome is AttemptOutcome.LOST and instance.is_prefetched:
+    if finished.outcome is AttemptOutcome.DECLINED:
+        retry_at_ms = finished.at_ms + FIRST_DELAY_MS
+        waiting = replace(_avoid(waiting, finished.agent_id), not_before_ms=retry_at_ms)
+    is_lost_unstarted = finished.outcome is AttemptOutcome.LOST and instance.is_prefetched
+    if finished.outcome in _NEVER_STARTED or is_lost_unstarted:
         return replace(waiting, losses=instance.losses)
     if finished.outcome is AttemptOutcome.LOST:
         waiting = _avoid(replace(waiting, losses=instance.losses + 1), finished.agent_id)

@@ -165,6 +165,7 @@ class JobRecord(Value):
         is_enrolled: Whether the registry stores the owner's permissions; see `Entry`.
         withdrawn: A bit set of the instances that were cancelled singly and are not open.
         request_id: That of the latest `SubmitJob` that took effect.
+        is_cancelled_by_dependency: Whether a retry of a dependency revives the job.
     """
 
     info: JobInfo
@@ -195,6 +196,7 @@ class JobRecord(Value):
     is_enrolled: bool = False
     withdrawn: int = 0
     request_id: str = ""
+    is_cancelled_by_dependency: bool = False
 
     @property
     def result(self) -> "JobRecord":

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from master.registry.jobs.lifecycle import (
+    NEVER_AGAIN,
     AttemptOutcome,
     FinishedAttempt,
     Result,
@@ -58,7 +59,11 @@ class UpdateInstanceStatuses(JobCommand):
             if task is None or task.fence != update.fence or not _is_new(task, update):
                 continue
             update = replace(update, agent_id=task.agent_id)
-            if update.state is TaskState.KILLED and task.kill is None:
+            if (
+                update.state is TaskState.KILLED
+                and task.kill is None
+                and _is_unhealthy(task, update)
+            ):
                 update = _as_health_failure(task, update)
             taken.append(update)
             if update.state.is_terminal:
@@ -104,8 +109,12 @@ def _is_new(task: TaskRecord, update: StatusUpdate) -> bool:
     return is_newer and update.state in NEXT_STATES[task.state]
 
 
+def _is_unhealthy(task: TaskRecord, update: StatusUpdate) -> bool:
+    return update.healthy is False or (task.latest is not None and task.latest.healthy is False)
+
+
 def _as_health_failure(task: TaskRecord, update: StatusUpdate) -> StatusUpdate:
-    """Convert an unrequested kill, which means that a health check failed, into a failure."""
+    """Convert the kill with which an agent ends an unhealthy task into a failure."""
     detail = task.latest.message if task.latest is not None and task.latest.healthy is False else ""
     message = f"its health check has failed{f' ({detail})' if detail else ''}: {update.message}"
     return replace(update, state=TaskState.FAILED, message=message)
@@ -123,9 +132,10 @@ def _finish_attempt(
         return []  # Another attempt has produced the result.
     if task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
-    finished = FinishedAttempt(
-        outcome_of(update.state), task.agent_id, at_ms - task.launched_at_ms, at_ms
+    outcome = outcome_of(
+        update, is_killed_by_user=task.kill is not None and instance.stopping is None
     )
+    finished = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     if attempt != instance.attempt or not instance.is_running:
         return _finish_replaced_attempt(state, job, number, instance, finished)
     if finished.outcome is AttemptOutcome.INVALID and job.info.is_service and not job.is_updating:
@@ -138,13 +148,13 @@ def _finish_attempt(
         success = Success(number, attempt, task.agent_id)
         successes = (*job.successes, success)[-RESULTS_MAX:]
         job = replace(job, done=job.done + 1, successes=successes)
-    elif instance.stopping is StopReason.WITHDRAWN:
-        job = job.withdrawing(number)
-    elif job.cancelled or number >= job.info.count:
-        job = job.without_result(number)
-    elif step is Result.FAILED:
+    elif step is Result.FAILED and _keeps_failure(job, number, instance):
         failure = Failure(number, attempt, task.agent_id, at_ms, message, _exit_code(update))
         job = fail(job, failure, is_invalid=finished.outcome is AttemptOutcome.INVALID)
+    elif instance.stopping is StopReason.WITHDRAWN:
+        job = job.withdrawing(number)
+    elif job.cancelled or number >= job.info.count or step is Result.FAILED:
+        job = job.without_result(number)
     elif job.info.is_service and step.failures > instance.failures:
         step = replace(step, last_failure=message[:MESSAGE_CHARS_MAX])
     is_wanted = not (job.cancelled or job.withdrawn >> number & 1) and number < job.info.count
@@ -156,6 +166,12 @@ def _finish_attempt(
         stopped = stop_all(state, job, StopReason.GANG)
     state.jobs.put(job, at_ms)
     return stopped
+
+
+def _keeps_failure(job: JobRecord, number: int, instance: Instance) -> bool:
+    """Return whether a failure is the result. A cancelled instance usually ends without one."""
+    is_cancelled = bool(job.cancelled) or instance.stopping is StopReason.WITHDRAWN
+    return job.info.is_at_most_once or not (is_cancelled or number >= job.info.count)
 
 
 def _describe_termination(instance: Instance, update: StatusUpdate) -> str:
@@ -194,6 +210,8 @@ def fail(job: JobRecord, failure: Failure, *, is_invalid: bool) -> JobRecord:
         failed=job.failed | 1 << failure.number,
         failures=(*job.failures, failure)[-RESULTS_MAX:],
     )
+    if job.cancelled:
+        return job
     if is_invalid:
         return replace(job, cancelled=failure.message)
     if job.number_failed > job.info.max_failed:
@@ -216,6 +234,8 @@ class StopInstances(JobCommand):
         is_withdrawn = self.reason is StopReason.WITHDRAWN
         if is_withdrawn and (job.info.is_service or job.info.is_gang or job.schedule):
             return refused(RefusalReason.INVALID, f"{self.job} can be cancelled only as a whole")
+        if self.reason is StopReason.MOVED and job.info.is_at_most_once:
+            return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
         gives_up = is_withdrawn or self.reason is StopReason.LOST
         for number in self.numbers:
             instance = state.jobs.instance(self.job, number)
@@ -282,18 +302,16 @@ def _replace_lost(
     end = AttemptOutcome.KILLED if was_killed else AttemptOutcome.LOST
     lost = FinishedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     step = next_step(job.info, number, instance, lost)
+    state.jobs.set_instance(job.info.name, number, None)
+    if step is Result.FAILED and _keeps_failure(job, number, instance):
+        reason = "it was killed, and its agent was lost" if was_killed else "its agent was lost"
+        failure = Failure(number, instance.attempt, task.agent_id, at_ms, reason)
+        return fail(job, failure, is_invalid=False)
     if instance.stopping is StopReason.WITHDRAWN:
-        state.jobs.set_instance(job.info.name, number, None)
         return job.withdrawing(number)
     if number >= job.info.count or job.cancelled:
-        state.jobs.set_instance(job.info.name, number, None)
         return job.without_result(number)
-    if isinstance(step, Instance):
-        step = replace(step, restart_reason=_STOP_MESSAGES[StopReason.LOST])
-        state.jobs.set_instance(job.info.name, number, step)
-        return job
-    assert step is Result.FAILED
-    state.jobs.set_instance(job.info.name, number, None)
-    reason = "it was killed, and its agent was lost" if was_killed else "its agents were lost"
-    failure = Failure(number, instance.attempt, task.agent_id, at_ms, reason)
-    return fail(job, failure, is_invalid=False)
+    assert isinstance(step, Instance)
+    step = replace(step, restart_reason=_STOP_MESSAGES[StopReason.LOST])
+    state.jobs.set_instance(job.info.name, number, step)
+    return job

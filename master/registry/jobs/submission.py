@@ -5,8 +5,9 @@ from enum import StrEnum
 from msgspec.structs import replace
 
 from master.registry.command import Commit
-from master.registry.jobs.command import JobCommand
-from master.registry.jobs.lifecycle import reset_gang
+from master.registry.jobs.command import JobCommand, validate_start
+from master.registry.jobs.dependencies import dependents_of, validate_dependencies
+from master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from master.registry.jobs.records import CronState, JobRecord, JobState, StableVersion, size_of_info
 from master.registry.jobs.state import JobsState
@@ -120,7 +121,8 @@ def _validate_reuse(jobs: JobsState, job: JobRecord, info: JobInfo) -> str | Non
     if not job.cancelled and (job.ended_at_ms is None or is_extended):
         return None
     name, is_done = info.name, jobs.state_of(job) is JobState.DONE
-    retry = "" if is_done else f"; to repeat only what has not succeeded: trimast job retry {name}"
+    can_retry = not is_done and bool(job.unstarted or not job.info.is_at_most_once)
+    retry = f"; to repeat only what has not succeeded: trimast job retry {name}" * can_retry
     return (
         f"there is a job {name} that {'was cancelled' if job.cancelled else 'has finished'}, so "
         f"nothing was submitted; choose another name, or first run: trimast job forget {name}"
@@ -140,11 +142,13 @@ class ControlJob(JobCommand):
 
     Attributes:
         reason: The reason, which is shown to the job's users.
+        is_for_dependency: The leader cancels the job because a dependency has not succeeded.
     """
 
     job: JobName
     action: JobAction
     reason: str = ""
+    is_for_dependency: bool = False
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
@@ -152,7 +156,12 @@ class ControlJob(JobCommand):
             return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
         if self.action is JobAction.RETRY and job.rejected is not None and not job.cancelled:
             return retry_update(state, job, commit.at_ms)
+        if self.is_for_dependency and validate_dependencies(state.jobs, job) is None:
+            return refused(RefusalReason.NOTHING_TO_DO, "its dependency was retried meanwhile")
         changed = _apply_action(state.jobs, job, self, commit.index)
+        is_futile_retry = self.action is JobAction.RETRY and job.failed and not changed.unstarted
+        if job.info.is_at_most_once and (self.action is JobAction.RESTART or is_futile_retry):
+            return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
         if (job.held or job.cancelled) and not (changed.held or changed.cancelled):
             changed = _without_missed_runs(changed, commit.at_ms)
         if self.action is JobAction.FORGET:
@@ -164,10 +173,25 @@ class ControlJob(JobCommand):
         if changed == job:
             return refused(RefusalReason.NOTHING_TO_DO, f"nothing to {self.action}")
         state.jobs.put(changed, commit.at_ms)
+        if self.action is JobAction.RETRY:
+            _revive_dependents(state, self.job, commit.at_ms)
         return APPLIED
 
     def __str__(self) -> str:
         return f"{self.action} job {self.job}"
+
+
+def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> None:
+    """Undo the cancellations that the failure of a retried job has caused."""
+    jobs = state.jobs
+    # A job is always newer than its dependencies.
+    found = [jobs.records[each] for each in dependents_of(jobs, name)]
+    for job in sorted(found, key=lambda job: job.index):
+        if not job.is_cancelled_by_dependency or validate_dependencies(jobs, job) is not None:
+            continue
+        grant = state.access.grant_of(job.owner)
+        if not (job.is_enrolled and validate_start(job.owner, grant, job)):
+            jobs.put(replace(job, cancelled="", is_cancelled_by_dependency=False), at_ms)
 
 
 def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
@@ -185,21 +209,26 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
         case JobAction.RELEASE:
             return replace(job, held="")
         case JobAction.CANCEL:
-            if job.ended_at_ms is not None:
+            if job.ended_at_ms is not None or job.cancelled:
                 return job
-            return replace(job, cancelled=job.cancelled or command.reason or "by an operator")
+            reason, is_for_dependency = (
+                command.reason or "by an operator",
+                command.is_for_dependency,
+            )
+            return replace(job, cancelled=reason, is_cancelled_by_dependency=is_for_dependency)
         case JobAction.RETRY:
             if not (job.failed or job.cancelled or job.withdrawn):
                 return job
             if job.info.is_gang:
                 job = reset_gang(jobs, job)
+            if not job.info.is_at_most_once:
+                job = replace(job, again=job.again | job.failed, failed=0, failures=())
             return replace(
                 job,
                 cancelled="",
-                again=job.again | job.failed | job.withdrawn & ((1 << job.next) - 1),
+                is_cancelled_by_dependency=False,
+                again=job.again | job.withdrawn & ((1 << job.next) - 1),
                 withdrawn=0,
-                failed=0,
-                failures=(),
                 first_attempt=job.highest_attempt + 1,
             )
         case JobAction.RESTART:
@@ -214,7 +243,13 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
 # leader replaces instances of other versions a few at a time. A newer specification therefore takes
 # effect immediately, regardless of how the previous update went.
 
-_FIXED = {"is_service": "service", "is_gang": "gang", "role": "role", "after": "after"}
+_FIXED = {
+    "is_service": "service",
+    "is_gang": "gang",
+    "role": "role",
+    "after": "after",
+    "is_at_most_once": "at_most_once",
+}
 """The attributes that cannot be changed, mapped to their user-facing names."""
 
 

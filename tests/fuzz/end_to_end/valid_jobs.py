@@ -66,7 +66,7 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
         "stdin": True,
         "gpus": 0,
     },
-    {"command": ["true"], "terminal": "80x24"},
+    {"command": ["true"], "terminal": "80x24", "at_most_once": True},
     {"command": "true", "after": ["lasting:any"]},
 )
 

@@ -165,8 +165,14 @@ JOB_OPTIONS: Final = (
         "--lost-after",
         "lost_after",
         "Time after which instances on an unresponsive agent are replaced, or never.  [default:"
-        " 28s; with service: 13s]",
+        " 28s; with service: 13s; with at_most_once: never]",
         metavar="DURATION",
+    ),
+    JobOption(
+        "--at-most-once",
+        "at_most_once",
+        "Never start an instance twice: it fails, whatever stops its process.",
+        kind="flag",
     ),
     JobOption(
         "--health",

@@ -106,6 +106,7 @@ class JobInfo(Value):
         cwd: the working directory; "" is the sandbox.
         output, error: files that receive a copy of the output, relative to `cwd`; "" for none.
         has_stdin: a client writes to the stdin of the task, through its agent.
+        is_at_most_once: an instance whose process may have started is never started again.
     """
 
     name: JobName
@@ -133,6 +134,11 @@ class JobInfo(Value):
     output: str
     error: str
     has_stdin: bool
+    is_at_most_once: bool
+
+    def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
+        """Return whether an agent with these attributes satisfies all constraints."""
+        return all(constraint.accepts(attributes) for constraint in self.constraints)
 
     def runs_like(self, other: "JobInfo") -> bool:
         """Return whether both jobs have the same tasks, so that none has to be replaced."""

@@ -72,6 +72,7 @@ def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
         ports=spec.ports,
         health_port=health_port,
         is_gang=spec.gang,
+        is_at_most_once=spec.at_most_once,
         update=UpdatePace(spec.update.max_parallel, duration_ms(spec.update.min_healthy_time)),
         cron=None if spec.cron is None else build_cron(spec.cron),
         # A single command may use `{}` for itself, as `find -exec` does.

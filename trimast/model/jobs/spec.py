@@ -323,9 +323,12 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         DurationOrNever,
         doc(
             "Time after which instances on an unresponsive agent are replaced, or `never`.",
-            default_with={"service": "13s"},
+            default_with={"service": "13s", "at_most_once": "never"},
         ),
     ] = "28s"
+    at_most_once: Annotated[
+        bool, doc("Never start an instance twice: it fails, whatever stops its process.")
+    ] = False
     health: Annotated[HealthSpec | None, doc("Health check of each instance.")] = None
 
     # Scheduling

@@ -43,6 +43,8 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(f"count: a gang may have at most {GANG_MAX} instances")
     if job.is_gang and job.max_parallel < job.count:
         raise ValueError(f"max_parallel: must be at least `count` ({job.count}) for a gang")
+    if job.is_at_most_once and (job.is_service or job.is_gang or job.retries != 0):
+        raise ValueError("at_most_once: cannot be combined with `service`, `gang` or `retries`")
     if len(job.after) > AFTER_MAX:
         raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
     _check_ports(job)

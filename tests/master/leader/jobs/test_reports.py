@@ -14,14 +14,21 @@ from trimast.model.task_lifecycle import TaskState
 HEALTH = {"command": "false"}
 
 
+def kill_as_unhealthy(cluster: JobCluster) -> None:
+    for agent_id, tasks in cluster.running.items():
+        killed = [cluster.ended(each, TaskState.KILLED, agent_id) for each in list(tasks)]
+        cluster.report_from(agent_id, *(replace(each, healthy=False) for each in killed))
+    cluster.wait(30)
+
+
 def test_a_failed_health_check_is_a_failure_like_any_other() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     cluster.submit(retries=1, health=HEALTH)
-    cluster.end("job.0.0", state=TaskState.KILLED)
+    kill_as_unhealthy(cluster)
     assert cluster.state() is JobState.WAITING
     cluster.wait(2_000)
-    cluster.end("job.0.1", state=TaskState.KILLED)
+    kill_as_unhealthy(cluster)
     assert cluster.state() is JobState.FAILED
     assert cluster.job().failures[0].message.startswith("its health check has failed")
 
@@ -59,8 +66,8 @@ def test_an_instance_that_waits_for_its_retry_does_not_start_in_a_moment() -> No
 def test_an_agent_on_which_all_instances_are_unhealthy_counts_as_failing() -> None:
     cluster = JobCluster()
     cluster.connect("broken")
-    cluster.submit(count=100, health=HEALTH)
+    cluster.submit(count=8, health=HEALTH)
     for _ in range(3):
-        cluster.end(*cluster.all_running, state=TaskState.KILLED)
+        kill_as_unhealthy(cluster)
     streaks = cluster.leader.state.jobs.failing.streaks[cluster.job().info.name]
     assert streaks[AgentId("broken")].is_long
