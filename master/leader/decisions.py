@@ -26,8 +26,9 @@ from master.leader.jobs.cron import budget_for, on_cron_run_decided
 from master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
 from master.leader.jobs.reports import on_instance_reports_decided
 from master.leader.jobs.rolling_updates import on_job_submitted
-from master.leader.jobs.starts import on_instances_started, update_jobs
+from master.leader.jobs.starts import on_instances_started
 from master.leader.jobs.stops import on_instances_stopped, on_job_action_decided
+from master.leader.jobs.waiting import update_jobs
 from master.leader.operator_commands import on_operators_conversion_decided
 from master.leader.restore_hold import on_hold_released
 from master.leader.roles import apply_role_changes, validate_role_limits
@@ -138,8 +139,7 @@ def on_command_decided(
         case RemoveAgent() as command:
             return on_agent_removal_decided(state, command, event, now_ms)
         case SubmitJob() as command:
-            on_job_submitted(state, command, event, now_ms)
-            return _respond_to_operator(event)
+            return _respond_to_operator(event) + on_job_submitted(state, command, event, now_ms)
         case StartInstances() as command:
             effects = on_instances_started(state, command, event, now_ms)
             started = () if isinstance(outcome, Refused) else outcome.tasks

@@ -4,7 +4,7 @@ from typing import Final
 
 from master.leader.effects import LeaderEffect, LogOperation, RespondToOperator, SendOrder, propose
 from master.leader.events import CommandDecided, ConversionRequested, PauseRequested
-from master.leader.frameworks.offers import update_shares, withdraw_offers_of_agent
+from master.leader.frameworks.offers import withdraw_offers_of_agent
 from master.leader.presence import LinkStage
 from master.leader.roles import limits_against
 from master.leader.state import LeaderState
@@ -82,7 +82,7 @@ def _validate_conversion(state: LeaderState, event: ConversionRequested) -> Refu
         return refused(reason, detail)
     error = validate_volumes(operation, unused, state.registry.total_on(agent_id))
     if error is None and operation.kind is OperationKind.RESERVE:
-        update_shares(state)
+        state.update_shares()
         for role, amounts in reserved_amounts(operation.converted):
             error = next(iter(limits_against(state, role, amounts)), error)
     return None if error is None else refused(RefusalReason.INVALID, error)

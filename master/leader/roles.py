@@ -2,11 +2,14 @@
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import chain
 from math import log
 from typing import Final
 
 from master.leader.effects import LeaderEffect
-from master.leader.frameworks.offers import rescind, update_shares
+from master.leader.frameworks.offers import rescind
+from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
+from master.leader.jobs.ready_agents import update_usage_outside
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.roles import SetRoles
@@ -22,7 +25,7 @@ def validate_role_limits(state: LeaderState, command: SetRoles) -> str | None:
     """
     if command.is_forced:
         return None
-    update_shares(state)
+    state.update_shares()
     order = state.allocator.order
     for change in command.changes:
         for one in change.limit.each if change.limit is not None else ():
@@ -42,16 +45,23 @@ def validate_role_limits(state: LeaderState, command: SetRoles) -> str | None:
 def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> list[LeaderEffect]:
     """Rescind the newest offers that exceed a limit, and reallocate the free resources."""
     order = state.allocator.order
+    had_guarantees = order.has_guarantees
     order.apply_settings(change.name for change in command.changes)
+    if order.has_guarantees and not had_guarantees:
+        for agent_id in state.ledger.accounts.keys() - state.allocator.agents.keys():
+            update_usage_outside(state, agent_id)
     effects: list[LeaderEffect] = []
     for change in command.changes:
         for offer in _offers_in(state, change.name):
             if not order.is_exceeded(change.name):
                 break
             effects += rescind(state, [offer], now_ms)
-            update_shares(state)
+            state.update_shares()
+    state.jobs.is_cluster_changed = True
     state.offer_soon(state.allocator.agents, now_ms)
-    return effects
+    # They were prefetched under the previous quotas.
+    prefetched = (prefetched_tasks(state, name) for name in state.registry.jobs.prefetched)
+    return effects + revoke_prefetched(state, chain.from_iterable(prefetched))
 
 
 def limits_against(state: LeaderState, role: str, more: Resources) -> list[str]:

@@ -21,7 +21,7 @@ from master.registry.state import RegistryState
 from master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId, TaskKey
 from trimast.model.operation import Operation
-from trimast.model.resources import Resources
+from trimast.model.resources import NOTHING, Resources
 
 ROUND_MS_MAX: Final = 1_000
 MORE_AFTER_MS: Final = 5
@@ -133,6 +133,14 @@ class LeaderState:
         self.allocator.order = RoleTree(roles=self.registry.roles)
         self.jobs = JobScheduler(self.registry.jobs)
         self.jobs.queue = JobQueue(self.settings.job_order, self.allocator.order.cluster)
+        self.allocator.reserved_quota = self.jobs.reservations.quota_against
+
+    def update_shares(self) -> None:
+        """Bring the shares up to date with the ledger."""
+        for holder in self.ledger.take_changed_holders():
+            self.allocator.order.set_used(holder, self.ledger.held_by(holder))
+        for role in self.ledger.take_changed_idle():
+            self.allocator.order.set_idle(role, self.ledger.idle.get(role, NOTHING))
 
     def wall_ms(self, now_ms: int) -> int:
         return now_ms + self.wall_offset_ms

@@ -7,24 +7,20 @@ from typing import Final
 
 from master.leader.agents.drain import drain_agents
 from master.leader.agents.loss import drop_unresponsive_links, mark_lost_agents, remove_agents
+from master.leader.allocation import allocate
 from master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder, propose
-from master.leader.frameworks.offers import (
-    allocate_resources,
-    expire_filters,
-    rescind_expired,
-    send_offers,
-)
+from master.leader.frameworks.offers import expire_filters, rescind_expired
 from master.leader.frameworks.operation_feedback import repeat_operation_updates
 from master.leader.frameworks.status_updates import retry_deliveries
 from master.leader.frameworks.subscription import retire_tasks_of_removed
-from master.leader.jobs.blocked_jobs import unblock_waiting_jobs
 from master.leader.jobs.cron import run_cron_jobs
-from master.leader.jobs.gangs import start_gangs
 from master.leader.jobs.offer_reclaim import reclaim_offers
+from master.leader.jobs.preemption import preempt_instances
 from master.leader.jobs.prefetch import revoke_overdue_prefetches
+from master.leader.jobs.reservations import maintain_reservations
 from master.leader.jobs.rolling_updates import advance_rolling_updates
-from master.leader.jobs.starts import place_instances, retry_instances
 from master.leader.jobs.stops import replace_lost_instances, stop_instances
+from master.leader.jobs.waiting import requeue_jobs, retry_instances
 from master.leader.periodic import PeriodicTask
 from master.leader.restore_hold import resolve_differences
 from master.leader.roles import count_past_usage
@@ -32,8 +28,6 @@ from master.leader.state import LeaderState
 from master.registry.frameworks import RemoveFramework
 from master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.model.agent_link import Ping
-from trimast.model.ids import AgentId
-from trimast.model.jobs.info import JOBS
 
 PINGS_MAX: Final = 50
 PINGS_APART_MS: Final = 20
@@ -119,19 +113,6 @@ def adopt_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return [propose(state, AdoptRules(COMMAND_VERSION), now_ms)]
 
 
-def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Give free resources to frameworks, as offers, and to jobs."""
-    rows = allocate_resources(state, now_ms)
-    effects = send_offers(state, [row for row in rows if row[1].framework_id != JOBS], now_ms)
-    for_jobs: dict[str, list[AgentId]] = {}
-    for agent_id, taker, _ in rows:
-        if taker.framework_id == JOBS:
-            for_jobs.setdefault(taker.role, []).append(agent_id)
-    for role, agent_ids in for_jobs.items():
-        effects += place_instances(state, role, agent_ids, now_ms)
-    return effects
-
-
 _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[LeaderEffect]]]] = {
     PeriodicTask.MAKE_OFFERS: allocate,
     PeriodicTask.EXPIRE_FILTERS: expire_filters,
@@ -146,11 +127,12 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.PROPOSE_POSTPONED: propose_postponed,
     PeriodicTask.RETIRE_TASKS: retire_tasks_of_removed,
     PeriodicTask.RETRY_INSTANCES: retry_instances,
-    PeriodicTask.START_GANGS: start_gangs,
+    PeriodicTask.REQUEUE_JOBS: requeue_jobs,
     PeriodicTask.RECLAIM_OFFERS: reclaim_offers,
     PeriodicTask.ADVANCE_ROLLING_UPDATES: advance_rolling_updates,
     PeriodicTask.RUN_CRON_JOBS: run_cron_jobs,
-    PeriodicTask.UNBLOCK_WAITING_JOBS: unblock_waiting_jobs,
+    PeriodicTask.MAINTAIN_RESERVATIONS: maintain_reservations,
+    PeriodicTask.PREEMPT_INSTANCES: preempt_instances,
     PeriodicTask.STOP_INSTANCES: stop_instances,
     PeriodicTask.REPLACE_LOST_INSTANCES: replace_lost_instances,
     PeriodicTask.DRAIN_AGENTS: drain_agents,

@@ -43,7 +43,7 @@ from master.registry.retention import (
 from master.registry.usage import Usage, UsageKey, record_usage
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of
 from trimast.model.task_lifecycle import TaskState
@@ -317,6 +317,11 @@ class RegistryState:
         held[task.role] = held.get(task.role, NOTHING) + self._taken_by(task).amounts
         self._holding_of[task.framework_id] += 1
         self._count_for_job(task, 1)
+
+    def task_of_instance(self, job: JobName, number: int) -> TaskRecord:
+        """Return the task of a running instance."""
+        attempt = self.jobs.instances[job][number].attempt
+        return self.tasks[TaskKey(JOBS, task_id_of(job, number, attempt))]
 
     def replace_task(self, task: TaskRecord) -> Resources:
         """Store a changed task and return the resources that it released by terminating.

@@ -13,11 +13,17 @@ from master.leader.jobs.explanations import (
     explain_unschedulable,
     format_clock,
 )
-from master.leader.jobs.queue import NeverStarts, pending_dependencies
-from master.leader.jobs.starts import rooms_for
+from master.leader.jobs.feasibility import (
+    Obstacle,
+    Room,
+    Snapshot,
+    assess_limits,
+    find_lasting_obstacle,
+)
 from master.leader.jobs.stops import is_partition_likely, number_to_restart
 from master.leader.roles import limits_against
 from master.leader.state import LeaderState
+from master.registry.jobs.dependencies import pending_dependencies
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.reports import is_awaited
 from master.registry.ownership import owner_of_framework, owner_of_job
@@ -26,9 +32,9 @@ from master.registry.state import RegistryState
 from master.views.job_health import find_failure
 from master.views.service_addresses import InstanceAddress
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
+from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, task_id_of
 from trimast.model.ports import ports_in
-from trimast.model.resources import Resources
+from trimast.model.resources import Resources, milli_text
 from trimast.model.status import FailureKind
 from trimast.model.task import TaskInfo
 
@@ -278,7 +284,7 @@ def explanation(state: LeaderState, job: JobRecord) -> list[str]:
         next_run_ms = state.jobs.next_run_ms.get(name, 0)
         lines = list(explain_cron_job(job, job.schedule, next_run_ms))
     else:
-        rooms = rooms_for(state, job.info)
+        rooms = _all_rooms(state, job.info)
         retrying = len(jobs.waiting.get(name, ()))
         running, queue = jobs.number_running(name), _queue_before(state, job)
         lines = list(explain(job, running, retrying, rooms, queue, partial(holder_of, state)))
@@ -289,11 +295,43 @@ def explanation(state: LeaderState, job: JobRecord) -> list[str]:
 
 
 def warnings_about(state: LeaderState, name: JobName) -> list[str]:
-    """Explain why no agent can ever run this job, or return [] if one can."""
+    """Explain why the job can never start an instance, or return [] if it can."""
     job = state.registry.jobs.records.get(name)
     if job is None or job.ended_at_ms is not None:
         return []
-    return explain_unschedulable(job.info, rooms_for(state, job.info))
+    match find_lasting_obstacle(Snapshot(state, job.info)):
+        case Obstacle.QUOTA_TOO_SMALL:
+            return _explain_quotas(state, job.info)
+        case Obstacle.NO_AGENT:  # An agent that is away at the moment may be able to run it.
+            return explain_unschedulable(job.info, _all_rooms(state, job.info))
+        case _:
+            return []
+
+
+def _all_rooms(state: LeaderState, job: JobInfo) -> list[Room]:
+    """Return rooms for all agents, including unreachable and draining ones."""
+    return list(Snapshot(state, job, state.ledger.accounts).rooms.values())
+
+
+def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
+    snapshot, count = Snapshot(state, job), job.count if job.is_gang else 1
+    needed = job.template.resources.amounts.times(count)
+    if find_lasting_obstacle(snapshot) is Obstacle.QUOTA_TOO_SMALL:
+        limits = state.allocator.order.limits_of(job.role)
+        return [
+            f"it needs {milli_text(milli)} {name} at a time, but the quota of role {job.role} "
+            f"allows only {milli_text(limits[name])}; see: trimast role list"
+            for name, milli in needed.scalars
+            if milli > limits.get(name, milli)
+        ]
+    match assess_limits(snapshot, count).obstacle:
+        case Obstacle.QUOTA:
+            reserved = f"the rest of the quota of role {job.role} is reserved for another job"
+            return limits_against(state, job.role, needed) or [reserved]
+        case Obstacle.GUARANTEES:
+            return ["what is free is not enough, or is set aside for the guarantees of other roles"]
+        case _:
+            return []
 
 
 def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
@@ -305,19 +343,17 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         and other.info.role == job.info.role
         and (-other.info.priority, other.index) < (-job.info.priority, job.index)
     ]
-    reservation = state.jobs.reservation
+    reservation = state.jobs.reservations.by_job.get(job.info.name)
     return Queue(
         len(ahead),
         sum(other.unstarted for other in ahead),
-        _waits_for(state, job),
-        tuple(sorted(reservation.agent_ids))
-        if reservation is not None and reservation.job == job.info.name
-        else (),
+        tuple(pending_dependencies(jobs, job)),
+        () if reservation is None else tuple(sorted(reservation.agents)),
         None if job.info.name in state.jobs.queue else state.jobs.wake_at_ms.get(job.info.name),
         job.info.name in state.jobs.without_room,
         state.registry.number_unreachable(job.info.name),
         _replaced_at_ms(state, job),
-        tuple(limits_against(state, job.info.role, job.info.template.resources)),
+        tuple(_explain_quotas(state, job.info)),
         number_to_restart(state, job),
         len(jobs.prefetched.get(job.info.name, ())),
     )
@@ -340,15 +376,6 @@ def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
     if not since_ms or patience_ms is None or is_partition_likely(state):
         return None
     return state.wall_ms(min(since_ms) + patience_ms)
-
-
-def _waits_for(state: LeaderState, job: JobRecord) -> tuple[JobName, ...]:
-    if job.info.name not in state.jobs.dependent:
-        return ()
-    try:
-        return tuple(pending_dependencies(state.registry.jobs, job))
-    except NeverStarts:
-        return ()  # It is about to be cancelled, with the reason.
 
 
 def _open_row(

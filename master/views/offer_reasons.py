@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from enum import Enum
 from typing import Final
 
-from master.leader.agents.usable_resources import usable_free
+from master.leader.agents.usable_resources import offerable, usable_free
 from master.leader.allocator.allocator import CPUS_MILLI_MIN, MEM_MILLI_MIN, is_worth_offering
 from master.leader.allocator.shares import within
 from master.leader.jobs.explanations import pluralize
@@ -58,15 +58,14 @@ def _verdict_for(
     allocator = state.allocator
     if agent_id not in allocator.agents:
         return Verdict.CLOSED
-    if agent_id in allocator.reserved_for:
-        return Verdict.RESERVED_FOR_JOB
-    free = usable_free(state, agent_id)
+    free = offerable(state, agent_id)
     if not is_worth_offering(free):
-        return Verdict.FULL
+        is_reserved = is_worth_offering(usable_free(state, agent_id))
+        return Verdict.RESERVED_FOR_JOB if is_reserved else Verdict.FULL
     visible = visible_to(free, participant.role)
     if not is_worth_offering(visible):
         return Verdict.RESERVED
-    visible = within(visible, allocator.order.allowed(participant))
+    visible = within(visible, allocator.allowed(participant))
     if not is_worth_offering(visible):
         return Verdict.LIMITED
     if not allocator.filters.allows(participant, agent_id, visible, now_ms):

@@ -90,6 +90,7 @@ class LedCluster:
     settings: LeaderSettings = SETTINGS
     now_ms: int = 1_000
     index: int = 0
+    elected_ms: int = 0
     holds_log: bool = False
     holds_reading: bool = False
     held_back: list[fx.Propose] = field(default_factory=list)
@@ -107,7 +108,7 @@ class LedCluster:
             wall_offset_ms=WALL_OFFSET_MS,
             now_ms=self.now_ms,
         )
-        self.leader = Leader(state)
+        self.leader, self.elected_ms = Leader(state), self.now_ms
 
     def feed(self, event: ev.LeaderEvent) -> list[fx.LeaderEffect]:
         """Returns all visible effects, including those of committed proposals."""

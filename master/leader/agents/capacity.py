@@ -15,6 +15,7 @@ def on_broken_gpus(state: LeaderState, event: BrokenGpus, now_ms: int) -> list[L
     link.last_message_ms = now_ms
     is_worse = not {each.gpu for each in link.broken_gpus} >= {each.gpu for each in event.gpus}
     link.broken_gpus = event.gpus
+    state.allocator.changed[link.agent_id] = None
     state.offer_soon((link.agent_id,), now_ms)
     withdrawn = withdraw_offers_of_agent(state, link.agent_id) if is_worse else []
     return withdrawn + record_broken_gpus(state, link, now_ms)

@@ -1,19 +1,17 @@
 """Moves work away from agents that an operator drains."""
 
-from functools import cache, partial
 from typing import Final
 
 from master.leader.effects import LeaderEffect, RespondToOperator, propose
 from master.leader.events import CommandDecided
 from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
-from master.leader.jobs.feasibility import unschedulable_reason
 from master.leader.jobs.prefetch import revoke_prefetched
+from master.leader.jobs.replacements import replace_instances
 from master.leader.jobs.rolling_updates import is_instance_up
-from master.leader.jobs.starts import rooms_for
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.agents import DrainAgent
-from master.registry.jobs.records import StopReason
+from master.registry.jobs.records import JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances
 from master.registry.records import AgentRecord
 from master.registry.tasks import RequestKill
@@ -22,7 +20,7 @@ from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import Refused
 
 MOVED_MAX: Final = 20
-"""The most service instances to move in one check."""
+"""The most services to move in one check."""
 STOPPED_MAX: Final = 200
 
 
@@ -57,10 +55,9 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
     assert agent.drain is not None
     deadline_ms = agent.drain.deadline_ms
     is_overdue = deadline_ms is not None and state.wall_ms(now_ms) >= deadline_ms
-    can_move = cache(partial(_can_move, state))  # This scans all agents, so cache it per job.
     moving: dict[JobName, list[int]] = {}
     effects: list[LeaderEffect] = []
-    limit = STOPPED_MAX if is_overdue else MOVED_MAX
+    limit = STOPPED_MAX
     for task in state.registry.tasks_of_agent(agent.agent_id):
         if task.state.is_terminal or task.kill is not None or limit == 0:
             continue
@@ -68,39 +65,40 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
             continue
         if task.framework_id == JOBS:
             instance_id = task.instance_id
-            name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
-            if is_overdue or (can_move(name) and _may_move(state, name, number, attempt)):
-                moving.setdefault(name, []).append(number)
-                limit -= 1
+            if is_overdue or state.registry.jobs.records[instance_id.job].info.is_service:
+                moving.setdefault(instance_id.job, []).append(instance_id.number)
+                limit -= is_overdue
         elif is_overdue:
             order = RequestKill(task.framework_id, task.info.task_id, None)
             effects.append(propose(state, order, now_ms))
             limit -= 1
-    effects += [
-        propose(state, StopInstances(name, tuple(numbers), StopReason.DRAINED), now_ms)
-        for name, numbers in moving.items()
-    ]
+    moved = 0
+    for name, numbers in moving.items():
+        if is_overdue:
+            stop = StopInstances(name, tuple(numbers), StopReason.DRAINED)
+            effects.append(propose(state, stop, now_ms))
+        elif moved < MOVED_MAX:
+            stops = _move(state, state.registry.jobs.records[name], numbers, now_ms)
+            moved += bool(stops)
+            effects += stops
     return effects
 
 
-def _may_move(state: LeaderState, name: JobName, number: int, attempt: int) -> bool:
-    """Return whether the instance may move now.
-
-    As in a rolling update, only a few move at a time, so that the service stays available.
-    """
+def _move(
+    state: LeaderState, job: JobRecord, numbers: list[int], now_ms: int
+) -> list[LeaderEffect]:
+    """Move instances of a service. As in a rolling update, only a few are down at a time."""
+    name, instances = job.info.name, state.registry.jobs.instances[job.info.name]
     moved = state.jobs.moved.setdefault(name, {})
     for each, before in list(moved.items()):
-        instance = state.registry.jobs.instance(name, each)
+        instance = instances.get(each)
         if instance is None or (instance.attempt != before and is_instance_up(state, name, each)):
             del moved[each]
-    if len(moved) >= state.registry.jobs.records[name].info.update.max_parallel:
-        return moved.get(number) == attempt
-    moved[number] = attempt
-    return True
-
-
-def _can_move(state: LeaderState, name: JobName) -> bool:
-    job = state.registry.jobs.records[name].info
-    return job.is_service and any(
-        unschedulable_reason(job, room) is None for room in rooms_for(state, job)
-    )
+    # An instance that is both here and in `moved` has not been stopped yet, or has come back.
+    limit = job.info.update.max_parallel - len(moved.keys() - numbers)
+    if limit <= 0 or job.held or job.cancelled:
+        return []
+    numbers = sorted((n for n in numbers if n < job.info.count), key=lambda n: n not in moved)
+    chosen, effects = replace_instances(state, job, numbers, limit, StopReason.DRAINED, now_ms)
+    moved.update({number: instances[number].attempt for number in chosen})
+    return effects

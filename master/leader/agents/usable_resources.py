@@ -20,6 +20,14 @@ def usable_free(state: LeaderState, agent_id: AgentId) -> Resources:
     return _subtract_gpus(free, sum(each.gpu not in taken for each in link.broken_gpus))
 
 
+def offerable(state: LeaderState, agent_id: AgentId) -> Resources:
+    """Return the usable free resources that are not reserved for a job."""
+    free, reservations = usable_free(state, agent_id), state.jobs.reservations
+    if agent_id not in reservations.by_agent:
+        return free
+    return free - free.common(reservations.on(agent_id))
+
+
 def usable_total(state: LeaderState, agent_id: AgentId) -> Resources:
     """Return the resources that new tasks could use if the agent were idle."""
     total, link = state.ledger.accounts[agent_id].total, state.agents.link_of.get(agent_id)

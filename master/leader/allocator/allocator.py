@@ -139,8 +139,9 @@ class Allocator:
         candidates: The agents to examine, longest waiting first.
         declined: Agents whose last offer was declined. They become candidates in the next round, so
             that an unwanted agent does not cycle through the frameworks at full speed.
-        reserved_for: Agents that are allocated to one participant only.
-        jobs: The participants that want resources for jobs.
+        jobs: The participants for jobs that are awake: they may be able to start an instance.
+        reserved_quota: Returns the roles and amounts that reservations take from limits.
+        changed: The agents that were added, removed or resized since the scheduler last looked.
         is_held_back: Whether quotas have withheld resources from a participant, which may get them
             when others use less.
     """
@@ -150,14 +151,16 @@ class Allocator:
     agents: dict[AgentId, Resources] = field(default_factory=dict)
     candidates: dict[AgentId, None] = field(default_factory=dict)
     declined: dict[AgentId, None] = field(default_factory=dict)
-    reserved_for: dict[AgentId, Participant] = field(default_factory=dict)
+    reserved_quota: Callable[[], Iterable[tuple[str, Resources]]] = tuple
     jobs: dict[Participant, None] = field(default_factory=dict)
+    changed: dict[AgentId, None] = field(default_factory=dict)
     is_held_back: bool = False
 
     def add_agent(self, agent_id: AgentId, total: Resources) -> None:
         """Start offering resources of this agent. Also updates the total of a known agent."""
         self.order.resize_cluster(self.agents.get(agent_id, NOTHING), total)
         self.agents[agent_id] = total
+        self.changed[agent_id] = None
         self.candidates[agent_id] = None
 
     def remove_agent(self, agent_id: AgentId) -> None:
@@ -166,14 +169,22 @@ class Allocator:
             self.order.resize_cluster(before=self.agents.pop(agent_id))
             self.candidates.pop(agent_id, None)
             self.declined.pop(agent_id, None)
+            self.changed[agent_id] = None
 
     def add(self, participants: Iterable[Participant]) -> None:
         """Start allocating to these participants, or resume after a REVIVE."""
         for participant in participants:
             self.order.add(participant)
-            if participant.framework_id == JOBS:
-                self.jobs[participant] = None
         self.candidates = dict.fromkeys(self.agents)
+
+    def wake(self, participant: Participant) -> None:
+        """Give the jobs of a role a turn, when they are next by fair share."""
+        self.order.add(participant)
+        self.jobs[participant] = None
+
+    def allowed(self, participant: Participant) -> dict[str, int]:
+        """Return how much more a framework may use; see `RoleTree.allowed`."""
+        return self.order.allowed(participant, self.reserved_quota())
 
     def remove(self, participants: Iterable[Participant]) -> None:
         """Stop allocating to these participants."""
@@ -206,8 +217,12 @@ class Allocator:
         *,
         checks_max: int,
         passed_on: Callable[[AgentId], Passed] = lambda _: _NOT_PASSED,
-    ) -> list[Allocation]:
+    ) -> Iterator[Allocation | Participant]:
         """Allocate the free resources of candidates in the order of fair share.
+
+        Yield an allocation for a framework, or the participant whose jobs have their turn. That
+        participant may use any agent, and sleeps unless it is woken again. The caller must act on
+        each item before it takes the next.
 
         Resources that are reserved for a role are only offered to that role. What a framework has
         not used goes to waiting jobs, then to other frameworks, and only then to the same one.
@@ -215,41 +230,58 @@ class Allocator:
 
         Args:
             checks_max: Roughly how many participant and agent pairs to examine. Call again
-                while there are candidates.
+                while there are candidates, or jobs that are awake.
         """
-        allocations: list[Allocation] = []
         checks = 0
         for agent_id in list(islice(self.candidates, checks_max)):
             if checks >= checks_max:
-                break
-            del self.candidates[agent_id]
+                return
             left, passed = free_on(agent_id), passed_on(agent_id)
             while is_worth_offering(left):
                 recipient, part, examined = self._find_recipient(agent_id, left, passed, now_ms)
                 checks += examined
                 if recipient is None:
                     break
-                allocations.append((agent_id, recipient, part))
-                self.order.give(recipient, part)
-                left = NOTHING if part is left else left - part
+                if recipient in self.jobs:
+                    del self.jobs[recipient]
+                    before, passed = left, dict(passed)
+                    yield recipient
+                    left = free_on(agent_id)
+                    if left == before:  # Jobs stay ahead only while they use this agent.
+                        passed = passed_on(agent_id)
+                else:
+                    self.order.give(recipient, part)
+                    yield agent_id, recipient, part
+                    left = NOTHING if part is left else left - part
+            del self.candidates[agent_id]
             checks += 1
-        return allocations
+        while self.jobs and not self.candidates:
+            recipient = next(each for each in self.order.least_served() if each in self.jobs)
+            del self.jobs[recipient]
+            yield recipient
 
     def is_next(
-        self, participant: Participant, agent_id: AgentId, resources: Resources, now_ms: int
+        self,
+        jobs: Participant,
+        agent_id: AgentId,
+        resources: Resources,
+        has_fitting_job: Callable[[str], bool],
+        now_ms: int,
     ) -> bool:
-        """Return whether the participant would get these resources if they became free."""
-        only = self.reserved_for.get(agent_id)
-        for other in self.order.least_served():
-            if only not in (None, other):
+        """Return whether the jobs of a role would get these resources back if they freed them.
+
+        Args:
+            has_fitting_job: Returns whether a job of another role could start on them.
+        """
+        for other in self.order.ahead_of(jobs, without=resources):
+            if other.framework_id == JOBS:
+                if has_fitting_job(other.role):
+                    return False
                 continue
-            allowed = self.order.allowed(other)
-            part = within(resources, allowed) if allowed else resources
-            if other == participant:
-                return part is resources
+            part = within(resources, self.allowed(other))
             if is_worth_offering(part) and self.filters.allows(other, agent_id, part, now_ms):
                 return False
-        return False
+        return True
 
     def _find_recipient(
         self, agent_id: AgentId, left: Resources, passed: Passed, now_ms: int
@@ -257,15 +289,16 @@ class Allocator:
         """Return the next eligible participant, its part of `left`, and the number examined."""
         nothing_reserved = is_plain(left)
         allows = self.filters.allows
-        only = self.reserved_for.get(agent_id)
         examined = 0
         again: tuple[Participant, Resources] | None = None
         for participant in self._allocation_order(left, passed):
             examined += 1
-            if only is not None and participant != only:
+            if participant.framework_id == JOBS:
+                if participant in self.jobs:
+                    return participant, left, examined
                 continue
             seen = left if nothing_reserved else visible_to(left, participant.role)
-            allowed = self.order.allowed(participant)
+            allowed = self.allowed(participant)
             if allowed:
                 part = within(seen, allowed)
                 self.is_held_back |= part is not seen

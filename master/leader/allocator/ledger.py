@@ -68,12 +68,15 @@ class OfferLedger:
             is the basis of fair sharing. Ranges and sets, such as ports, are per agent and left
                 out.
         idle: The free scalar resources that are reserved for each role.
+        resized: The agents whose total or reachability has changed since the scheduler last looked.
     """
 
     accounts: dict[AgentId, AgentAccount] = field(default_factory=dict)
     open_offers: dict[OfferId, OpenOffer] = field(default_factory=dict)
     held: dict[FrameworkId, dict[str, Resources]] = field(default_factory=dict)
     idle: dict[str, Resources] = field(default_factory=dict)
+    resized: dict[AgentId, None] = field(default_factory=dict)
+    _freed: dict[AgentId, None] = field(default_factory=dict)
     _changed_holders: dict[Participant, None] = field(default_factory=dict)
     _changed_idle: dict[str, None] = field(default_factory=dict)
     _offers_of: dict[AgentId, dict[OfferId, None]] = field(default_factory=dict)
@@ -83,6 +86,7 @@ class OfferLedger:
         assert agent_id not in self.accounts
         self.accounts[agent_id] = AgentAccount(total=total, free=total - used, used=used)
         self._update_idle(NOTHING, total - used)
+        self.resized[agent_id] = None
 
     def resume(self, holder: Participant, held: Resources) -> None:
         """Count the resources of tasks that an earlier leader launched."""
@@ -97,6 +101,7 @@ class OfferLedger:
         account.total = total if account.shrunk_to is None else taken
         before, account.free = account.free, account.total - taken
         self._update_idle(before, account.free)
+        self.resized[agent_id] = None
         account.assert_balanced()
 
     def remove_agent(self, agent_id: AgentId) -> None:
@@ -127,7 +132,7 @@ class OfferLedger:
         drop_key(self._offers_to, offer.framework_id, offer_id)
         account = self.accounts[offer.agent_id]
         account.offered -= offer.resources
-        self._give_back(account, offer.resources)
+        self._give_back(offer.agent_id, offer.resources)
         self._release(holder_of(offer), offer.resources)
         if len(account.passed_by) >= PASSED_MAX:
             account.passed_by.clear()
@@ -156,7 +161,7 @@ class OfferLedger:
     def cancel_promise(self, agent_id: AgentId, holder: Participant, resources: Resources) -> None:
         account = self.accounts[agent_id]
         account.promised -= resources
-        self._give_back(account, resources)
+        self._give_back(agent_id, resources)
         self._release(holder, resources)
         account.assert_balanced()
         if account.shrunk_to is not None:
@@ -167,6 +172,7 @@ class OfferLedger:
         account = self.accounts[agent_id]
         account.promised = account.promised - consumed + converted
         account.total = account.total - consumed + converted
+        self.resized[agent_id] = None
         if account.shrunk_to is not None:
             account.shrunk_to = account.shrunk_to - consumed + converted
         account.assert_balanced()
@@ -175,7 +181,7 @@ class OfferLedger:
         """Move the resources of a finished task from used back to free."""
         account = self.accounts[agent_id]
         account.used -= resources
-        self._give_back(account, resources)
+        self._give_back(agent_id, resources)
         left = resources.amounts
         if account.lost and holder in account.lost:
             lost = account.lost[holder]
@@ -194,14 +200,14 @@ class OfferLedger:
         """
         account = self.accounts[agent_id]
         if account.lost is None:
-            account.lost = held
+            account.lost, self.resized[agent_id] = held, None
             for holder, amounts in held.items():
                 self._release(holder, amounts)
 
     def mark_reachable(self, agent_id: AgentId) -> None:
         """Count the tasks of an agent again, now that it is reachable."""
         account = self.accounts[agent_id]
-        lost, account.lost = account.lost, None
+        lost, account.lost, self.resized[agent_id] = account.lost, None, None
         for holder, amounts in (lost or {}).items():
             self._hold(holder, amounts)
 
@@ -240,6 +246,11 @@ class OfferLedger:
         changed, self._changed_holders = self._changed_holders, {}
         return list(changed)
 
+    def take_freed(self) -> list[AgentId]:
+        """Return the agents on which resources have become free since the last call."""
+        freed, self._freed = self._freed, {}
+        return list(freed)
+
     def take_changed_idle(self) -> list[str]:
         """Return the roles whose idle reservations have changed since the last call."""
         changed, self._changed_idle = self._changed_idle, {}
@@ -250,8 +261,9 @@ class OfferLedger:
         if not is_plain(resources):
             self._update_idle(resources, NOTHING)
 
-    def _give_back(self, account: AgentAccount, resources: Resources) -> None:
-        account.free += resources
+    def _give_back(self, agent_id: AgentId, resources: Resources) -> None:
+        self.accounts[agent_id].free += resources
+        self._freed[agent_id] = None
         if not is_plain(resources):
             self._update_idle(NOTHING, resources)
 

@@ -8,11 +8,14 @@ for Diverse Datacenter Workloads", SoCC 2013.
 
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import Final
 
 from master.registry.records import WEIGHT_MILLI, Participant, RoleRecord
 from trimast.model.framework import ancestor_roles
+from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING, Resources
 
@@ -65,6 +68,12 @@ def quota_usage(node: RoleNode, name: str) -> int:
     return node.used.get(name, 0) + node.idle.get(name, 0)
 
 
+def _wanted_guarantee(node: RoleNode, name: str) -> int:
+    """Return the unused guarantees of the roles in a subtree that want resources."""
+    below = sum(_wanted_guarantee(each, name) for _, _, each in node.waiting) if node.kept else 0
+    return max(below, node.guarantee.get(name, 0) - quota_usage(node, name))
+
+
 def child_of(node: RoleNode, key: str) -> RoleNode:
     child = node.children.get(key)
     if child is None:
@@ -112,6 +121,7 @@ def add_to(amounts: Amounts, changes: Iterable[tuple[str, int]]) -> None:
             amounts.pop(name, None)
 
 
+_NOBODY: Final[Mapping[Participant, Resources]] = MappingProxyType({})
 _WHOLE: Final = 1 << 60
 """The share that corresponds to all of a resource."""
 
@@ -136,6 +146,8 @@ class RoleTree:
     _guaranteed: frozenset[str] = frozenset()
     """The resources for which some role has a guarantee."""
     _has_limits: bool = False
+    _outside: dict[AgentId, Amounts] = field(default_factory=dict)
+    _outside_total: Amounts = field(default_factory=dict)
     _with_past: set[str] = field(default_factory=set)
     _factors: Amounts = field(default_factory=dict)
     """The share per thousandth of each resource, precomputed because division is slower."""
@@ -219,6 +231,13 @@ class RoleTree:
             self.cluster[name] = self.cluster.get(name, 0) + milli
         self._cluster_changed = True
 
+    def set_outside(self, agent_id: AgentId, used: Resources) -> None:
+        """Set the usage on an agent that is not part of `cluster`, such as a draining one."""
+        before = self._outside.pop(agent_id, {})
+        if used.scalars:
+            self._outside[agent_id] = dict(used.amounts.scalars)
+        add_to(self._outside_total, diff_amounts(self._outside.get(agent_id, {}), before))
+
     def apply_settings(self, names: Iterable[str]) -> None:
         """Apply the changed settings of these roles."""
         limits = (role.limit for role in self.roles.values())
@@ -233,24 +252,123 @@ class RoleTree:
                 self._update_kept(each)
             self._prune(node)
         self._guaranteed = frozenset(guaranteed)
+        if not guaranteed:
+            self._outside, self._outside_total = {}, {}
         self._cluster_changed = True
 
-    def allowed(self, participant: Participant) -> Amounts:
+    @property
+    def has_guarantees(self) -> bool:
+        return bool(self._guaranteed)
+
+    @property
+    def has_quotas(self) -> bool:
+        return self._has_limits or bool(self._guaranteed)
+
+    def allowed(
+        self, participant: Participant, reserved: Iterable[tuple[str, Resources]] = ()
+    ) -> Amounts:
         """Return how much more the participant may use under its limits and others' guarantees.
+
+        Args:
+            reserved: See `headroom`.
 
         Returns:
             Thousandths by resource name. A resource that is absent is unlimited.
         """
-        if not (self._has_limits or self._guaranteed):
+        if not self.has_quotas:
             return {}
-        node = self._leaf(participant)
-        allowed = self._not_reserved_for_others(node)
-        for each in path_to_root(node):
-            for name, limit in each.limit.items():
-                left = max(0, limit - quota_usage(each, name))
-                allowed[name] = min(left, allowed.get(name, left))
-        self._prune(node)
+        allowed = self.unguaranteed(participant)
+        for name, left in self.headroom(participant.role, reserved).items():
+            allowed[name] = min(left, allowed.get(name, left))
         return allowed
+
+    def limits_of(self, role: str) -> Amounts:
+        """Return the lowest limit of each resource among a role and its ancestors."""
+        limits = Amounts()
+        for _, node in self._limited_nodes(role):
+            for name, limit in node.limit.items():
+                limits[name] = min(limit, limits.get(name, limit))
+        return limits
+
+    def headroom(self, role: str, reserved: Iterable[tuple[str, Resources]]) -> Amounts:
+        """Return how much more a role may use under its limits and those of its ancestors.
+
+        Args:
+            reserved: Roles, each with an amount that counts as if the role used it.
+        """
+        headroom, nodes = Amounts(), list(self._limited_nodes(role))
+        reserved = list(reserved) if nodes else []
+        for path, node in nodes:
+            inside = [amounts for at, amounts in reserved if f"{at}/".startswith(f"{path}/")]
+            for name, limit in node.limit.items():
+                taken = quota_usage(node, name) + sum(each.scalar_milli(name) for each in inside)
+                headroom[name] = min(max(0, limit - taken), headroom.get(name, limit))
+        return headroom
+
+    def _limited_nodes(self, role: str) -> Iterator[tuple[str, RoleNode]]:
+        for name in (role, *ancestor_roles(role)) if self._has_limits else ():
+            if name in self.roles and self.roles[name].limit.each:
+                yield name, self._role(name)
+
+    def unguaranteed(self, participant: Participant) -> Amounts:
+        """Return the free resources that are not set aside for the guarantees of others.
+
+        A role below its own guarantee may use the shortfall, even if there is too little for all
+        roles. Jobs can be preempted later, so they may borrow from roles that want nothing.
+        """
+        if not self._guaranteed:
+            return {}
+        root, leaf, allowed = self._root, self._leaf(participant), Amounts()
+        levels = [(node, node.parent) for node in path_to_root(leaf) if node.parent is not None]
+        for name in self._guaranteed:
+            kept = sum(up.kept_below.get(name, 0) - node.kept.get(name, 0) for node, up in levels)
+            shortfall = root.kept_below.get(name, 0) - kept
+            if participant.framework_id == JOBS and kept:
+                wanting = (e for node, up in levels for _, _, e in up.waiting if e is not node)
+                kept = sum(_wanted_guarantee(each, name) for each in wanting)
+            used = quota_usage(root, name) - self._outside_total.get(name, 0)
+            allowed[name] = max(0, shortfall, self.cluster.get(name, 0) - used - kept)
+        self._prune(leaf)
+        return allowed
+
+    @contextmanager
+    def assuming(
+        self,
+        *,
+        used: Mapping[Participant, Resources] = _NOBODY,
+        released: Mapping[Participant, Resources] = _NOBODY,
+    ) -> Iterator[None]:
+        """Change the usage that quotas see, for the duration of the block. The order stays."""
+        changes = [(each, 1, amounts) for each, amounts in used.items()]
+        changes += [(each, -1, amounts) for each, amounts in released.items()]
+
+        def shift(direction: int) -> None:
+            for participant, sign, amounts in changes:
+                leaf = self._leaf(participant)
+                for node in path_to_root(leaf):
+                    add_to(node.used, ((n, direction * sign * m) for n, m in amounts.scalars))
+                    self._update_kept(node)
+                self._prune(leaf)
+
+        shift(1)
+        try:
+            yield
+        finally:
+            shift(-1)
+
+    def ahead_of(self, participant: Participant, without: Resources) -> list[Participant]:
+        """Return those who would be served before a participant that used less."""
+        self._refresh()
+        ahead: list[Participant] = []
+        if len(self.wanting) > (participant in self.wanting):
+            with self.assuming(released={participant: without.amounts}):
+                leaf = self._leaf(participant)
+                for node in path_to_root(leaf):
+                    share = self._share(node)
+                    for _, _, other in node.parent.waiting if node.parent else ():
+                        if other is not node and self._share(other) <= share:
+                            ahead += leaves_of(other) if other.waiting else [other.key]  # type: ignore[list-item]
+        return ahead
 
     def limits_against(
         self, role: str, more: Resources
@@ -274,6 +392,13 @@ class RoleTree:
         """Return whether a role uses more than its limit."""
         node = self._role(role)
         return any(quota_usage(node, name) > limit for name, limit in node.limit.items())
+
+    def is_below_guarantee(self, role: str) -> bool:
+        """Return whether the role or an ancestor uses less than its guarantee."""
+        nodes = path_to_root(self._role(role)) if self._guaranteed else ()
+        return any(
+            quota_usage(e, name) < milli for e in nodes for name, milli in e.guarantee.items()
+        )
 
     def times_owed(self, role: str, one: Resources, limit: int) -> int:
         """Return how many times `one` fits into the unmet guarantee of the role or an ancestor."""
@@ -300,24 +425,6 @@ class RoleTree:
             if node not in shared
             for name, milli in less.amounts.scalars
         )
-
-    def _not_reserved_for_others(self, leaf: RoleNode) -> Amounts:
-        """Return the free resources that are not set aside for the guarantees of others.
-
-        A role below its own guarantee may use the shortfall, even if there is too little for all
-        roles. Jobs can be preempted later, so they may borrow what is guaranteed to idle roles.
-        """
-        root, allowed = self._root, Amounts()
-        is_job = isinstance(leaf.key, Participant) and leaf.key.framework_id == JOBS
-        lent = [each for each in root.children.values() if each.place is None] if is_job else []
-        for name in self._guaranteed:
-            for_others = -sum(each.kept.get(name, 0) for each in lent)
-            for node in path_to_root(leaf):
-                if node.parent is not None:
-                    for_others += node.parent.kept_below.get(name, 0) - node.kept.get(name, 0)
-            free = self.cluster.get(name, 0) - quota_usage(root, name)
-            allowed[name] = max(0, max(free, root.kept_below.get(name, 0)) - for_others)
-        return allowed
 
     def _add_usage(self, leaf: RoleNode, changes: Collection[tuple[str, int]]) -> None:
         """Apply usage changes from a leaf up to the root. This is the allocator's hot path."""

@@ -12,7 +12,7 @@ from master.leader.events import OffersAccepted
 from master.leader.frameworks.accept_steps import can_launch_on, run_steps
 from master.leader.frameworks.decline import add_filter
 from master.leader.frameworks.launch_proposals import ids_of, reject_task, tasks_of
-from master.leader.frameworks.offers import update_shares, withdraw_own_offers
+from master.leader.frameworks.offers import withdraw_own_offers
 from master.leader.frameworks.operation_feedback import report_failed_operation
 from master.leader.presence import FrameworkStream
 from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
@@ -235,11 +235,11 @@ def _make_room(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEf
 def _usable(state: LeaderState, accept: Accept) -> Resources:
     """Return what the framework could be offered now, including its still valid offers."""
     agent_id = accept.agent_id
-    is_reserved = agent_id in state.allocator.reserved_for
+    is_reserved = agent_id in state.jobs.reservations.by_agent
     link = state.agents.link_of.get(agent_id)
     is_short_of_space = link is not None and link.is_short_of_space
     if is_reserved or is_short_of_space or state.registry.agents[agent_id].drain is not None:
         return accept.left
-    update_shares(state)
-    allowed = state.allocator.order.allowed(accept.holder)
+    state.update_shares()
+    allowed = state.allocator.allowed(accept.holder)
     return within(visible_to(usable_free(state, agent_id), accept.role), allowed)

@@ -4,7 +4,6 @@ from collections.abc import Collection
 from itertools import islice
 from typing import Final
 
-from master.leader.agents.usable_resources import usable_free
 from master.leader.allocator.allocator import Allocation
 from master.leader.effects import CountOffers, LeaderEffect, RescindOffer, SendOffers
 from master.leader.frameworks.unanswered_offers import (
@@ -18,55 +17,25 @@ from master.registry.records import Participant
 from trimast.model.addresses import address_in
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId
-from trimast.model.resources import NOTHING, Resources
-
-CHECKS_MAX: Final = 300
-"""The approximate limit of offers made in one event loop iteration."""
+from trimast.model.resources import Resources
 
 RESCINDED_MAX: Final = 200
 """The most expired offers to rescind in one event loop iteration."""
 
 
-def allocate_resources(state: LeaderState, now_ms: int) -> list[Allocation]:
-    """Divide the free resources of agents among frameworks and jobs."""
-    if now_ms >= state.next_round_ms:
-        state.allocator.begin_round()
-        state.round_began_ms, state.offers_in_round = now_ms, 0
-    update_shares(state)
-    rows = state.allocator.allocate(
-        lambda agent_id: usable_free(state, agent_id),
-        now_ms,
-        checks_max=CHECKS_MAX,
-        passed_on=lambda agent_id: state.ledger.accounts[agent_id].passed_by,
-    )
-    state.last_offers_ms = now_ms
-    state.allocation_runs += 1
-    state.offers_in_round += len(rows)
-    if state.allocator.candidates:
-        state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
-    elif state.allocator.declined:
-        state.schedule_by(PeriodicTask.MAKE_OFFERS, state.next_round_ms, now_ms)
-    return rows
+def open_offer(state: LeaderState, allocation: Allocation, now_ms: int) -> Offer:
+    offer = _offer(state, *allocation)
+    state.ledger.open(offer, made_ms=now_ms, expires_ms=now_ms + state.settings.offer_timeout_ms)
+    return offer
 
 
-def update_shares(state: LeaderState) -> None:
-    """Bring the shares up to date."""
-    for holder in state.ledger.take_changed_holders():
-        state.allocator.order.set_used(holder, state.ledger.held_by(holder))
-    for role in state.ledger.take_changed_idle():
-        state.allocator.order.set_idle(role, state.ledger.idle.get(role, NOTHING))
-
-
-def send_offers(state: LeaderState, rows: list[Allocation], now_ms: int) -> list[LeaderEffect]:
-    offers: dict[FrameworkId, list[Offer]] = {}
-    for agent_id, taker, resources in rows:
-        offer = _offer(state, agent_id, taker, resources)
-        expires_ms = now_ms + state.settings.offer_timeout_ms
-        state.ledger.open(offer, made_ms=now_ms, expires_ms=expires_ms)
-        offers.setdefault(taker.framework_id, []).append(offer)
+def send_offers(state: LeaderState, offers: list[Offer]) -> list[LeaderEffect]:
+    batches: dict[FrameworkId, list[Offer]] = {}
+    for offer in offers:
+        batches.setdefault(offer.framework_id, []).append(offer)
     return [
         SendOffers(state.frameworks.stream_of[framework_id].stream_id, tuple(batch))
-        for framework_id, batch in offers.items()
+        for framework_id, batch in batches.items()
     ]
 
 

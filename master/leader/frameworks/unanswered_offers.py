@@ -179,7 +179,7 @@ def _has_responded(state: LeaderState, offer: Offer, since_ms: int) -> bool:
 
 def _is_wanted(state: LeaderState, taker: Participant, offer: Offer, now_ms: int) -> bool:
     """Return whether the participant may be offered these resources and has not been yet."""
-    seen = within(visible_to(offer.resources, taker.role), state.allocator.order.allowed(taker))
+    seen = within(visible_to(offer.resources, taker.role), state.allocator.allowed(taker))
     passed = state.ledger.accounts[offer.agent_id].passed_by.get(taker, NOTHING)
     return (
         is_worth_offering(seen)

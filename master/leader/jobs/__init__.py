@@ -1,1 +1,1 @@
-"""The job scheduler: queues jobs, places their instances, and restarts or stops them."""
+"""The job scheduler. docs/scheduling.md explains its design."""

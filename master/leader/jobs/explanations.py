@@ -9,6 +9,7 @@ from master.leader.jobs.feasibility import (
     Room,
     UnschedulableReason,
     count_fitting,
+    count_placeable,
     unschedulable_reason,
 )
 from master.registry.jobs.cron import EARLIER_RUN, format_utc_time
@@ -36,7 +37,7 @@ class Queue:
         unreachable: The number of running instances on unreachable agents.
         replaced_at_ms: The wall-clock time at which the first of those is replaced, if ever.
         update_waits: Whether a rolling update is blocked because no new instance fits.
-        limits: Descriptions of the quota limits that the role has reached.
+        limits: Descriptions of the quotas that keep the job from starting.
         to_restart: The number of service instances that still have to be restarted.
         prefetched: The number of instances that are prefetched on agents.
     """
@@ -93,7 +94,8 @@ def explain(
         yield f"  it is waiting for dependencies: {', '.join(queue.waits_for)}"
     elif queue.update_waits:
         yield "  no old instance is stopped until a new one could start"
-        yield from _explain_agents(info, rooms, holder_of)
+        yield from (f"  {limit}" for limit in queue.limits)
+        yield from _explain_agents(info, rooms, holder_of, starts_soon=False)
     elif not waiting and queue.prefetched:
         yield "  the waiting instances are prefetched on agents and start when others finish"
     elif not waiting:
@@ -113,6 +115,8 @@ def explain(
             yield (
                 f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}"
             )
+        if info.is_gang:
+            yield from (f"  {line}" for line in _explain_gang_size(info, rooms))
         yield from _explain_agents(info, rooms, holder_of, starts_soon=not queue.limits)
     if queue.jobs_ahead and waiting and job.ended_at_ms is None:
         yield (
@@ -124,8 +128,19 @@ def explain(
 def explain_unschedulable(job: JobInfo, rooms: list[Room]) -> list[str]:
     """Explain why no agent can ever run the job. Return [] if one can or there are none."""
     if not _are_permanent(_group_by_reason(job, rooms)):
-        return []
+        return list(_explain_gang_size(job, rooms)) if job.is_gang else []
     return [line.strip() for line in _explain_agents(job, rooms)]
+
+
+def _explain_gang_size(job: JobInfo, rooms: list[Room]) -> Iterator[str]:
+    """Yield a line if the agents that can run the gang are too few for all of its instances."""
+    able = [room for room in rooms if not _are_permanent([unschedulable_reason(job, room)])]
+    most = sum(count_fitting(job, room.total, job.max_per_agent or job.count) for room in able)
+    if able and most < job.count:
+        yield (
+            f"the agents can run only {most} of its {job.count} instances at a time, so it "
+            "cannot start unless more are added"
+        )
 
 
 def _group_by_reason(
@@ -167,13 +182,7 @@ def _pace_text(pace: UpdatePace) -> str:
 def _explain_gang(job: JobInfo, running: int, rooms: list[Room]) -> str:
     if running:
         return f"  gang scheduling: {pluralize(running, 'running instance')} must stop first"
-    fitting = (
-        count_fitting(
-            job, room.free, min(job.count, (job.max_per_agent or job.count) - room.running)
-        )
-        for room in rooms
-        if unschedulable_reason(job, room) is None
-    )
+    fitting = (count_placeable(job, room, job.count) for room in rooms)
     instances = pluralize(job.count, "instance")
     return f"  gang scheduling: there is room for {sum(fitting)} of {instances}"
 
@@ -230,7 +239,8 @@ _TEXTS = {
         ("fails", "fail"),
         "every instance of it, so attempts there are backing off",
     ),
-    UnschedulableReason.RESERVED: (_ARE, "reserved for a job that has waited longer"),
+    UnschedulableReason.SHORT_OF_SPACE: (_ARE, "short of disk space"),
+    UnschedulableReason.RESERVED: (_ARE, "reserved for another job"),
     UnschedulableReason.BUSY: (("lacks", "lack"), "free resources"),
 }
 

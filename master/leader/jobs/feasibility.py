@@ -1,19 +1,56 @@
-"""Decides whether an agent can run an instance of a job. Used to place and to explain."""
+"""Decides whether instances of a job can start, and why not.
 
-from collections.abc import Iterable, Mapping
+Every part of the scheduler takes a `Snapshot`, changes it to its hypothesis, and calls `assess`.
+No other module of the leader has a rule about where or when an instance may run.
+"""
+
+import copy
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import Final, NamedTuple
 
-from master.registry.records import AgentRecord, AgentState
+from master.leader.agents.usable_resources import usable_free, usable_total
+from master.leader.allocator.shares import times_within
+from master.leader.jobs.agent_index import Capacity
+from master.leader.jobs.ready_agents import update_agent_index
+from master.leader.state import LeaderState
+from master.registry.jobs.starts import number_active
+from master.registry.records import AgentRecord, AgentState, Participant, TaskRecord
 from trimast.model.container import Network
+from trimast.model.framework import Offer
 from trimast.model.ids import AgentId
-from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.ports import number_of_ports
-from trimast.model.resources import Resources
+from trimast.model.resources import NOTHING, Resources
+
+_UNLIMITED: Final = 1 << 30
+_ELIGIBLE_CACHED_MAX: Final = 1_000
+
+
+class Obstacle(StrEnum):
+    """The reason why a job cannot start an instance, or a gang all of them."""
+
+    QUOTA_TOO_SMALL = "quota_too_small"
+    """It exceeds a limit of its role even if nothing else runs there."""
+    NO_AGENT = "no_agent"
+    """The ready agents could not run it even if they were idle."""
+    MAX_PER_AGENT = "max_per_agent"
+    MAX_PARALLEL = "max_parallel"
+    QUOTA = "quota"
+    GUARANTEES = "guarantees"
+    """The free resources are set aside for the guarantees of other roles."""
+    BUSY = "busy"
+
+    @property
+    def can_wait(self) -> bool:
+        """Whether it can pass because the tasks of others terminate."""
+        return self in {Obstacle.QUOTA, Obstacle.GUARANTEES, Obstacle.BUSY}
 
 
 class UnschedulableReason(StrEnum):
-    """The reason why an agent cannot run an instance."""
+    """The reason why one agent cannot run an instance."""
 
     UNREACHABLE = "unreachable"
     DRAINING = "draining"
@@ -23,12 +60,13 @@ class UnschedulableReason(StrEnum):
     """The agent cannot give tasks their own IP address."""
     TOO_SMALL = "too_small"
     """The agent could not run the instance even if it were idle."""
+    SHORT_OF_SPACE = "short_of_space"
     MAX_PER_AGENT = "max_per_agent"
     """The agent already runs `max_per_agent` instances of the job."""
     FAILING = "failing"
     """Every instance of the job fails on the agent."""
     RESERVED = "reserved"
-    """The agent is reserved for another job that has waited a long time."""
+    """The free resources are reserved for another job."""
     BUSY = "busy"
     """The agent lacks free resources at the moment."""
 
@@ -41,16 +79,24 @@ class UnschedulableReason(StrEnum):
         }
 
 
+class Verdict(NamedTuple):
+    """How many instances can start, and the obstacle if that is none."""
+
+    instances: int
+    obstacle: Obstacle | None = None
+
+
 @dataclass(slots=True)
 class Room:
-    """The free resources of an agent from the point of view of one job.
+    """An agent from the point of view of one job.
 
     Attributes:
-        running: The number of instances of the job on the agent.
+        free: The resources that the job may take.
+        running: The number of instances of the job that run or are starting there.
         is_failing: Whether every instance of the job fails there.
-        is_reserved: Whether the agent is reserved for another job.
-        is_connected: Whether the agent is connected to the leader.
         can_bridge: Whether tasks without an image can have their own address. True if unknown.
+        withheld: The free resources that are reserved for other jobs.
+        owed: The reserved resources that are still in use.
         ports: The ports that were picked for the job and are no longer free.
     """
 
@@ -59,50 +105,230 @@ class Room:
     free: Resources
     running: int = 0
     is_failing: bool = False
-    is_reserved: bool = False
     is_connected: bool = True
+    is_short_of_space: bool = False
     can_bridge: bool = True
+    withheld: Resources = NOTHING
+    owed: Resources = NOTHING
     ports: list[int] = field(default_factory=list)
 
     @property
     def agent_id(self) -> AgentId:
         return self.agent.agent_id
 
+    def add_free(self, resources: Resources) -> None:
+        """Add free resources. Reservations of other jobs are served first."""
+        if self.owed is not NOTHING:
+            paid = resources.common(self.owed)
+            self.owed, self.withheld = self.owed - paid, self.withheld + paid
+            resources -= paid
+        self.free += resources
 
-def most_free(rooms: Iterable[Room]) -> Mapping[str, int]:
-    """Return the largest free amount of each resource on any one agent, in thousandths."""
-    largest: dict[str, int] = {}
-    for room in rooms:
-        for name, milli in room.free.scalars:
-            largest[name] = max(milli, largest.get(name, 0))
-    return largest
+
+class Snapshot:
+    """The committed state and the proposals in flight, as far as they concern one job.
+
+    Attributes:
+        rooms: The agents that are under consideration.
+        released: The resources that are assumed to be freed, by holder.
+        stopped: The number of the job's own instances that are assumed to be stopped.
+    """
+
+    def __init__(self, state: LeaderState, job: JobInfo, agent_ids: Iterable[AgentId] = ()) -> None:
+        self.state: Final = state
+        self.job: Final = job
+        self.rooms: dict[AgentId, Room] = {}
+        self.released: dict[Participant, Resources] = {}
+        self.stopped = 0
+        self._running = state.registry.jobs.running_on(job.name)
+        self._starting = state.jobs.starting_on.get(job.name) or Counter()
+        self._failing = state.jobs.failing.of(job.name)
+        for agent_id in agent_ids:
+            if agent_id in state.registry.agents:
+                self.add(agent_id)
+
+    def add(self, agent_id: AgentId) -> Room:
+        """Take a registered agent into consideration."""
+        state = self.state
+        link, free = state.agents.active_link(agent_id), usable_free(state, agent_id)
+        room = self.rooms[agent_id] = Room(
+            state.registry.agents[agent_id],
+            usable_total(state, agent_id),
+            free,
+            running=self.running_on(agent_id),
+            is_failing=agent_id in self._failing,
+            is_connected=link is not None,
+            is_short_of_space=link is not None and link.is_short_of_space,
+            can_bridge=link is None or link.can_bridge,
+        )
+        if agent_id in state.jobs.reservations.by_agent:
+            room.free, room.owed = NOTHING, state.jobs.reservations.on(agent_id, self.job.name)
+            room.add_free(free)
+        return room
+
+    def copy(self, agent_id: AgentId) -> "Snapshot":
+        """Return a snapshot in which the tasks of one agent can be released on trial."""
+        other = copy.copy(self)
+        other.released, other.rooms = dict(self.released), dict(self.rooms)
+        if agent_id in self.rooms:
+            other.rooms[agent_id] = copy.copy(self.rooms[agent_id])
+        return other
+
+    def running_on(self, agent_id: AgentId) -> int:
+        return self._running.get(agent_id, 0) + self._starting.get(agent_id, 0)
+
+    def release(self, task: TaskRecord) -> None:
+        """Assume that a task which holds resources has terminated."""
+        is_own = task.framework_id == JOBS and task.instance_id.job == self.job.name
+        self.stopped += is_own
+        if self.state.ledger.accounts[task.agent_id].lost is None:
+            self.release_quota(task.participant, task.info.resources)
+        if (room := self.rooms.get(task.agent_id)) is not None:
+            room.add_free(task.info.resources)
+            room.running -= is_own
+
+    def rescind(self, offer: Offer) -> None:
+        """Assume that an offer is rescinded."""
+        self.release_quota(Participant(offer.framework_id, offer.role), offer.resources)
+        if (room := self.rooms.get(offer.agent_id)) is not None:
+            room.add_free(offer.resources)
+
+    def release_quota(self, holder: Participant, resources: Resources) -> None:
+        self.released[holder] = self.released.get(holder, NOTHING) + resources.amounts
 
 
-def fits_in(job: JobInfo, largest_free: Mapping[str, int]) -> bool:
-    """Return False if no agent can have enough free resources. This is a quick precheck."""
-    return all(largest_free.get(name, 0) >= milli for name, milli in job.template.resources.scalars)
+def jobs_of(role: str) -> Participant:
+    """Return the participant that stands for the jobs of a role in fair sharing."""
+    return Participant(JOBS, role)
+
+
+def assess(snapshot: Snapshot, wanted: int) -> Verdict:
+    """Return how many of `wanted` instances can start. A gang starts all of them or none."""
+    job = snapshot.job
+    allowed, obstacle = assess_limits(snapshot, wanted)
+    fitting = 0
+    for room in snapshot.rooms.values():
+        if fitting >= allowed:
+            break
+        fitting += count_placeable(job, room, allowed - fitting)
+    if fitting >= (wanted if job.is_gang else 1):
+        return Verdict(fitting)
+    return Verdict(0, find_lasting_obstacle(snapshot) or obstacle or Obstacle.BUSY)
+
+
+def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
+    """Return the part of `assess` that needs no agents: `max_parallel` and quotas."""
+    state, job = snapshot.state, snapshot.job
+    needed, least = job.template.resources, wanted if job.is_gang else 1
+    active = number_active(state.registry, job) + len(state.jobs.starting.get(job.name, ()))
+    count = min(wanted, job.max_parallel - active + snapshot.stopped)
+    if count < least:
+        return Verdict(0, Obstacle.MAX_PARALLEL)
+    order = state.allocator.order
+    if not order.has_quotas:
+        return Verdict(count)
+    state.update_shares()
+    with order.assuming(released=snapshot.released):
+        reserved = state.jobs.reservations.quota_against(job.name)
+        count = times_within(needed, order.headroom(job.role, reserved), count)
+        if count < least:
+            return Verdict(0, Obstacle.QUOTA)
+        count = times_within(needed, order.unguaranteed(jobs_of(job.role)), count)
+    return Verdict(count) if count >= least else Verdict(0, Obstacle.GUARANTEES)
+
+
+def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
+    """Return the part of `assess` that would hold even if all other jobs were gone."""
+    state, job = snapshot.state, snapshot.job
+    least, most = job.count if job.is_gang else 1, job.max_per_agent or _UNLIMITED
+    limits = state.allocator.order.limits_of(job.role)
+    if times_within(job.template.resources, limits, least) < least:
+        return Obstacle.QUOTA_TOO_SMALL
+    eligible = _eligible_agents(state, job)
+    if sum(min(each, most) * len(agent_ids) for each, agent_ids in eligible) < least:
+        return Obstacle.NO_AGENT
+    if job.max_per_agent is None or job.is_gang or snapshot.stopped:
+        return None
+    is_below = (snapshot.running_on(each) < most for each in eligible_agents(state, job))
+    return None if any(is_below) else Obstacle.MAX_PER_AGENT
+
+
+def eligible_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
+    """Yield the ready agents that could run an instance if they were idle."""
+    return (each for _, agent_ids in _eligible_agents(state, job) for each in agent_ids)
+
+
+def candidate_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
+    """Yield the ready agents that may have room now. `unschedulable_reason` has the last word."""
+    index, accounts, agents = state.jobs.agents, state.ledger.accounts, state.registry.agents
+
+    def fits(agent_id: AgentId) -> bool:
+        free = accounts[agent_id].free
+        if not free.scalar_milli("cpus"):  # Every job needs some.
+            index.mark_full(agent_id)
+        elif is_enough(job, free) and agent_id in agents:
+            return job.accepts(agents[agent_id].info.attributes)
+        return False
+
+    return index.search((job.template.resources, job.ports, job.constraints), fits)
+
+
+def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
+    """Return groups of agents, each with the number of instances that one of them could run."""
+    update_agent_index(state)
+    index = state.jobs.agents
+    key = job.template.resources, job.ports, job.constraints, needs_bridge(job)
+    found = index.eligible.get(key)
+    if found is None:
+        found = []
+        index.scanned += len(index.groups)
+        for capacity, agents in index.groups.items():
+            if _validate_capacity(job, capacity) is None:
+                each = count_fitting(job, capacity.total, _UNLIMITED)
+                index.scanned += len(agents)
+                found.append((each, [name for name in agents if job.accepts(agents[name])]))
+        if len(index.eligible) >= _ELIGIBLE_CACHED_MAX:
+            index.eligible.clear()
+        index.eligible[key] = found
+    return found
 
 
 def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None:
     """Return the reason why the agent cannot run another instance, or None if it can."""
     agent = room.agent
-    if not all(constraint.accepts(agent.info.attributes) for constraint in job.constraints):
+    if not job.accepts(agent.info.attributes):
         return UnschedulableReason.CONSTRAINT
-    if not room.can_bridge and needs_bridge(job):
-        return UnschedulableReason.NO_BRIDGE
-    if not is_enough(job, room.total):
-        return UnschedulableReason.TOO_SMALL
+    if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge)):
+        return reason
     if agent.state is not AgentState.ACTIVE or not room.is_connected:
         return UnschedulableReason.UNREACHABLE
     if agent.drain is not None:
         return UnschedulableReason.DRAINING
+    if room.is_short_of_space:
+        return UnschedulableReason.SHORT_OF_SPACE
     if job.max_per_agent is not None and room.running >= job.max_per_agent:
         return UnschedulableReason.MAX_PER_AGENT
     if room.is_failing:
         return UnschedulableReason.FAILING
-    if room.is_reserved:
-        return UnschedulableReason.RESERVED
-    return None if is_enough(job, room.free) else UnschedulableReason.BUSY
+    if is_enough(job, room.free):
+        return None
+    is_reserved = room.withheld is not NOTHING and is_enough(job, room.free + room.withheld)
+    return UnschedulableReason.RESERVED if is_reserved else UnschedulableReason.BUSY
+
+
+def count_placeable(job: JobInfo, room: Room, limit: int) -> int:
+    """Return how many instances the agent can run now, up to `limit`."""
+    if unschedulable_reason(job, room) is not None:
+        return 0
+    if job.max_per_agent is not None:
+        limit = min(limit, job.max_per_agent - room.running)
+    return count_fitting(job, room.free, limit)
+
+
+def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason | None:
+    if not capacity.can_bridge and needs_bridge(job):
+        return UnschedulableReason.NO_BRIDGE
+    return None if is_enough(job, capacity.total) else UnschedulableReason.TOO_SMALL
 
 
 def needs_bridge(job: JobInfo) -> bool:

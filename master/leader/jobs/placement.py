@@ -1,21 +1,15 @@
-"""Chooses agents for the instances of a job, and agents to reserve for a large job."""
+"""Chooses agents for the instances of a job."""
 
-from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-from master.leader.jobs.feasibility import (
-    Room,
-    UnschedulableReason,
-    count_fitting,
-    unschedulable_reason,
-)
-from trimast.model.ids import AgentId, JobName
+from master.leader.jobs.feasibility import Room, count_placeable, unschedulable_reason
+from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
 from trimast.model.ports import PortPicker, as_resources
-from trimast.model.resources import NOTHING, Resources
+from trimast.model.resources import Resources
 
 
 class Placer:
@@ -31,14 +25,9 @@ class Placer:
         self._job = job
         self._ports = ports
         self._fitting: list[tuple[Score, Room]] = []
-        self._possible: set[AgentId] = set()
-        """Agents that can run the job, now or later."""
         for room in rooms:
-            reason = unschedulable_reason(job, room)
-            if reason is None:
+            if unschedulable_reason(job, room) is None:
                 self._fitting.append((score(job.strategy, room), room))
-            if reason is None or not reason.is_permanent:
-                self._possible.add(room.agent_id)
         heapify(self._fitting)
 
     def place(self, count: int) -> dict[AgentId, int]:
@@ -48,39 +37,35 @@ class Placer:
             The number of instances for each chosen agent.
         """
         placed: dict[AgentId, int] = {}
+        is_packing = self._job.strategy is Strategy.PACK
         while count > 0 and self._fitting:
             _, room = heappop(self._fitting)
             # The best agent to pack stays the best until it is full.
-            taken = self._fill(room, count) if self._job.strategy is Strategy.PACK else 1
+            taken = count_placeable(self._job, room, count) if is_packing else 1
             self._take(room, taken)
             placed[room.agent_id] = placed.get(room.agent_id, 0) + taken
             count -= taken
         return placed
 
-    def place_again(self, avoid: Collection[AgentId]) -> AgentId | None:
-        """Choose an agent for an instance that failed or was lost on the agents in `avoid`.
+    def place_again(self, avoid: Sequence[AgentId], *, may_return: bool) -> AgentId | None:
+        """Choose an agent for an instance that has left the agents in `avoid`, oldest first.
 
-        Those agents are used only if no other agent could ever run the instance.
+        Args:
+            may_return: If no other agent has room, choose the one that it left longest ago.
         """
-        if self._possible.issubset(avoid):
-            avoid = ()
         avoided: list[tuple[Score, Room]] = []
-        found: AgentId | None = None
-        while self._fitting and found is None:
-            best = heappop(self._fitting)
-            if best[1].agent_id in avoid:
-                avoided.append(best)
-            else:
-                self._take(best[1], 1)
-                found = best[1].agent_id
+        while self._fitting and self._fitting[0][1].agent_id in avoid:
+            avoided.append(heappop(self._fitting))
+        avoided.sort(key=lambda each: avoid.index(each[1].agent_id), reverse=True)
+        best = heappop(self._fitting) if self._fitting else None
+        if best is None and may_return and avoided:
+            best = avoided.pop()
         for other in avoided:
             heappush(self._fitting, other)
-        return found
-
-    def _fill(self, room: Room, count: int) -> int:
-        if self._job.max_per_agent is not None:
-            count = min(count, self._job.max_per_agent - room.running)
-        return count_fitting(self._job, room.free, count)
+        if best is None:
+            return None
+        self._take(best[1], 1)
+        return best[1].agent_id
 
     def _take(self, room: Room, count: int) -> None:
         room.free -= self._job.template.resources.times(count)
@@ -125,39 +110,3 @@ def scarcest_free(total: Resources, free: Resources) -> int:
     """Return the free fraction of the scarcest resource, from 0 to `_WHOLE`."""
     left = dict(free.scalars)
     return min((left.get(name, 0) * _WHOLE // milli for name, milli in total.scalars), default=0)
-
-
-@dataclass(frozen=True, slots=True)
-class AgentReservation:
-    """Agents that are reserved for one job. No other job starts instances on them."""
-
-    job: JobName
-    agent_ids: frozenset[AgentId]
-
-
-def choose_agents_to_reserve(
-    job: JobInfo, rooms: Iterable[Room], service_usage: Mapping[AgentId, Resources]
-) -> frozenset[AgentId]:
-    """Choose as few agents as possible, preferring those that are closest to having room.
-
-    A gang needs room for all of its instances; any other job needs room for one.
-
-    Args:
-        service_usage: The resources that services use on each agent, which will not become free.
-
-    Returns:
-        The agents, or an empty set if all agents do not suffice or there is already room.
-    """
-    count = job.count if job.is_gang else 1
-    able = {None, UnschedulableReason.BUSY} if job.is_gang else {UnschedulableReason.BUSY}
-    found = [room for room in rooms if unschedulable_reason(job, room) in able]
-    chosen: set[AgentId] = set()
-    for room in sorted(found, key=lambda room: (missing_share(job, room), room.agent_id)):
-        later = room.total - service_usage.get(room.agent_id, NOTHING)
-        fits = count_fitting(job, later, min(count, job.max_per_agent or count))
-        if fits:
-            chosen.add(room.agent_id)
-            count -= fits
-        if count <= 0:
-            return frozenset(chosen)
-    return frozenset()

@@ -12,18 +12,21 @@ from typing import Final
 from master.leader.agents.run_orders import run_task
 from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
-from master.leader.jobs.starts import jobs_of, update_jobs
+from master.leader.jobs.feasibility import Snapshot, assess, jobs_of
+from master.leader.jobs.waiting import update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord
-from master.registry.jobs.starts import PrefetchInstances, PrefetchQueue, can_prefetch
+from master.registry.jobs.starts import PrefetchInstances, PrefetchQueue, can_prefetch, limits_on
 from master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
 from trimast.model.refusal import Refused
 
 WAIT_MAX_MS: Final = 2_000
+RIVALS_MAX: Final = 20
+"""A role with more waiting jobs than this is assumed to have one that fits."""
 REVOKED_MAX: Final = 500
 """The most tasks to revoke in one event loop iteration. The others start shortly."""
 
@@ -89,7 +92,7 @@ def _plan_prefetch(
 ) -> PrefetchInstances | None:
     jobs, job = state.registry.jobs, state.registry.jobs.records.get(name)
     pace = state.jobs.paces.get(name)
-    if job is None or pace is None or not can_prefetch(job.info):
+    if job is None or pace is None or not can_prefetch(job.info) or name not in state.jobs.queue:
         return None
     left = job.unstarted + jobs.number_idle(name)
     length = pace.prefetch_depth(jobs.number_running(name), left)
@@ -103,7 +106,9 @@ def _plan_prefetch(
     if not queues:
         return None
     placed = tuple(PrefetchQueue(behind, tuple(each)) for behind, each in queues.items())
-    command = PrefetchInstances(name, placed, job.info.role)
+    command = PrefetchInstances(
+        name, placed, job.info.role, limits_on(state.registry, job.info.role)
+    )
     state.jobs.prefetches.begin(command)
     return command
 
@@ -123,28 +128,33 @@ def _missing(
             continue
         agent_id = task.agent_id
         if agent_id not in is_next:
-            is_next[agent_id] = _is_next(state, job, agent_id, now_ms)
+            is_next[agent_id] = _is_next(state, job, task, now_ms)
         if is_next[agent_id]:
             missing[last] = length - number
     return missing
 
 
-def _is_next(state: LeaderState, job: JobRecord, agent_id: AgentId, now_ms: int) -> bool:
-    """Return whether the job would get the resources back if an instance on this agent exited."""
-    link = state.agents.active_link(agent_id)
-    if link is None or link.is_short_of_space:
+def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) -> bool:
+    """Return whether the job would get the resources of its running task back if that exited."""
+    info, agent_id = job.info, task.agent_id
+    if agent_id in state.jobs.failing.streaks.get(info.name, {}):
         return False
-    if agent_id in state.jobs.failing.streaks.get(job.info.name, {}):
+    if not _could_follow(state, info, task) or not state.jobs.queue.is_next(
+        info, job.owner, job.index
+    ):
         return False
-    needed = job.info.template.resources
-    holder, held = jobs_of(job.info.role), state.ledger.held_by(jobs_of(job.info.role))
-    if not held.covers(needed.amounts):
-        return False
-    if not state.jobs.queue.is_next(job.info, job.owner, job.index):
-        return False
-    order = state.allocator.order
-    order.set_used(holder, held - needed.amounts)
-    try:
-        return state.allocator.is_next(holder, agent_id, needed, now_ms)
-    finally:
-        order.set_used(holder, held)
+
+    def has_fitting_job(role: str) -> bool:
+        names = list(islice(state.jobs.queue.of(role), RIVALS_MAX + 1))
+        rivals = filter(None, map(state.registry.jobs.records.get, names))
+        return len(names) > RIVALS_MAX or any(_could_follow(state, e.info, task) for e in rivals)
+
+    state.update_shares()
+    needed = info.template.resources
+    return state.allocator.is_next(jobs_of(info.role), agent_id, needed, has_fitting_job, now_ms)
+
+
+def _could_follow(state: LeaderState, job: JobInfo, task: TaskRecord) -> bool:
+    snapshot = Snapshot(state, job, (task.agent_id,))
+    snapshot.release(task)
+    return assess(snapshot, 1).instances > 0

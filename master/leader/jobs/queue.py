@@ -1,4 +1,4 @@
-"""Orders the jobs that have waiting instances, and checks their dependencies."""
+"""Orders the jobs that have waiting instances."""
 
 from bisect import bisect_left, insort
 from collections.abc import Iterator, Mapping
@@ -7,8 +7,6 @@ from enum import StrEnum
 
 from master.leader.allocator.role_tree import PAST_USAGE_SCALE
 from master.leader.allocator.shares import dominant_share
-from master.registry.jobs.records import JobRecord, JobState
-from master.registry.jobs.state import JobsState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 
@@ -45,6 +43,7 @@ class JobQueue:
     """The current shares, by role and user."""
     _past_shares: dict[tuple[str, str], int] = field(default_factory=dict)
     _job_shares: dict[JobName, int] = field(default_factory=dict)
+    _user_of: dict[JobName, tuple[str, str]] = field(default_factory=dict)
 
     def __len__(self) -> int:
         return len(self._position_of)
@@ -56,6 +55,14 @@ class JobQueue:
     def roles(self) -> list[str]:
         """The roles that have waiting jobs."""
         return list(self._waiting)
+
+    def has_role(self, role: str) -> bool:
+        return role in self._waiting
+
+    def role_of(self, job: JobName) -> str | None:
+        """Return the role in which a job is queued, or None if it is not."""
+        found = self._position_of.get(job)
+        return None if found is None else found[0]
 
     def add(self, job: JobInfo, user: str, index: int, running: int) -> None:
         """Add a job with `running` running instances, or update its position."""
@@ -80,14 +87,19 @@ class JobQueue:
 
     def count_use(self, job: JobInfo, user: str, running: int) -> None:
         """Update the user's share with the number of running instances of a job."""
-        share = running * self._share_of_one(job)
-        before = self._job_shares.pop(job.name, 0)
-        if share:
+        self.forget_use(job.name)
+        if share := running * self._share_of_one(job):
+            key = self._user_of[job.name] = job.role, user
             self._job_shares[job.name] = share
-        key = job.role, user
-        self._user_shares[key] = self._user_shares.get(key, 0) + share - before
-        if not self._user_shares[key]:
-            del self._user_shares[key]
+            self._user_shares[key] = self._user_shares.get(key, 0) + share
+
+    def forget_use(self, job: JobName) -> None:
+        """Remove a job's instances from the share of its user."""
+        key = self._user_of.pop(job, None)
+        if key is not None:
+            self._user_shares[key] -= self._job_shares.pop(job)
+            if not self._user_shares[key]:
+                del self._user_shares[key]
 
     def set_past(self, past: Mapping[tuple[str, str], Mapping[str, float]]) -> None:
         """Set the average past usage in thousandths, by role and user."""
@@ -143,30 +155,3 @@ class JobQueue:
 
     def _share_of_one(self, job: JobInfo) -> int:
         return dominant_share(job.template.resources.scalars, self.cluster)
-
-
-class NeverStarts(Exception):
-    """A dependency of the job can no longer succeed."""
-
-
-def pending_dependencies(jobs: JobsState, job: JobRecord) -> Iterator[JobName]:
-    """Yield the names of the dependencies that have not finished.
-
-    Raises:
-        NeverStarts: A dependency has failed, was cancelled or was removed.
-    """
-    for dependency in job.info.after:
-        name = dependency.job
-        other = jobs.records.get(name)
-        if other is None or other.index > job.index:
-            # A later job may have the same name.
-            if not dependency.may_fail and name not in job.met:
-                raise NeverStarts(f"its dependency {name} was removed")
-            continue
-        if other.ended_at_ms is None:
-            yield name
-        elif not dependency.may_fail and (state := jobs.state_of(other)) is not JobState.DONE:
-            raise NeverStarts(f"its dependency {name} has {_OUTCOMES[state]}")
-
-
-_OUTCOMES = {JobState.FAILED: "failed", JobState.CANCELLED: "been cancelled"}

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
-from master.leader.jobs.feasibility import UnschedulableReason, unschedulable_reason
+from master.leader.jobs.feasibility import eligible_agents
 from master.leader.jobs.prefetch import prefetch_behind
-from master.leader.jobs.starts import rooms_for, update_jobs
 from master.leader.jobs.stops import kill_tasks, stop_if_cancelled
+from master.leader.jobs.waiting import update_jobs
 from master.leader.state import LeaderState
 from master.registry.jobs.reports import UpdateInstanceStatuses
 from master.registry.outcome import Applied
@@ -22,12 +22,6 @@ from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
-_CANNOT_HELP: Final = {
-    UnschedulableReason.FAILING,
-    UnschedulableReason.UNREACHABLE,
-    UnschedulableReason.DRAINING,
-}
-"""If these reasons cover all agents, the job itself is broken. Some agents may never return."""
 MESSAGE_CHARS_MAX: Final = 1_000
 """Jobs keep the messages of a hundred failures, and a message may contain a command or a URI."""
 
@@ -106,8 +100,8 @@ def _record_result(
     if name in state.jobs.updating and update.message:
         state.jobs.last_errors[name] = update.message
     if state.jobs.failing.record_failure(name, update.agent_id, now_ms):
-        reasons = (unschedulable_reason(job.info, room) for room in rooms_for(state, job.info))
-        if all(reason in _CANNOT_HELP or (reason and reason.is_permanent) for reason in reasons):
+        failing = state.jobs.failing.of(name)
+        if all(agent_id in failing for agent_id in eligible_agents(state, job.info)):
             state.jobs.failing.faulty_jobs.add(name)
 
 

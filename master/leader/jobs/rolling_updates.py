@@ -4,30 +4,27 @@ The next instances are replaced once the new ones have been healthy for some tim
 fails, the service is rolled back. If no new instance fits, nothing is stopped.
 """
 
-from dataclasses import replace
-
 from master.leader.effects import LeaderEffect, propose
 from master.leader.events import CommandDecided
-from master.leader.jobs.placement import Placer
-from master.leader.jobs.starts import ready_rooms_for, update_jobs
+from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
+from master.leader.jobs.replacements import keep_room_for_stopping, replace_instances
 from master.leader.jobs.stops import needs_restart, stop_later
+from master.leader.jobs.waiting import update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord, StopReason
-from master.registry.jobs.reports import StopInstances
 from master.registry.jobs.submission import FinishUpdate, SubmitJob
-from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.ids import JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
-from trimast.model.ports import PortPicker
 from trimast.model.refusal import Refused
 from trimast.model.task_lifecycle import TaskState
 
 
 def on_job_submitted(
     state: LeaderState, command: SubmitJob, event: CommandDecided, now_ms: int
-) -> None:
+) -> list[LeaderEffect]:
     if isinstance(event.outcome, Refused):
-        return
+        return []
     name = command.info.name
     update_jobs(state, (name,), now_ms)
     job = state.registry.jobs.records.get(name)
@@ -35,6 +32,7 @@ def on_job_submitted(
         state.jobs.failing.forget(name)  # Agents that failed the previous version may run this one.
     if job is not None and job.has_surplus:
         stop_later(state, name, now_ms)
+    return revoke_prefetched(state, prefetched_tasks(state, name))  # Its limits may have changed.
 
 
 def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
@@ -47,13 +45,11 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
     job = state.registry.jobs.records.get(name) if name in jobs.updating else None
     if job is None or job.held or job.cancelled or not state.settings.place_jobs:
         return []
-    command = _next_step(state, job, now_ms)
-    return [propose(state, command, now_ms)] if command is not None else []
+    keep_room_for_stopping(state, job, now_ms)
+    return _next_step(state, job, now_ms)
 
 
-def _next_step(
-    state: LeaderState, job: JobRecord, now_ms: int
-) -> StopInstances | FinishUpdate | None:
+def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEffect]:
     name = job.info.name
     healthy_since_ms: dict[TaskId, int] = {}
     proven = state.jobs.proven[name]
@@ -62,7 +58,8 @@ def _next_step(
     for number, instance in state.registry.jobs.instances.get(name, {}).items():
         if job.is_updating and instance.version == job.version and instance.failures:
             error = state.jobs.last_errors.get(name, "it has failed")
-            return FinishUpdate(name, job.version, f"instance {number}: {error}")
+            failed = FinishUpdate(name, job.version, f"instance {number}: {error}")
+            return [propose(state, failed, now_ms)]
         if number >= job.info.count:
             continue
         is_old = instance.version != job.version or needs_restart(state, job, number, instance)
@@ -80,48 +77,21 @@ def _next_step(
     state.jobs.updating[name] = healthy_since_ms
     if not old and not down:
         if job.is_updating:
-            return FinishUpdate(name, job.version)
+            return [propose(state, FinishUpdate(name, job.version), now_ms)]
         state.jobs.end_restart(name)
-        return None
+        return []
     limit = job.info.update.max_parallel - down
     if limit <= 0:
-        return None
+        return []
     # Replace unhealthy instances first, since that costs no availability.
     old.sort(key=lambda number: (is_instance_up(state, name, number), number))
-    replaced = _replaceable(state, job, old, limit)
     reason = StopReason.UPDATED if job.is_updating else StopReason.RESTARTED
-    return StopInstances(name, tuple(replaced), reason) if replaced else None
-
-
-def _replaceable(state: LeaderState, job: JobRecord, old: list[int], limit: int) -> list[int]:
-    """Return the old instances whose replacements fit, in free resources or in their place.
-
-    Without this check, a version that fits nowhere would stop one instance after another.
-    """
-    rooms = {room.agent_id: room for room in ready_rooms_for(state, job.info)}
-    for agent_id, room in rooms.items():
-        room.free += state.ledger.accounts[agent_id].offered  # Frameworks will not get it again.
-    free = sum(Placer(job.info, rooms.values(), PortPicker()).place(limit).values())
-    found, full = old[:free], set[AgentId]()
-    for number in old[free:]:
-        if len(found) >= limit:
-            break
-        attempt = state.registry.jobs.instances[job.info.name][number].attempt
-        task = state.registry.tasks[TaskKey(JOBS, task_id_of(job.info.name, number, attempt))]
-        place = rooms.get(task.agent_id)
-        if place is None or task.agent_id in full:
-            continue
-        freed = replace(place, free=place.free + task.info.resources, running=place.running - 1)
-        if Placer(job.info, [freed], PortPicker()).place(1):
-            rooms[task.agent_id] = freed
-            found.append(number)
-        else:
-            full.add(task.agent_id)
-    if old and not found:
-        state.jobs.without_room.add(job.info.name)
+    replaced, effects = replace_instances(state, job, old, limit, reason, now_ms)
+    if old and not replaced:
+        state.jobs.without_room.add(name)
     else:
-        state.jobs.without_room.discard(job.info.name)
-    return found
+        state.jobs.without_room.discard(name)
+    return effects
 
 
 def is_instance_up(state: LeaderState, name: JobName, number: int) -> bool:

@@ -1,13 +1,14 @@
 """The leader's in-memory state of jobs: the queue, starts in flight, and failing agents."""
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from master.leader.jobs.placement import AgentReservation
-from master.leader.jobs.queue import JobQueue, NeverStarts, pending_dependencies
+from master.leader.jobs.agent_index import AgentIndex
+from master.leader.jobs.queue import JobQueue
+from master.leader.jobs.reserved import Reservations
 from master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.starts import PrefetchInstances, StartInstances
@@ -79,14 +80,6 @@ class FailingAgents:
         if job in self.faulty_jobs or job not in self.streaks:
             return {}
         return {agent: streak for agent, streak in self.streaks[job].items() if streak.is_long}
-
-    def is_try_due(self, now_ms: int) -> bool:
-        return any(
-            streak.is_long and streak.next_try_ms <= now_ms
-            for job, streaks in self.streaks.items()
-            if job not in self.faulty_jobs
-            for streak in streaks.values()
-        )
 
     def forget(self, job: JobName) -> None:
         self.streaks.pop(job, None)
@@ -178,12 +171,43 @@ once.
 """
 
 
+SKIPPED_AGAIN_MAX: Final = 100
+"""A round that has skipped more jobs than this finishes before they are tried again."""
+
+
+@dataclass(slots=True)
+class Round:
+    """One pass over the queue of a role.
+
+    Attributes:
+        skipped: The jobs that could not start.
+        is_over_quota: Whether all of them wait for a quota.
+        is_outdated: Whether something has changed that may help them.
+    """
+
+    began_ms: int
+    skipped: set[JobName] = field(default_factory=set)
+    is_over_quota: bool = True
+    is_outdated: bool = False
+
+
 @dataclass(slots=True)
 class JobScheduler:
     """The scheduling state of all jobs.
 
     Attributes:
         jobs: The registry's jobs. Only `apply` changes them.
+        queue: The jobs that can start an instance now, or once other work terminates.
+        unschedulable: The jobs that must wait until agents, quotas or they themselves change.
+        outdated: The jobs to requeue shortly.
+        doomed: The jobs to cancel, because a dependency has not succeeded.
+        backing_off: The queued jobs that time may help, because they avoid some agents.
+        is_cluster_changed: Whether agents or quotas have changed since jobs were last reassessed.
+        reassess_ms: The earliest time of the next reassessment, if there are many jobs.
+        woken_at: The position in `agents` at which all roles were last woken.
+        rounds: The unfinished round of each role.
+        over_quota: The roles whose jobs all wait for a quota, with what that allowed them last.
+        starting_on: The number of each job's proposed instances on each agent.
         starting: The instance numbers in proposed `StartInstances` commands.
         needed: The resources of one instance in each of these proposals, because the job may
             change before the commit.
@@ -196,10 +220,11 @@ class JobScheduler:
         given_up: The unresponsive agents that have no wanted tasks left.
         wake_at_ms: The wall-clock time of each job's earliest retry.
         waiting_since_ms: The wall-clock time at which each queued job was enqueued, last started
-            an instance, or last attempted a reservation or preemption.
-        dependent: The jobs with unfinished dependencies.
-        gangs: The gang-scheduled jobs in the queue.
-        untried: A stack of the gangs that this round has not tried to place.
+            an instance, or last failed to get a reservation. The oldest comes first.
+        keeps_waiting: The jobs whose next starts do not count, because preemption must continue.
+        starving, preempting: The jobs that the current search for a reservation, or for victims,
+            has yet to examine.
+        preemption_cursor: The agent at which the next search for victims begins.
         updating: The services in a rolling update or restart, with the time at which each new
             task became healthy.
         proven: The numbers and versions of their instances that were healthy for long enough or
@@ -212,9 +237,7 @@ class JobScheduler:
         schedules: When to check each cron job for due runs.
         next_run_ms: The wall-clock time of each cron job's next run.
         last_errors: The latest failure message of each updating service.
-        skipped: The jobs of each role that did not fit in the current placement round.
         uncompared: A stack of the jobs that this round has not compared with open offers.
-        reservation: The agents that are reserved for a job.
         ports: The port allocator for instances.
         peers: The fence and the addresses of the most recently started gang.
         reports: The report ids in each proposed `UpdateInstanceStatuses`, by correlation id.
@@ -222,6 +245,18 @@ class JobScheduler:
 
     jobs: JobsState
     queue: JobQueue = field(default_factory=JobQueue)
+    unschedulable: dict[JobName, None] = field(default_factory=dict)
+    outdated: dict[JobName, None] = field(default_factory=dict)
+    doomed: dict[JobName, None] = field(default_factory=dict)
+    backing_off: dict[JobName, None] = field(default_factory=dict)
+    is_cluster_changed: bool = False
+    reassess_ms: int = 0
+    agents: AgentIndex = field(default_factory=AgentIndex)
+    woken_at: int = 0
+    rounds: dict[str, Round] = field(default_factory=dict)
+    over_quota: dict[str, dict[tuple[bool, str], int]] = field(default_factory=dict)
+    reservations: Reservations = field(default_factory=Reservations)
+    starting_on: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
     failing: FailingAgents = field(default_factory=FailingAgents)
     starting: dict[JobName, set[int]] = field(default_factory=dict)
     needed: dict[StartInstances, Resources] = field(default_factory=dict)
@@ -234,9 +269,10 @@ class JobScheduler:
     given_up: set[AgentId] = field(default_factory=set)
     wake_at_ms: dict[JobName, int] = field(default_factory=dict)
     waiting_since_ms: dict[JobName, int] = field(default_factory=dict)
-    dependent: set[JobName] = field(default_factory=set)
-    gangs: set[JobName] = field(default_factory=set)
-    untried: list[JobName] = field(default_factory=list)
+    keeps_waiting: set[JobName] = field(default_factory=set)
+    starving: dict[JobName, None] = field(default_factory=dict)
+    preempting: dict[JobName, None] = field(default_factory=dict)
+    preemption_cursor: int = 0
     updating: dict[JobName, dict[TaskId, int]] = field(default_factory=dict)
     proven: dict[JobName, set[tuple[int, int]]] = field(default_factory=dict)
     restarting: set[JobName] = field(default_factory=set)
@@ -246,48 +282,54 @@ class JobScheduler:
     schedules: dict[JobName, int] = field(default_factory=dict)
     next_run_ms: dict[JobName, int | None] = field(default_factory=dict)
     last_errors: dict[JobName, str] = field(default_factory=dict)
-    skipped: dict[str, set[JobName]] = field(default_factory=dict)
     uncompared: list[JobName] = field(default_factory=list)
-    reservation: AgentReservation | None = None
     ports: PortPicker = field(default_factory=PortPicker)
     peers: tuple[int, tuple[str, ...]] = (0, ())
     reports: dict[int, tuple[bytes, ...]] = field(default_factory=dict)
     _proposals: int = 0
 
-    def update(self, name: JobName, wall_ms: int) -> None:
-        """Put the job into the queue if an instance can be started now; otherwise remove it."""
+    @property
+    def has_waiting(self) -> bool:
+        return bool(self.queue or self.unschedulable)
+
+    def number_running(self, name: JobName) -> int:
+        """Return the number of a job's instances that are running or proposed."""
+        return self.jobs.number_running(name) + len(self.starting.get(name, ()))
+
+    @staticmethod
+    def take(names: dict[JobName, None], limit: int) -> list[JobName]:
+        """Remove the first names from a set of pending work, and return them."""
+        taken = list(islice(names, limit))
+        for name in taken:
+            del names[name]
+        return taken
+
+    def wake(self, role: str) -> None:
+        """Note that the jobs which the role's round has skipped may be able to start now."""
+        current = self.rounds.get(role)
+        if current is not None and len(current.skipped) > SKIPPED_AGAIN_MAX:
+            current.is_outdated = True
+        elif current is not None:
+            del self.rounds[role]
+
+    def restart_wait(self, name: JobName, wall_ms: int) -> None:
+        del self.waiting_since_ms[name]
+        self.waiting_since_ms[name] = wall_ms
+
+    def track(self, name: JobName) -> None:
+        """Begin or end the bookkeeping for a job that has changed."""
         job = self.jobs.records.get(name)
         if job is None or not job.cancelled:
             self.cancelling.discard(name)
         self._track_update(name, job)
         if job is None or job.ended_at_ms is not None:
-            self._leave_queue(name)
-            self.wake_at_ms.pop(name, None)
+            self.queue.forget_use(name)
             self.failing.forget(name)
-            self.paces.pop(name, None)
-            self.moved.pop(name, None)
-            self.dependent.discard(name)
-            self.schedules.pop(name, None)
-            self.next_run_ms.pop(name, None)
-            return
-        if job.schedule is not None:
+            self.keeps_waiting.discard(name)
+            for each in (self.wake_at_ms, self.paces, self.moved, self.schedules, self.next_run_ms):
+                each.pop(name, None)
+        elif job.schedule is not None:
             self.schedules[name] = 0
-            return
-        running = self.jobs.number_running(name) + len(self.starting.get(name, ()))
-        self.queue.count_use(job.info, job.owner, running)
-        if self._must_wait(job):
-            self.dependent.add(name)
-            self._leave_queue(name)
-            return
-        self.dependent.discard(name)
-        if self.startable(job, 1, wall_ms):
-            self.queue.add(job.info, job.owner, job.index, running)
-            self.waiting_since_ms.setdefault(name, wall_ms)
-            if job.info.is_gang:
-                self.gangs.add(name)
-            return
-        self._leave_queue(name)
-        self._wake_for_retry(job)
 
     def startable(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]:
         """Return the numbers of up to `limit` instances that can start now, retries first.
@@ -298,9 +340,8 @@ class JobScheduler:
             return []
         if job.info.is_gang:
             return self._startable_gang(job, wall_ms)
-        name = job.info.name
-        running = self.jobs.number_running(name) + len(self.starting.get(name, ()))
-        return self.next_numbers(job, min(limit, job.info.max_parallel - running), wall_ms)
+        limit = min(limit, job.info.max_parallel - self.number_running(job.info.name))
+        return self.next_numbers(job, limit, wall_ms)
 
     def next_numbers(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]:
         """Return the numbers of the next instances to run, ignoring `max_parallel`."""
@@ -332,7 +373,12 @@ class JobScheduler:
         return [*waiting, *job.never_tried]
 
     def begin_start(self, job: JobInfo, start: StartInstances) -> None:
-        self.waiting_since_ms.pop(job.name, None)
+        counts = Counter({each.agent_id: len(each.numbers) for each in start.starts})
+        if job.name not in self.keeps_waiting or job.name not in self.reservations.by_job:
+            self.keeps_waiting.discard(job.name)
+            self.waiting_since_ms.pop(job.name, None)
+        self.reservations.consume(job.name, counts)
+        self.starting_on.setdefault(job.name, Counter()).update(counts)
         self.starting.setdefault(job.name, set()).update(start.numbers)
         self.needed[start] = job.template.resources
 
@@ -340,8 +386,9 @@ class JobScheduler:
         """Forget a decided start, and return the resources of one of its instances."""
         starting = self.starting[start.job]
         starting.difference_update(start.numbers)
+        self.starting_on[start.job] -= Counter({e.agent_id: len(e.numbers) for e in start.starts})
         if not starting:
-            del self.starting[start.job]
+            del self.starting[start.job], self.starting_on[start.job]
         return self.needed.pop(start)
 
     def clear_lost_agent(self, agent_id: AgentId) -> None:
@@ -379,21 +426,8 @@ class JobScheduler:
             self.without_room.discard(name)
             self.last_errors.pop(name, None)
 
-    def _leave_queue(self, name: JobName) -> None:
-        self.queue.remove(name)
-        self.waiting_since_ms.pop(name, None)
-        self.gangs.discard(name)
-
-    def _must_wait(self, job: JobRecord) -> bool:
-        """Return whether dependencies block the job. They do not once it has started."""
-        if not job.info.after or job.next:
-            return False
-        try:
-            return any(pending_dependencies(self.jobs, job))
-        except NeverStarts:
-            return True  # Until it is cancelled.
-
-    def _wake_for_retry(self, job: JobRecord) -> None:
+    def wake_for_retry(self, job: JobRecord) -> None:
+        """Note when a job that cannot start an instance now has its next retry."""
         name = job.info.name
         waiting = islice(self.jobs.waiting.get(name, ()), WAITING_CHECKED)
         due = [self.jobs.instances[name][number].not_before_ms for number in waiting]

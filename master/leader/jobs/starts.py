@@ -1,131 +1,231 @@
-"""Starts instances of jobs on agents with free resources.
+"""Starts instances of jobs when fair sharing gives their role a turn.
 
-The jobs of a role take part in allocation like a framework. When the allocator gives them an agent,
-instances are placed there directly instead of sending an offer.
+The allocator decides which role is next and how many instances it may start. The role's next job
+then chooses among all agents.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from master.leader.agents.run_orders import run_task
-from master.leader.agents.usable_resources import usable_free, usable_total
-from master.leader.allocator.shares import times_within
+from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from master.leader.effects import LeaderEffect, propose
 from master.leader.events import CommandDecided
-from master.leader.jobs.feasibility import Room, fits_in, most_free
+from master.leader.jobs.feasibility import (
+    Obstacle,
+    Room,
+    Snapshot,
+    assess,
+    assess_limits,
+    candidate_agents,
+    eligible_agents,
+    jobs_of,
+    unschedulable_reason,
+)
 from master.leader.jobs.placement import Placer
-from master.leader.jobs.scheduler import Pace
-from master.leader.periodic import PeriodicTask
+from master.leader.jobs.scheduler import Pace, Round
+from master.leader.jobs.waiting import quota_left, requeue, update_jobs, withdraw
 from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.starts import AgentAssignment, StartInstances
-from master.registry.records import Participant, TaskRecord
-from trimast.model.ids import AgentId, JobName
-from trimast.model.jobs.info import JOBS, JobInfo
+from master.registry.jobs.records import Instance, JobRecord
+from master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
+from master.registry.records import TaskRecord
+from trimast.model.ids import AgentId
+from trimast.model.jobs.choices import Strategy
+from trimast.model.jobs.info import JobInfo
 from trimast.model.ports import as_resources, ports_in
 from trimast.model.refusal import Refused
-from trimast.model.resources import NOTHING, Resources
+from trimast.model.resources import Resources
 
 STARTED_MAX: Final = 50
-"""The most instances in one command."""
+"""The most instances in one command, except for a gang."""
 CHECKS_MAX: Final = 1_000
 """The approximate limit of job-to-agent comparisons in one event loop iteration."""
+CHECKS_PER_JOB: Final = 3
 CHECKS_PER_START: Final = 7
-"""The cost of starting one instance, in comparisons."""
-RECLAIM_OFFERS_AFTER_MS: Final = 100
-"""The interval at which jobs are compared with open offers.
-
-Allocation may find room earlier. With thousands of unschedulable jobs, this takes a few percent of
-the leader's time.
-"""
-HELD_BACK_MS: Final = 1_000
-"""How long jobs wait before they retry agents that a quota keeps them from using."""
-_FOREVER_MS: Final = 1 << 50
+"""The costs of examining one job and of starting one instance, in comparisons."""
+SAMPLE: Final = 64
+"""A search ends when it has found this many agents with room, or one for each instance."""
+TURNS_PER_CLUSTER: Final = 64
+"""While others wait, a role starts at most this fraction of the cluster in one turn."""
+AVOID_MS: Final = 60_000
+"""How long an instance waits for another agent before it returns to one that it avoids."""
+_QUOTAS: Final = {Obstacle.QUOTA, Obstacle.GUARANTEES}
 
 
-def jobs_of(role: str) -> Participant:
-    return Participant(JOBS, role)
+def take_turn(
+    state: LeaderState, role: str, checks_max: int, now_ms: int
+) -> tuple[list[LeaderEffect], int]:
+    """Start instances of the role's first job that can start, and return the checks that it took.
 
-
-def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
-    """Requeue these changed jobs, and request agents if they have instances to start."""
-    if not state.settings.place_jobs:
-        return
-    wall_ms = state.wall_ms(now_ms)
-    is_new = False
-    for name in names:
-        was_queued = name in state.jobs.queue
-        state.jobs.update(name, wall_ms)
-        if name in state.jobs.queue and not was_queued:
-            is_new = True
-            state.jobs.uncompared.append(name)
-    if is_new or any(jobs_of(role) not in state.allocator.order for role in state.jobs.queue.roles):
-        request_agents(state, now_ms)
-    if is_new:
-        state.schedule_by(PeriodicTask.RECLAIM_OFFERS, now_ms + RECLAIM_OFFERS_AFTER_MS, now_ms)
-    if is_new and state.jobs.gangs:
-        state.schedule_by(PeriodicTask.START_GANGS, now_ms, now_ms)
-
-
-def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Requeue the jobs whose retry delay has elapsed."""
-    state.reschedule(PeriodicTask.RETRY_INSTANCES, now_ms, is_more=False)
-    wall_ms = state.wall_ms(now_ms)
-    due = [name for name, wake_at_ms in state.jobs.wake_at_ms.items() if wake_at_ms <= wall_ms]
-    if due:
-        update_jobs(state, due, now_ms)
-    if state.jobs.queue and state.jobs.failing.is_try_due(now_ms):
-        request_agents(state, now_ms)
-    return []
-
-
-def request_agents(state: LeaderState, now_ms: int) -> None:
-    """Add the queued roles to allocation, including agents that had no room earlier."""
-    holders = [jobs_of(role) for role in state.jobs.queue.roles]
-    for holder in holders:
-        state.allocator.filters.clear(holder)
-    state.allocator.add(holders)
-    state.offer_soon((), now_ms)
-
-
-def place_instances(
-    state: LeaderState, role: str, agent_ids: Iterable[AgentId], now_ms: int
-) -> list[LeaderEffect]:
-    """Start waiting instances of a role's jobs on these agents.
-
-    Jobs that do not fit are skipped until the round completes, which may take several event loop
-    iterations. Otherwise large jobs at the head of the queue would block all others.
+    Jobs that cannot start are skipped for the rest of the round, which may take several turns.
+    The role stays awake until a round finds nothing to start.
     """
-    # The allocator has charged the role for all free resources of these agents.
-    state.allocator.order.set_used(jobs_of(role), state.ledger.held_by(jobs_of(role)))
-    rooms = [room_on(state, agent_id) for agent_id in agent_ids]
-    largest_free = most_free(rooms)
-    effects: list[LeaderEffect] = []
-    skipped = state.jobs.skipped.setdefault(role, set())
-    checks = 0
-    waiting = state.jobs.queue.of(role)
-    while checks < CHECKS_MAX and (name := next(waiting, None)) is not None:
-        if name in skipped:
-            continue
+    scheduler, checks = state.jobs, 1
+    if not scheduler.agents.has_free:
+        scheduler.rounds.pop(role, None)
+        return [], checks
+    current = scheduler.rounds.setdefault(role, Round(now_ms))
+    for name in scheduler.queue.of(role):
+        # A job may have been removed by a command that was applied, but not announced yet.
         job = state.registry.jobs.records.get(name)
-        checks += 1
-        # It may have been removed by a command that was applied, but not announced yet.
-        if job is None or job.info.is_gang or not fits_in(job.info, largest_free):
-            skipped.add(name)
+        if name in current.skipped or job is None:
             continue
-        checks += len(rooms)
-        start = _place_some(state, job, rooms, now_ms)
-        if start is None:
-            skipped.add(name)
+        if checks >= checks_max:
+            state.allocator.wake(jobs_of(role))
+            return [], checks
+        snapshot = Snapshot(state, job.info)
+        result = try_to_start(snapshot, job, _quantum(state, job.info), now_ms)
+        checks += CHECKS_PER_JOB + len(snapshot.rooms)
+        if isinstance(result, StartInstances):
+            if current.is_outdated and now_ms - current.began_ms > state.settings.tick_ms:
+                scheduler.rounds.pop(role, None)
+            if scheduler.queue.has_role(role):
+                state.allocator.wake(jobs_of(role))
+            return [propose(state, result, now_ms)], checks + CHECKS_PER_START * len(result.numbers)
+        current.skipped.add(name)
+        current.is_over_quota &= result in _QUOTAS
+    del scheduler.rounds[role]
+    if current.is_outdated:
+        state.allocator.wake(jobs_of(role))
+    elif current.is_over_quota and current.skipped:
+        withdraw(state, role, now_ms)
+        scheduler.over_quota[role] = quota_left(state, role)
+    return [], checks
+
+
+def _quantum(state: LeaderState, job: JobInfo) -> int:
+    """Return how many instances a job may start before the order of roles is decided again."""
+    order = state.allocator.order
+    if len(order) == 1:
+        return STARTED_MAX
+    share = max(1, dominant_share(job.template.resources.scalars, order.cluster))
+    return min(STARTED_MAX, max(1, WHOLE_CLUSTER // TURNS_PER_CLUSTER // share))
+
+
+def try_to_start(
+    snapshot: Snapshot, job: JobRecord, limit: int, now_ms: int
+) -> StartInstances | Obstacle:
+    """Place up to `limit` instances, or a whole gang, and promise them their resources."""
+    state, info = snapshot.state, job.info
+    numbers = state.jobs.startable(job, STARTED_MAX, state.wall_ms(now_ms))
+    if not numbers:
+        return Obstacle.MAX_PARALLEL
+    wanted = len(numbers) if info.is_gang else min(limit, len(numbers))
+    allowed, obstacle = assess_limits(snapshot, wanted)
+    if obstacle is not None:
+        return obstacle
+    if wanted > STARTED_MAX and any(len(e.numbers) > STARTED_MAX for e in state.jobs.needed):
+        # Large gangs start one at a time, since the log may apply them in one iteration.
+        state.jobs.backing_off[info.name] = None
+        return Obstacle.BUSY
+    _search(snapshot, allowed)
+    if not snapshot.rooms:
+        return Obstacle.BUSY
+    if info.is_gang:
+        placed = _place_gang(snapshot, numbers)
+    else:
+        placed = _place(snapshot, numbers, allowed, now_ms)
+    return _promise(snapshot, job, placed, now_ms) if placed else Obstacle.BUSY
+
+
+def _search(snapshot: Snapshot, count: int) -> None:
+    """Add the agents with free resources to the snapshot, or a sample if there are many."""
+    job, missing = snapshot.job, max(SAMPLE, count)
+    for agent_id in candidate_agents(snapshot.state, job):
+        room = snapshot.add(agent_id)
+        is_crowded = job.strategy is Strategy.SPREAD and room.running > 0
+        missing -= not is_crowded and unschedulable_reason(job, room) is None
+        if not missing:
+            break
+
+
+def _place(
+    snapshot: Snapshot, numbers: list[int], limit: int, now_ms: int
+) -> dict[AgentId, list[int]]:
+    state, job = snapshot.state, snapshot.job
+    placed: dict[AgentId, list[int]] = {}
+    new: list[int] = []
+    placer = Placer(job, snapshot.rooms.values(), state.jobs.ports)
+    for number in numbers:
+        instance = state.registry.jobs.instance(job.name, number)
+        if instance is None or not instance.avoid:
+            new.append(number)
+        elif limit > 0:
+            may_return = _may_return(state, job, instance, now_ms)
+            agent_id = placer.place_again(instance.avoid, may_return=may_return)
+            if agent_id is None:
+                state.jobs.backing_off[job.name] = None
+            else:
+                placed.setdefault(agent_id, []).append(number)
+                limit -= 1
+    del new[limit:]
+    is_probing = bool(new) or not placed
+    if is_probing and (agent_id := _probe_failing_agent(snapshot, now_ms)) is not None:
+        placed.setdefault(agent_id, []).append(new.pop(0) if new else numbers[0])
+    for agent_id, count in placer.place(len(new)).items():
+        placed.setdefault(agent_id, []).extend(new[:count])
+        del new[:count]
+    return placed
+
+
+def _may_return(state: LeaderState, job: JobInfo, instance: Instance, now_ms: int) -> bool:
+    """Return whether an instance may run on an agent that it avoids, if no other has room."""
+    has_waited = state.wall_ms(now_ms) - instance.not_before_ms >= AVOID_MS
+    others = (each not in instance.avoid for each in eligible_agents(state, job))
+    return job.is_service or has_waited or not any(others)
+
+
+def _probe_failing_agent(snapshot: Snapshot, now_ms: int) -> AgentId | None:
+    """Place one instance on a failing agent whose backoff has elapsed, and return that agent."""
+    scheduler, job = snapshot.state.jobs, snapshot.job
+    for agent_id, streak in scheduler.failing.of(job.name).items():
+        scheduler.backing_off[job.name] = None
+        room = snapshot.rooms.get(agent_id)
+        if room is None or streak.next_try_ms > now_ms:
             continue
-        effects.append(propose(state, start, now_ms))
-        checks += CHECKS_PER_START * len(start.numbers)
-        waiting = state.jobs.queue.of(role)  # Another user may be next.
-    is_done = checks < CHECKS_MAX
-    if is_done:
-        del state.jobs.skipped[role]
-    _return_unused(state, role, rooms, now_ms, is_done=is_done)
-    return effects
+        room.is_failing = False
+        found = Placer(job, [room], scheduler.ports).place(1)
+        room.is_failing = True
+        if found:
+            scheduler.failing.delay_next_try(streak, now_ms)
+            return agent_id
+    return None
+
+
+def _place_gang(snapshot: Snapshot, numbers: list[int]) -> dict[AgentId, list[int]]:
+    """Place all instances. Agents on which some have failed are a last resort."""
+    state, job = snapshot.state, snapshot.job
+    instances = state.registry.jobs.instances.get(job.name, {})
+    avoided = {agent_id for instance in instances.values() for agent_id in instance.avoid}
+    rooms: list[Room] = list(snapshot.rooms.values())
+    for is_last_resort in (False, True):
+        for room in rooms:
+            room.is_failing = not is_last_resort and (room.is_failing or room.agent_id in avoided)
+        if assess(snapshot, len(numbers)).instances:
+            counts, left = Placer(job, rooms, state.jobs.ports).place(len(numbers)), iter(numbers)
+            return {each: [next(left) for _ in range(count)] for each, count in counts.items()}
+    return {}
+
+
+def _promise(
+    snapshot: Snapshot, job: JobRecord, placed: Mapping[AgentId, Sequence[int]], now_ms: int
+) -> StartInstances:
+    """Build the start command, and hold its resources until the log decides it."""
+    state, info = snapshot.state, job.info
+    starts: list[AgentAssignment] = []
+    for agent_id, started in placed.items():
+        on = AgentAssignment(agent_id, tuple(started), tuple(snapshot.rooms[agent_id].ports))
+        needed = _times(info.template.resources, len(started), on.ports)
+        state.ledger.promise(agent_id, jobs_of(info.role), needed)
+        starts.append(on)
+    limits = limits_on(state.registry, info.role)
+    start = StartInstances(info.name, tuple(starts), job.version, info.role, limits)
+    state.jobs.begin_start(info, start)
+    state.update_shares()
+    requeue(state, info.name, now_ms)
+    if state.jobs.reservations.has_released:
+        state.offer_soon((), now_ms)
+    return start
 
 
 def on_instances_started(
@@ -157,147 +257,6 @@ def on_instances_started(
     return effects
 
 
-def _place_some(
-    state: LeaderState, job: JobRecord, rooms: list[Room], now_ms: int
-) -> StartInstances | None:
-    """Place as many of the job's next instances as fit, and return the command."""
-    numbers = startable(state, job, STARTED_MAX, now_ms)
-    if not numbers:
-        return None
-    prepare_rooms(state, job.info, rooms)
-    placed = _choose_agents(state, job.info, numbers, rooms, now_ms)
-    return start_on(state, job, placed, rooms, now_ms) if placed else None
-
-
-def startable(state: LeaderState, job: JobRecord, limit: int, now_ms: int) -> list[int]:
-    """Return the numbers of the instances that can start now within the role's quota."""
-    allowed = state.allocator.order.allowed(jobs_of(job.info.role))
-    limit = times_within(job.info.template.resources, allowed, limit)
-    found = state.jobs.startable(job, limit, state.wall_ms(now_ms)) if limit > 0 else []
-    return found if len(found) <= limit else []  # A gang starts completely or not at all.
-
-
-def start_on(
-    state: LeaderState,
-    job: JobRecord,
-    placed: Mapping[AgentId, Sequence[int]],
-    rooms: Iterable[Room],
-    now_ms: int,
-) -> StartInstances:
-    """Build the start command, and promise its resources until the log decides it."""
-    name, holder = job.info.name, jobs_of(job.info.role)
-    ports = {room.agent_id: tuple(room.ports) for room in rooms if room.ports}
-    starts: list[AgentAssignment] = []
-    for agent_id, started in placed.items():
-        on = AgentAssignment(agent_id, tuple(started), ports.get(agent_id, ()))
-        needed = _times(job.info.template.resources, len(started), on.ports)
-        state.ledger.promise(agent_id, holder, needed)
-        starts.append(on)
-    # The next start in this iteration must not exceed a limit.
-    state.allocator.order.set_used(holder, state.ledger.held_by(holder))
-    start = StartInstances(name, tuple(starts), job.version, job.info.role)
-    state.jobs.begin_start(job.info, start)
-    state.jobs.update(name, state.wall_ms(now_ms))
-    return start
-
-
 def _times(needed: Resources, count: int, ports: Collection[int]) -> Resources:
     """Return the resources of `count` instances with these ports."""
     return needed.times(count) + as_resources(ports) if ports else needed.times(count)
-
-
-def _choose_agents(
-    state: LeaderState, job: JobInfo, numbers: list[int], rooms: list[Room], now_ms: int
-) -> dict[AgentId, list[int]]:
-    placed: dict[AgentId, list[int]] = {}
-    new: list[int] = []
-    placer = Placer(job, rooms, state.jobs.ports)
-    for number in numbers:
-        instance = state.registry.jobs.instance(job.name, number)
-        if instance is None or not instance.avoid:
-            new.append(number)
-        elif (agent_id := placer.place_again(instance.avoid)) is not None:
-            placed.setdefault(agent_id, []).append(number)
-    if new and (agent_id := _agent_to_try_again(state, job, rooms, now_ms)) is not None:
-        placed.setdefault(agent_id, []).append(new.pop(0))
-    for agent_id, count in placer.place(len(new)).items():
-        placed.setdefault(agent_id, []).extend(new[:count])
-        del new[:count]
-    return placed
-
-
-def _agent_to_try_again(
-    state: LeaderState, job: JobInfo, rooms: list[Room], now_ms: int
-) -> AgentId | None:
-    """Return a failing agent whose backoff has elapsed and that has room, or None."""
-    failing = state.jobs.failing
-    for agent_id, streak in failing.of(job.name).items():
-        room = next((room for room in rooms if room.agent_id == agent_id), None)
-        if room is None or streak.next_try_ms > now_ms:
-            continue
-        room.is_failing = False
-        found = Placer(job, [room], state.jobs.ports).place(1)
-        room.is_failing = True
-        if found:
-            failing.delay_next_try(streak, now_ms)
-            return agent_id
-    return None
-
-
-def _return_unused(
-    state: LeaderState, role: str, rooms: list[Room], now_ms: int, *, is_done: bool
-) -> None:
-    """Return the resources that no instance can use to the allocator."""
-    order, holder = state.allocator.order, jobs_of(role)
-    if role not in state.jobs.queue.roles:
-        state.allocator.remove([holder])
-    if is_done:
-        wait_ms = HELD_BACK_MS if order.allowed(holder) else _FOREVER_MS
-        for room in rooms:
-            left = usable_free(state, room.agent_id)
-            if left != NOTHING:
-                state.allocator.filters.add(holder, room.agent_id, left, now_ms + wait_ms)
-    if len(order) > 1 or not is_done:
-        state.offer_soon([room.agent_id for room in rooms], now_ms)
-
-
-def room_on(state: LeaderState, agent_id: AgentId) -> Room:
-    link = state.agents.link_of.get(agent_id)
-    return Room(
-        state.registry.agents[agent_id],
-        usable_total(state, agent_id),
-        usable_free(state, agent_id),
-        is_connected=link is not None,
-        can_bridge=link is None or link.can_bridge,
-    )
-
-
-def rooms_for(state: LeaderState, job: JobInfo) -> list[Room]:
-    """Return rooms for all agents, including unreachable and draining ones."""
-    known = [agent_id for agent_id in state.ledger.accounts if agent_id in state.registry.agents]
-    rooms = [room_on(state, agent_id) for agent_id in known]
-    prepare_rooms(state, job, rooms)
-    return rooms
-
-
-def ready_rooms_for(state: LeaderState, job: JobInfo) -> list[Room]:
-    """Return rooms for the agents that are connected and have disk space."""
-    links = map(state.agents.active_link, list(state.ledger.accounts))
-    ready = [link.agent_id for link in links if link is not None and not link.is_short_of_space]
-    rooms = [room_on(state, agent_id) for agent_id in ready if agent_id in state.registry.agents]
-    prepare_rooms(state, job, rooms)
-    return rooms
-
-
-def prepare_rooms(state: LeaderState, job: JobInfo, rooms: list[Room]) -> None:
-    """Fill in the job-specific fields of the rooms."""
-    running = state.registry.jobs.running_on(job.name)
-    failing, reserved = state.jobs.failing.of(job.name), state.jobs.reservation
-    for room in rooms:
-        room.running, room.ports = running[room.agent_id], []
-        room.is_failing = room.agent_id in failing
-        room.is_reserved = (
-            reserved is not None
-            and reserved.job != job.name
-            and room.agent_id in reserved.agent_ids
-        )

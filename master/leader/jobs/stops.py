@@ -7,16 +7,18 @@ from typing import Final
 from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
-from master.leader.jobs.starts import update_jobs
+from master.leader.jobs.replacements import keep_room_for_stopping
+from master.leader.jobs.waiting import requeue_soon, update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
+from master.registry.jobs.dependencies import dependents_of
 from master.registry.jobs.records import Instance, JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances, is_awaited
 from master.registry.jobs.submission import ControlJob, JobAction
 from master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
-from trimast.model.ids import AgentId, JobName, TaskKey
-from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import Refused
 
 STOPPED_MAX: Final = 500
@@ -29,7 +31,11 @@ def on_job_action_decided(
     state: LeaderState, command: ControlJob, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     if isinstance(event.outcome, Refused):
+        if command.is_for_dependency:  # The log may have been overloaded.
+            state.jobs.backing_off[command.job] = None
         return []
+    if command.action is JobAction.RETRY:
+        requeue_soon(state, dependents_of(state.registry.jobs, command.job), now_ms)
     if command.action is JobAction.RESTART:
         restart_instances(state, command.job, now_ms)
     if command.action is JobAction.CANCEL:
@@ -96,6 +102,8 @@ def on_instances_stopped(
         return []
     update_jobs(state, (command.job,), now_ms)
     stop_if_cancelled(state, (command.job,), now_ms)
+    if command.job in state.registry.jobs.records and event.outcome.tasks:
+        keep_room_for_stopping(state, state.registry.jobs.records[command.job], now_ms)
     return kill_tasks(state, event.outcome.tasks)
 
 
@@ -210,8 +218,7 @@ def needs_restart(state: LeaderState, job: JobRecord, number: int, instance: Ins
     """Return whether the instance started before the job's latest restart."""
     if not instance.is_running or not job.restart_before:
         return False
-    task = state.registry.tasks[TaskKey(JOBS, task_id_of(job.info.name, number, instance.attempt))]
-    return task.fence < job.restart_before
+    return state.registry.task_of_instance(job.info.name, number).fence < job.restart_before
 
 
 def number_to_restart(state: LeaderState, job: JobRecord) -> int:

@@ -7,16 +7,18 @@ from msgspec.structs import replace
 
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand, format_numbers, weight_of
+from master.registry.jobs.dependencies import is_blocked
 from master.registry.jobs.lifecycle import is_whole_gang
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
-from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.framework import DEFAULT_ROLE, ancestor_roles
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, resources_of, task_of
 from trimast.model.ports import number_of_ports
 from trimast.model.refusal import RefusalReason
+from trimast.model.resource_syntax import Quantities
 from trimast.model.value import Value
 
 
@@ -40,12 +42,14 @@ class StartInstances(JobCommand):
         starts: At most one assignment per agent.
         version: The version of the job.
         role: See `LaunchTask`.
+        limits: The limits under which the leader planned this; see `limits_on`.
     """
 
     job: JobName
     starts: tuple[AgentAssignment, ...]
     version: int = 1
     role: str = DEFAULT_ROLE
+    limits: tuple[Quantities, ...] = ()
 
     @property
     def numbers(self) -> tuple[int, ...]:
@@ -56,15 +60,17 @@ class StartInstances(JobCommand):
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
-        if job.held or job.cancelled or job.schedule or job.version != self.version:
+        if job.version != self.version or not _may_start(state, job, self.limits):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} cannot start instances now")
         if job.info.is_gang and not _starts_whole_gang(state, job, self):
             detail = f"{self.job} starts all of its instances together, or none"
             return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
         started: list[TaskRecord] = []
         job, waiting = open_instances(state, job, sorted(self.numbers))
+        slots = max(0, job.info.max_parallel - number_active(state, job.info))
         for assignment in self.starts:
             due = [number for number in assignment.numbers if number in waiting]
+            del due[slots - len(started) :]
             for number, ports in zip(
                 due, _ports_with_room(state, job.info, assignment), strict=False
             ):
@@ -89,6 +95,47 @@ class StartInstances(JobCommand):
     @property
     def weight(self) -> int:
         return weight_of(len(self.numbers))
+
+
+def limits_on(state: RegistryState, role: str) -> tuple[Quantities, ...]:
+    """Return the limits of a role and its ancestors.
+
+    Only the leader knows how much of them offers and proposals take. So a start carries the limits
+    that it was checked against, and is refused if they have changed since.
+    """
+    found = (state.roles.get(name) for name in (role, *ancestor_roles(role))) if state.roles else ()
+    return tuple(each.limit for each in found if each is not None and each.limit.each)
+
+
+def number_active(state: RegistryState, job: JobInfo) -> int:
+    """Return the number of instances that count against `max_parallel`.
+
+    This includes prefetched ones whose predecessor is gone, since their agent may yet start them.
+    """
+    running, prefetched = (
+        state.jobs.number_running(job.name),
+        state.jobs.prefetched.get(job.name, ()),
+    )
+    if job.max_parallel >= job.count:
+        return running
+    return running + sum(state.task_of_instance(job.name, n).holds_resources for n in prefetched)
+
+
+def _may_start(state: RegistryState, job: JobRecord, limits: tuple[Quantities, ...]) -> bool:
+    is_stopped = job.held or job.cancelled or job.schedule or is_blocked(state.jobs, job)
+    return not is_stopped and limits == limits_on(state, job.info.role)
+
+
+def _spare_slots(state: RegistryState, job: JobInfo, agent_id: AgentId) -> int:
+    """Return how many more instances the job may have on an agent. It is negative if too many."""
+    agent = state.agents.get(agent_id)
+    if agent is None or agent.state is not AgentState.ACTIVE or agent.drain is not None:
+        return -1
+    if not job.accepts(agent.info.attributes):
+        return -1
+    if job.max_per_agent is None:
+        return job.count
+    return job.max_per_agent - state.jobs.running_on(job.name)[agent_id]
 
 
 def _starts_whole_gang(state: RegistryState, job: JobRecord, command: StartInstances) -> bool:
@@ -172,14 +219,14 @@ def _ports_with_room(
     state: RegistryState, job: JobInfo, assignment: AgentAssignment
 ) -> Iterator[tuple[int, ...]]:
     """Yield the ports of each instance for as long as the agent has resources for it."""
-    agent = state.agents.get(assignment.agent_id)
-    if agent is None or agent.state is not AgentState.ACTIVE or agent.drain is not None:
+    count = min(len(assignment.numbers), _spare_slots(state, job, assignment.agent_id))
+    if count <= 0:
         return
     free = state.total_on(assignment.agent_id) - state.used_on(assignment.agent_id)
     if not job.ports:
-        yield from repeat((), free.times_covered(job.template.resources, len(assignment.numbers)))
+        yield from repeat((), free.times_covered(job.template.resources, count))
         return
-    for position in range(len(assignment.numbers)):
+    for position in range(count):
         ports = assignment.ports[position * job.ports :][: job.ports]
         needed = resources_of(job, ports)
         if number_of_ports(needed) < job.ports or not free.covers(needed):
@@ -213,6 +260,7 @@ class PrefetchInstances(JobCommand):
     job: JobName
     lines: tuple[PrefetchQueue, ...]
     role: str = DEFAULT_ROLE
+    limits: tuple[Quantities, ...] = ()
 
     @property
     def numbers(self) -> tuple[int, ...]:
@@ -223,7 +271,8 @@ class PrefetchInstances(JobCommand):
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
-        if job.held or job.cancelled or job.schedule or not can_prefetch(job.info):
+        is_too_many = number_active(state, job.info) > job.info.max_parallel
+        if is_too_many or not (can_prefetch(job.info) and _may_start(state, job, self.limits)):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} cannot prefetch instances now")
         prefetched: list[TaskRecord] = []
         job, waiting = open_instances(state, job, sorted(self.numbers))
@@ -253,21 +302,18 @@ def can_prefetch(job: JobInfo) -> bool:
     """Return whether the job's instances can take over each other's resources.
 
     They must all need the same resources, with no ports or GPUs of their own. Containers start too
-    slowly to benefit.
+    slowly to benefit. If an agent is lost, nobody knows which prefetched instances had started.
     """
     container = job.template.container
     has_image = container is not None and container.image is not None
     has_own = bool(job.ports or job.template.resources.scalar_milli("gpus"))
-    return not (job.is_service or job.is_gang or has_own or has_image)
+    return not (job.is_service or job.is_gang or job.is_at_most_once or has_own or has_image)
 
 
 def _is_queue_tail(state: RegistryState, job: JobRecord, task: TaskRecord) -> bool:
     """Return whether an instance of the job can be prefetched behind this task."""
-    agent = state.agents.get(task.agent_id)
     return (
-        agent is not None
-        and agent.state is AgentState.ACTIVE
-        and agent.drain is None
+        _spare_slots(state, job.info, task.agent_id) >= 0
         and task.kill is None
         and task.fence > job.index
         and task.instance_id.job == job.info.name

@@ -46,7 +46,7 @@ def allocations() -> Iterator[dict[str, Any]]:
 
 def _timed_ms(allocator: Allocator, free: dict[AgentId, Resources], expected: int) -> float:
     began_s = process_time()
-    rows = allocator.allocate(free.__getitem__, 0, checks_max=_LOOKS_MAX)
+    rows = list(allocator.allocate(free.__getitem__, 0, checks_max=_LOOKS_MAX))
     took_s = process_time() - began_s
     assert len(rows) == expected
     return took_s * 1000

@@ -159,7 +159,7 @@ def test_no_turn_takes_long_while_all_instances_of_a_large_job_fail_at_once() ->
         )
         cluster.feed(agent_link.StatusReports(LinkId(number), reports))
     assert registry.tasks == {}
-    running = [len(registry.tasks) for _ in range(20) if cluster.wait(100) is not None]
+    running = [len(registry.tasks) for _ in range(400) if cluster.wait(5) is not None]
     first = next(filter(None, running))
     assert first < count / 2 < running[-1], running
     check_turns(cluster)

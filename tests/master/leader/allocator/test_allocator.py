@@ -35,8 +35,8 @@ def an_allocator(agents: Iterable[AgentId], *takers: Participant) -> Allocator:
     return allocator
 
 
-def allocate(allocator: Allocator, free: Free, now_ms: int = 0) -> list[Allocation]:
-    return allocator.allocate(free, now_ms, checks_max=100)
+def allocate(allocator: Allocator, free: Free, now_ms: int = 0) -> list[Allocation | Participant]:
+    return list(allocator.allocate(free, now_ms, checks_max=100))
 
 
 def test_each_agent_is_offered_to_the_framework_with_the_smallest_share() -> None:
@@ -114,11 +114,14 @@ def test_very_small_remainders_are_not_offered() -> None:
     assert allocate(allocator, crumbs) == []
 
 
-def test_an_agent_that_is_kept_for_one_framework_is_offered_to_no_other() -> None:
-    allocator = an_allocator((A1, A2), F1, F2)
-    allocator.order.set_used(F2, NODE)
-    allocator.reserved_for = {A1: F2}
-    assert allocate(allocator, Free(A1, A2)) == [(A1, F2, NODE), (A2, F1, NODE)]
+def test_jobs_get_one_turn_when_they_are_next_and_awake() -> None:
+    allocator = an_allocator([A1], F1)
+    allocator.order.set_used(F1, NODE)
+    allocator.wake(JOBS_OF_ALL)
+    assert allocate(allocator, Free(A1)) == [JOBS_OF_ALL, (A1, F1, NODE)]
+    allocator.wake(JOBS_OF_ALL)
+    assert allocate(allocator, Free(A1)) == [JOBS_OF_ALL], "also without a candidate"
+    assert allocate(allocator, Free(A1)) == []
 
 
 def test_what_frameworks_have_not_used_goes_to_jobs_then_to_others_then_to_them() -> None:
@@ -127,8 +130,10 @@ def test_what_frameworks_have_not_used_goes_to_jobs_then_to_others_then_to_them(
         allocator.order.set_used(F2, NODE)
         allocator.reconsider([A1])
         passed = dict.fromkeys(passed_by, of)
-        rows = allocator.allocate(Free(A1), 0, checks_max=100, passed_on=lambda _: passed)
-        return rows[0][1]
+        if JOBS_OF_ALL in allocator.order:
+            allocator.wake(JOBS_OF_ALL)
+        first = next(allocator.allocate(Free(A1), 0, checks_max=100, passed_on=lambda _: passed))
+        return first if isinstance(first, Participant) else first[1]
 
     allocator = an_allocator([A1], F1, F2, JOBS_OF_ALL)
     allocator.order.set_used(JOBS_OF_ALL, NODE + NODE)
@@ -142,11 +147,15 @@ def test_who_is_next_would_get_resources_that_become_free() -> None:
     allocator = an_allocator([A1], F1, JOBS_OF_ALL)
     part = Resources.of({"cpus": 1_000, "mem": 1_000_000})
     allocator.order.set_used(JOBS_OF_ALL, NODE)
-    assert allocator.is_next(F1, A1, part, 0)
-    assert not allocator.is_next(JOBS_OF_ALL, A1, part, 0)
+
+    def is_next(now_ms: int) -> bool:
+        return allocator.is_next(JOBS_OF_ALL, A1, part, lambda role: role == "fits", now_ms)
+
+    assert not is_next(0)
     allocator.filters.add(F1, A1, part, until_ms=100)
-    assert allocator.is_next(JOBS_OF_ALL, A1, part, 0), "the framework does not want so little"
-    assert not allocator.is_next(JOBS_OF_ALL, A1, part, 200)
-    allocator.reserved_for = {A1: JOBS_OF_ALL}
-    assert allocator.is_next(JOBS_OF_ALL, A1, part, 200)
-    assert not allocator.is_next(F1, A1, part, 200)
+    assert is_next(0), "the framework does not want so little"
+    assert not is_next(200)
+    allocator.wake(Participant(JOBS, "other"))
+    assert is_next(0)
+    allocator.wake(Participant(JOBS, "fits"))
+    assert not is_next(0)

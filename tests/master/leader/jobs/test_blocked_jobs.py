@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from master.leader.jobs.blocked_jobs import PREEMPTED_AFTER_MS, RESERVE_AFTER_MS
+from master.leader.jobs.preemption import PREEMPT_AFTER_MS
+from master.leader.jobs.reservations import RESERVE_AFTER_MS
 from master.registry.agents import DrainAgent
 from master.registry.command import Entry
 from master.registry.jobs.records import JobState
@@ -142,10 +143,10 @@ def test_an_agent_that_is_drained_is_not_reserved_any_more() -> None:
     cluster.submit(name="large", cpus=2)
     for _ in range(RESERVE_AFTER_MS // 10_000 + 2):
         cluster.end(cluster.all_running[0], wait_ms=10_000)
-    assert cluster.leader.state.jobs.reservation is not None
+    assert cluster.leader.state.jobs.reservations.by_job
     cluster.decide(DrainAgent(AgentId("a1"), Drain(None)))
     cluster.wait(2_000)
-    assert cluster.leader.state.jobs.reservation is None
+    assert cluster.leader.state.jobs.reservations.by_job == {}
 
 
 def preempting_cluster() -> JobCluster:
@@ -160,7 +161,7 @@ def test_an_important_job_takes_the_place_of_the_newest_instance() -> None:
     cluster = preempting_cluster()
     cluster.submit(name="urgent", priority=10)
     cluster.submit(name="near", priority=9)
-    cluster.wait(PREEMPTED_AFTER_MS - 2_000)
+    cluster.wait(PREEMPT_AFTER_MS - 2_000)
     assert cluster.killed == set()
     cluster.wait(4_000)
     assert cluster.killed == {"new.0.0"}
@@ -171,7 +172,7 @@ def test_an_important_job_takes_the_place_of_the_newest_instance() -> None:
 def test_14_instances_that_were_stopped_in_vain_run_again_and_have_not_failed() -> None:
     cluster = preempting_cluster()
     cluster.submit(name="urgent", priority=10)
-    cluster.wait(PREEMPTED_AFTER_MS + 2_000)
+    cluster.wait(PREEMPT_AFTER_MS + 2_000)
     cluster.order(JobName("urgent"), JobAction.CANCEL)
     cluster.end("new.0.0", state=TaskState.KILLED)
     cluster.wait(2_000)

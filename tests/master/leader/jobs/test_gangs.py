@@ -4,7 +4,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from master.leader.jobs.blocked_jobs import RESERVE_AFTER_MS
+from master.leader.jobs.reservations import RESERVE_AFTER_MS
 from master.registry.jobs.records import JobState
 from master.registry.jobs.submission import JobAction
 from master.views.job_rows import explanation
@@ -70,12 +70,14 @@ def test_after_some_time_agents_are_reserved_on_a_busy_cluster() -> None:
         cluster.end(cluster.all_running[0], wait_ms=10_000)
     lines = explanation(cluster.leader.state, cluster.job("gang"))
     assert "  2 agents are reserved for it: a1, a2" in lines
-    assert set(cluster.leader.state.allocator.reserved_for) == {"a1", "a2"}, "also of frameworks"
+    assert set(cluster.leader.state.jobs.reservations.by_agent) == {"a1", "a2"}, (
+        "also of frameworks"
+    )
     cluster.end(*cluster.all_running, wait_ms=TICK_MS)
     assert len(of_gang(cluster)) == 4
     cluster.end(*of_gang(cluster), wait_ms=TICK_MS)
     assert len(cluster.all_running) == 4, "the others go on"
-    assert cluster.leader.state.allocator.reserved_for == {}
+    assert cluster.leader.state.jobs.reservations.by_agent == {}
 
 
 def test_agents_with_services_are_not_reserved_in_vain() -> None:
@@ -83,7 +85,7 @@ def test_agents_with_services_are_not_reserved_in_vain() -> None:
     cluster.submit(name="web", count=2, service=True)
     submit_gang(cluster)
     cluster.wait(RESERVE_AFTER_MS + 3_000)
-    assert cluster.leader.state.jobs.reservation is None
+    assert cluster.leader.state.jobs.reservations.by_job == {}
 
 
 def test_one_failure_starts_all_of_them_again() -> None:

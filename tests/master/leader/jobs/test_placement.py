@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from master.leader.jobs.feasibility import Room
-from master.leader.jobs.placement import Placer, choose_agents_to_reserve
+from master.leader.jobs.placement import Placer
 from master.registry.records import AgentRecord, AgentState, Drain
 from tests.master.job_cluster import an_agent
 from trimast.model.ids import AgentId
@@ -59,12 +59,14 @@ def test_a_drained_agent_gets_nothing() -> None:
     assert a_placer(a_job(), [a_room("a1", 8, drain=Drain(None))]).place(1) == {}
 
 
-def test_a_retry_avoids_agents_unless_no_other_could_ever_run_it() -> None:
-    avoided = [AgentId("a1")]
-    busy, small = a_room("a2", 0), a_room("a2", 0, cpus=0)
-    assert a_placer(a_job(), [a_room("a1", 8), a_room("a2", 8)]).place_again(avoided) == "a2"
-    assert a_placer(a_job(), [a_room("a1", 8), busy]).place_again(avoided) is None
-    assert a_placer(a_job(), [a_room("a1", 8), small]).place_again(avoided) == "a1"
+def test_a_retry_avoids_agents_and_returns_to_the_one_that_it_left_first() -> None:
+    def place(*rooms: Room, may_return: bool) -> str | None:
+        avoided = [AgentId("a2"), AgentId("a1")]
+        return a_placer(a_job(), list(rooms)).place_again(avoided, may_return=may_return)
+
+    assert place(a_room("a1", 8), a_room("a3", 8), may_return=True) == "a3"
+    assert place(a_room("a1", 8), a_room("a3", 0), may_return=False) is None
+    assert place(a_room("a1", 8), a_room("a2", 8), may_return=True) == "a2"
 
 
 def test_each_instance_gets_ports_of_its_own() -> None:
@@ -75,28 +77,3 @@ def test_each_instance_gets_ports_of_its_own() -> None:
     assert a_placer(a_job(ports=2), rooms).place(3) == {"a1": 2}
     assert room.ports == [1, 2, 3, 4]
     assert ports_in(room.free) == (5,)
-
-
-A1, A2, A3 = AgentId("a1"), AgentId("a2"), AgentId("a3")
-
-
-def test_one_instance_needs_the_agent_that_lacks_least() -> None:
-    rooms = [a_room("a1", 1), a_room("a2", 5), a_room("a3", 0, cpus=4)]
-    assert choose_agents_to_reserve(a_job(cpus=6), rooms, {}) == {A2}
-
-
-def test_a_job_that_starts_together_needs_room_for_all_instances() -> None:
-    rooms = [a_room("a1", 1), a_room("a2", 5), a_room("a3", 8)]
-    together = a_job(cpus=4, count=4, gang=True)
-    assert choose_agents_to_reserve(together, rooms, {}) == {A2, A3}
-    assert choose_agents_to_reserve(a_job(cpus=4, count=7, gang=True), rooms, {}) == set()
-
-
-def test_what_services_use_does_not_become_free() -> None:
-    rooms = [a_room("a1", 1), a_room("a2", 5)]
-    lasting = {A2: Resources.of({"cpus": 3_000})}
-    assert choose_agents_to_reserve(a_job(cpus=6), rooms, lasting) == {A1}
-
-
-def test_nothing_is_kept_for_a_job_that_fits_nowhere() -> None:
-    assert choose_agents_to_reserve(a_job(cpus=9), [a_room("a1", 8)], {}) == set()

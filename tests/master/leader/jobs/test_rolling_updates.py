@@ -4,9 +4,6 @@ from typing import Any
 
 import pytest
 
-from master.leader.agents import drain
-from master.leader.jobs.feasibility import Room
-from master.leader.state import LeaderState
 from master.registry.agents import DrainAgent
 from master.registry.jobs.records import JobState
 from master.registry.jobs.starts import StartInstances
@@ -15,8 +12,8 @@ from master.registry.records import Drain
 from master.views.job_rows import explanation, job_row
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import a_report
-from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
 
 HEALTHY_MS = 10_000
@@ -350,17 +347,3 @@ def test_a_drain_moves_one_instance_of_a_service_after_the_other() -> None:
     cluster.settle(10_000)
     assert cluster.all_running == [f"web.{number}.1" for number in range(5)]
     assert not cluster.running[AgentId("a1")]
-
-
-def test_a_drain_looks_for_room_once_for_all_instances(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = a_service()
-    cluster.decide(DrainAgent(AgentId("a1"), Drain(None)))
-    asked: list[JobName] = []
-
-    def no_rooms(_state: LeaderState, job: JobInfo) -> list[Room]:
-        asked.append(job.name)
-        return []
-
-    monkeypatch.setattr(drain, "rooms_for", no_rooms)
-    drain.drain_agents(cluster.leader.state, 0)
-    assert asked == ["web"]

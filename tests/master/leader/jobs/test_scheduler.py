@@ -112,12 +112,9 @@ def test_the_intervals_double_up_to_a_minute() -> None:
     ]
 
 
-def test_a_try_is_due_unless_the_job_is_at_fault() -> None:
+def test_no_agent_is_failing_if_the_job_is_at_fault() -> None:
     agents = failing(FAILURES_MAX)
-    assert not agents.is_try_due(BACKOFF_INITIAL_MS - 1)
-    assert agents.is_try_due(BACKOFF_INITIAL_MS)
     agents.faulty_jobs.add(JOB)
-    assert not agents.is_try_due(BACKOFF_INITIAL_MS)
     assert agents.of(JOB) == {}
 
 

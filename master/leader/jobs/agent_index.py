@@ -1,0 +1,96 @@
+"""Indexes the agents that are ready for tasks, so that a search rarely has to examine them all."""
+
+from bisect import bisect_left
+from collections.abc import Callable, Hashable, Iterator
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from trimast.model.attributes import Attribute
+from trimast.model.ids import AgentId
+from trimast.model.resources import Resources
+
+CURSORS_MAX: Final = 20_000
+
+
+class Capacity(NamedTuple):
+    """What an agent can run when it is idle."""
+
+    total: Resources
+    can_bridge: bool
+
+
+@dataclass(slots=True)
+class AgentIndex:
+    """The ready agents by capacity, and in the order in which their resources were freed.
+
+    Attributes:
+        groups: The attributes of the agents with each capacity.
+        eligible: A cache of the agents that could run each kind of instance, and how many of them.
+            It is cleared whenever `groups` changes.
+        position: A number that grows whenever resources are freed.
+        scanned: The number of agents that were examined to fill `eligible`, to bound such work.
+    """
+
+    groups: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = field(default_factory=dict)
+    eligible: dict[Hashable, list[tuple[int, list[AgentId]]]] = field(default_factory=dict)
+    position: int = 0
+    scanned: int = 0
+    _capacity_of: dict[AgentId, Capacity] = field(default_factory=dict)
+    _freed: list[tuple[int, AgentId]] = field(default_factory=list)
+    """Entries whose position differs from that in `_position_of` are outdated."""
+    _position_of: dict[AgentId, int] = field(default_factory=dict)
+    _cursors: dict[Hashable, int] = field(default_factory=dict)
+
+    @property
+    def has_free(self) -> bool:
+        """Whether any agent may have free resources."""
+        return bool(self._position_of)
+
+    def add(self, agent_id: AgentId, capacity: Capacity, attributes: tuple[Attribute, ...]) -> None:
+        self.remove(agent_id)
+        self.groups.setdefault(capacity, {})[agent_id] = attributes
+        self._capacity_of[agent_id] = capacity
+        self.mark_freed(agent_id)
+
+    def remove(self, agent_id: AgentId) -> None:
+        self.eligible.clear()
+        self.mark_full(agent_id)
+        capacity = self._capacity_of.pop(agent_id, None)
+        if capacity is not None:
+            del self.groups[capacity][agent_id]
+            if not self.groups[capacity]:
+                del self.groups[capacity]
+
+    def mark_freed(self, agent_id: AgentId) -> None:
+        if agent_id not in self._capacity_of:
+            return
+        if len(self._freed) > 2 * len(self._position_of) + 16:
+            self._freed = [each for each in self._freed if self._is_current(*each)]
+        self._freed.append((self.position, agent_id))
+        self._position_of[agent_id] = self.position
+        self.position += 1
+
+    def mark_full(self, agent_id: AgentId) -> None:
+        self._position_of.pop(agent_id, None)
+
+    def search(self, key: Hashable, fits: Callable[[AgentId], bool]) -> Iterator[AgentId]:
+        """Yield the agents that fit, those that have been free for longest first.
+
+        Args:
+            key: Identifies `fits`, whose result may turn true only when resources are freed. The
+                next search with this key resumes at the first agent that did fit.
+        """
+        if len(self._cursors) >= CURSORS_MAX:
+            self._cursors.clear()
+        freed, has_found = self._freed, False
+        for at in range(bisect_left(freed, (self._cursors.get(key, 0),)), len(freed)):
+            position, agent_id = freed[at]
+            if self._is_current(position, agent_id) and fits(agent_id):
+                if not has_found:
+                    has_found, self._cursors[key] = True, position
+                yield agent_id
+        if not has_found:
+            self._cursors[key] = self.position
+
+    def _is_current(self, position: int, agent_id: AgentId) -> bool:
+        return self._position_of.get(agent_id) == position

@@ -1,0 +1,142 @@
+"""Stops instances of a service only if their replacements can start, and keeps the room for them.
+
+Rolling updates, rolling restarts, drains and moves all use this.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from master.leader.effects import LeaderEffect, propose
+from master.leader.frameworks.offers import rescind
+from master.leader.jobs.feasibility import (
+    Snapshot,
+    assess,
+    assess_limits,
+    count_placeable,
+    eligible_agents,
+)
+from master.leader.jobs.placement import Placer
+from master.leader.jobs.reserved import Purpose, Reservation
+from master.leader.state import LeaderState
+from master.registry.jobs.records import JobRecord, StopReason
+from master.registry.jobs.reports import StopInstances
+from trimast.model.ids import AgentId
+from trimast.model.ports import PortPicker
+
+TRIED_MAX: Final = 50
+"""The most instances without room for a replacement to examine in one call."""
+
+
+def replace_instances(
+    state: LeaderState,
+    job: JobRecord,
+    numbers: Sequence[int],
+    limit: int,
+    reason: StopReason,
+    now_ms: int,
+) -> tuple[list[int], list[LeaderEffect]]:
+    """Stop up to `limit` of these running instances, and return those that are stopped.
+
+    Offers are rescinded only if there is no other room. A gang is replaced as a whole.
+    """
+    for takes_offers in (False, True) if state.ledger.open_offers else (False,):
+        chosen, agents = find_replaceable(state, job, numbers, limit, takes_offers=takes_offers)
+        if chosen:
+            reserve_replacements(state, job, chosen, agents, now_ms)
+            offers = [offer for each in agents for offer in state.ledger.offers_of(each)]
+            effects = rescind(state, offers, now_ms) if takes_offers else []
+            stop = StopInstances(job.info.name, tuple(chosen), reason)
+            return chosen, [*effects, propose(state, stop, now_ms)]
+    return [], []
+
+
+def find_replaceable(
+    state: LeaderState, job: JobRecord, numbers: Sequence[int], limit: int, *, takes_offers: bool
+) -> tuple[list[int], Counter[AgentId]]:
+    """Return the instances that may be stopped, and the agents for all pending replacements."""
+    info, registry = job.info, state.registry
+    instances = registry.jobs.instances.get(info.name, {})
+    pending = {n: None for n in _numbers_down(state, job) if n not in numbers}
+    if info.is_gang:
+        pending = dict.fromkeys(n for n in instances if n not in numbers[:1])
+        numbers, limit = numbers[:1], 1
+    snapshot = Snapshot(state, info, eligible_agents(state, info))
+    for agent_id, room in snapshot.rooms.items():
+        room.is_failing &= not info.is_gang
+        for offer in state.ledger.offers_of(agent_id) if takes_offers else ():
+            room.add_free(offer.resources)
+    for number in pending:
+        if instances[number].is_running:
+            snapshot.release(registry.task_of_instance(info.name, number))
+    chosen: list[int] = []
+    fitting = sum(count_placeable(info, room, info.count) for room in snapshot.rooms.values())
+    for position, number in enumerate(numbers):
+        if len(chosen) == limit or position - len(chosen) == TRIED_MAX:
+            break
+        task = registry.task_of_instance(info.name, number)
+        trial = snapshot.copy(task.agent_id)
+        trial.release(task)
+        gained = _count_on(trial, task.agent_id) - _count_on(snapshot, task.agent_id)
+        wanted = info.count if info.is_gang else len(pending) + len(chosen) + 1
+        if fitting + gained >= wanted == assess_limits(trial, wanted).instances:
+            snapshot, fitting = trial, fitting + gained
+            chosen.append(number)
+    count = assess(snapshot, info.count if info.is_gang else len(pending) + len(chosen)).instances
+    agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count if chosen else 0)
+    return chosen, Counter(agents)
+
+
+def reserve_replacements(
+    state: LeaderState, job: JobRecord, numbers: list[int], agents: Counter[AgentId], now_ms: int
+) -> None:
+    """Reserve what `find_replaceable` has found, so that no other job takes it in between."""
+    info, instances = job.info, state.registry.jobs.instances[job.info.name]
+    stopped = instances if info.is_gang else (*_numbers_down(state, job), *numbers)
+    reservation = Reservation(
+        Purpose.REPLACEMENT,
+        info.role,
+        info.template.resources.amounts,
+        agents.total(),
+        agents,
+        now_ms,
+        {number: instances[number].attempt for number in stopped},
+    )
+    state.jobs.reservations.put(info.name, reservation)
+
+
+def keep_room_for_stopping(state: LeaderState, job: JobRecord, now_ms: int) -> None:
+    """Reserve room for instances that a user or an earlier leader has stopped."""
+    name, jobs = job.info.name, state.registry.jobs
+    if not job.info.is_service or job.held or job.cancelled:
+        return
+    own = state.jobs.reservations.by_job.get(name)
+    down = ((number, jobs.instances[name][number]) for number in _numbers_down(state, job))
+    numbers = [
+        number
+        for number, each in down
+        if each.stopping not in (None, StopReason.PREEMPTED)
+        and (own is None or own.replaces.get(number) != each.attempt)
+    ]
+    if numbers:
+        chosen, agents = find_replaceable(state, job, numbers, len(numbers), takes_offers=False)
+        if chosen:
+            reserve_replacements(state, job, chosen, agents, now_ms)
+
+
+def _numbers_down(state: LeaderState, job: JobRecord) -> list[int]:
+    """Return the instances that need room for a new attempt, or will shortly."""
+    own = state.jobs.reservations.by_job.get(job.info.name)
+    replaces, starting = own.replaces if own else {}, state.jobs.starting.get(job.info.name, ())
+    return [
+        number
+        for number, each in state.registry.jobs.instances.get(job.info.name, {}).items()
+        if number < job.info.count
+        and number not in starting
+        and (not each.is_running or each.stopping or replaces.get(number) == each.attempt)
+    ]
+
+
+def _count_on(snapshot: Snapshot, agent_id: AgentId) -> int:
+    room = snapshot.rooms.get(agent_id)
+    return 0 if room is None else count_placeable(snapshot.job, room, snapshot.job.count)

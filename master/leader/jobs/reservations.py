@@ -1,0 +1,179 @@
+"""Reserves resources and quota for jobs that smaller instances keep overtaking.
+
+Each role may have one such reservation, and one in the whole cluster may include agents. A job
+that waits for its role's quota reserves only that quota.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from functools import cache
+from itertools import takewhile
+from typing import Final
+
+from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
+from master.leader.effects import LeaderEffect
+from master.leader.jobs.feasibility import (
+    Obstacle,
+    Snapshot,
+    assess,
+    assess_limits,
+    count_placeable,
+    eligible_agents,
+    jobs_of,
+)
+from master.leader.jobs.placement import missing_share
+from master.leader.jobs.reserved import Purpose, Reservation
+from master.leader.jobs.waiting import update_jobs
+from master.leader.periodic import PeriodicTask
+from master.leader.state import LeaderState
+from master.registry.jobs.records import JobRecord
+from master.registry.records import Participant
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.info import JobInfo
+from trimast.model.resources import NOTHING, Resources, total_of
+
+RESERVE_AFTER_MS: Final = 300_000
+"""How long a job waits without starting an instance before room is reserved for it."""
+RESERVED_MAX: Final = 200
+"""The most instances in one reservation."""
+EXAMINED_MAX: Final = 200
+ATTEMPTS_MAX: Final = 2
+"""The most starving jobs to examine, and to compare with all agents, in one iteration."""
+STOP_WITHIN_MS: Final = 5_000
+"""A replacement whose stop has not been committed after this time loses its reservation."""
+
+_ServiceUsage = dict[AgentId, list[tuple[JobInfo, int]]]
+
+
+def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Drop the reservations that cannot help any more, and make new ones."""
+    state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=False)
+    scheduler, records = state.jobs, state.registry.jobs.records
+    services = cache(lambda: _service_usage(state))
+    for name, reservation in list(scheduler.reservations.by_job.items()):
+        job = records.get(name)
+        if job is None or not _can_help(state, job.info, reservation, services(), now_ms):
+            scheduler.reservations.drop(name)
+    starving = [
+        e for e in scheduler.reservations.by_job.items() if e[1].purpose is Purpose.STARVATION
+    ]
+    holder_of = {reservation.role: name for name, reservation in starving}
+    may_take_agents = not any(reservation.agents for _, reservation in starving)
+    attempts = 0
+    for name in _starving_jobs(state, now_ms, from_start=may_take_agents):
+        job, own = records.get(name), scheduler.reservations.by_job.get(name)
+        if job is None or holder_of.get(job.info.role, name) != name or (own and own.agents):
+            continue
+        least = job.info.count if job.info.is_gang else 1
+        is_quota = assess_limits(Snapshot(state, job.info), least).obstacle is Obstacle.QUOTA
+        if (own is not None if is_quota else not may_take_agents) or attempts == ATTEMPTS_MAX:
+            continue
+        attempts += 1
+        made = _plan(state, job, services(), now_ms, is_quota=is_quota)
+        if made is None:
+            scheduler.restart_wait(name, state.wall_ms(now_ms))  # Let the next job try.
+            continue
+        scheduler.reservations.put(name, made)
+        holder_of[job.info.role], may_take_agents = name, may_take_agents and is_quota
+        update_jobs(state, (name,), now_ms)
+    if scheduler.reservations.has_released:
+        state.offer_soon((), now_ms)
+    return []
+
+
+def _starving_jobs(state: LeaderState, now_ms: int, *, from_start: bool) -> list[JobName]:
+    """Return the next batch of the jobs that have waited too long, the longest waiting first."""
+    scheduler, since_ms = state.jobs, state.wall_ms(now_ms) - RESERVE_AFTER_MS
+    waiting = scheduler.waiting_since_ms
+    if from_start or not scheduler.starving:
+        scheduler.starving = dict.fromkeys(takewhile(lambda n: waiting[n] <= since_ms, waiting))
+    batch = scheduler.take(scheduler.starving, EXAMINED_MAX)
+    return [name for name in batch if name in waiting and waiting[name] <= since_ms]
+
+
+def _plan(
+    state: LeaderState, job: JobRecord, services: _ServiceUsage, now_ms: int, *, is_quota: bool
+) -> Reservation | None:
+    """Reserve as few agents as possible, preferring those that are closest to having room."""
+    info = job.info
+    wanted = len(state.jobs.startable(job, _fair_count(state, info), state.wall_ms(now_ms)))
+    now = Snapshot(state, info, eligible_agents(state, info))
+    agent_ids = sorted(now.rooms, key=lambda each: (missing_share(info, now.rooms[each]), each))
+    later = _once_batch_work_ends(state, info, agent_ids, services)
+    count = assess(later, wanted).instances if wanted else 0
+    if not count:
+        return None
+    agents = Counter[AgentId]()
+    for room in () if is_quota else later.rooms.values():
+        if fitting := count_placeable(info, room, count - agents.total()):
+            agents[room.agent_id] = fitting
+        if agents.total() == count:
+            break
+    each = info.template.resources.amounts
+    return Reservation(Purpose.STARVATION, info.role, each, count, agents, now_ms)
+
+
+def _fair_count(state: LeaderState, job: JobInfo) -> int:
+    """Return how many more instances fit into an equal share of the cluster, but at least one."""
+    order = state.allocator.order
+    each = max(1, dominant_share(job.template.resources.scalars, order.cluster))
+    fair = WHOLE_CLUSTER // max(2, len(order)) // each - state.jobs.number_running(job.name)
+    return max(1, min(fair, RESERVED_MAX))
+
+
+def _can_help(
+    state: LeaderState, job: JobInfo, reservation: Reservation, services: _ServiceUsage, now_ms: int
+) -> bool:
+    """Return whether the job will be able to start on what is reserved for it."""
+    if any(agent_id not in state.allocator.agents for agent_id in reservation.agents):
+        return False
+    if job.name not in state.jobs.queue:
+        instances = (state.registry.jobs.instance(job.name, each) for each in reservation.replaces)
+        is_stopping = any(each is not None and each.stopping is not None for each in instances)
+        return is_stopping or now_ms - reservation.made_ms < STOP_WITHIN_MS
+    later = _once_batch_work_ends(state, job, reservation.agents, services)
+    least = job.count if job.is_gang else 1
+    return bool((assess if reservation.agents else assess_limits)(later, least).instances)
+
+
+def _once_batch_work_ends(
+    state: LeaderState, job: JobInfo, agent_ids: Iterable[AgentId], services: _ServiceUsage
+) -> Snapshot:
+    """Return a snapshot in which only services are left."""
+    snapshot = Snapshot(state, job, agent_ids)
+    for agent_id, room in snapshot.rooms.items():
+        staying = services.get(agent_id, ())
+        used = total_of(each.template.resources.amounts.times(count) for each, count in staying)
+        room.free, room.is_failing = room.total - room.total.common(used), False
+        room.running = sum(count for each, count in staying if each.name == job.name)
+    snapshot.stopped = state.jobs.number_running(job.name)
+    if state.allocator.order.has_quotas:
+        lasting: dict[Participant, Resources] = {}
+        for staying in services.values():
+            for each, count in staying:
+                used = each.template.resources.amounts.times(count)
+                lasting[jobs_of(each.role)] = lasting.get(jobs_of(each.role), NOTHING) + used
+        for framework_id, by_role in state.ledger.held.items():
+            for role, held in by_role.items():
+                holder = Participant(framework_id, role)
+                snapshot.release_quota(holder, held - held.common(lasting.get(holder, NOTHING)))
+    return snapshot
+
+
+def _service_usage(state: LeaderState) -> _ServiceUsage:
+    """Return the number of instances of each service on each agent that are meant to stay."""
+    jobs, usage = state.registry.jobs, _ServiceUsage()
+    for name, running in jobs.running.items():
+        job = jobs.records.get(name)
+        if job is not None and job.info.is_service and not job.cancelled:
+            for agent_id, count in (
+                Counter(dict(running.items())) - _stopping_on(state, name)
+            ).items():
+                usage.setdefault(agent_id, []).append((job.info, count))
+    return usage
+
+
+def _stopping_on(state: LeaderState, name: JobName) -> Counter[AgentId]:
+    instances = state.registry.jobs.instances.get(name, {})
+    numbers = (number for number, each in instances.items() if each.stopping is not None)
+    return Counter(state.registry.task_of_instance(name, each).agent_id for each in numbers)
