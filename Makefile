@@ -166,14 +166,14 @@ test-upgrade: setup
 	$(BIN)/python -m tests.upgrade $(FROM)
 
 sim: setup
-	SEEDS=$(SEEDS) $(if $(SEED),SEED=$(SEED)) $(if $(PROFILE),PROFILE=$(PROFILE)) $(BIN)/pytest -q --timeout=0 tests/simulation
+	SEEDS=$(SEEDS) $(if $(SEED),SEED=$(SEED)) $(if $(PROFILE),PROFILE=$(PROFILE)) $(BIN)/pytest -q --timeout=0 tests/simulation tests/master/leader/jobs/test_invariants.py
 
 # Half-broken machines and networks: full disks, a frozen leader, agents that vanish.
 FAULT_TESTS := $(addprefix tests/integration/test_,short_of_space.py full_agents.py stopped_leader.py \
 	frozen_leader.py partitioned_agents.py lost_agents.py)
 
 soak: setup test-long test-containers
-	SEEDS=$(SEEDS) $(BIN)/pytest -q --timeout=0 tests/simulation
+	SEEDS=$(SEEDS) $(BIN)/pytest -q --timeout=0 tests/simulation tests/master/leader/jobs/test_invariants.py
 	$(BIN)/trimast drill kill-leader --temporary --times 200
 	AGENT_KILLS=200 $(BIN)/pytest -q -s --timeout=0 tests/integration/test_killed_agents.py
 	MASTERS_AWAY_S=60 $(BIN)/pytest -q -s --timeout=0 tests/integration/test_masters_away.py
@@ -191,6 +191,7 @@ fuzz-api: setup
 bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.tasks
 	$(BIN)/python -m tests.bench.jobs
+	$(BIN)/python -m tests.bench.scale.scheduling
 	$(BIN)/python -m tests.bench.short_tasks
 	$(BIN)/python -m tests.bench.agent
 	$(BIN)/python -m tests.bench.one_agent

@@ -1,0 +1,200 @@
+"""The invariants of job scheduling. They are computed from the tasks, without the scheduler's code.
+
+See docs/scheduling.md for their definitions.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+from master.leader.state import LeaderState
+from master.registry.jobs.records import JobRecord, JobState, StopReason
+from master.registry.jobs.reports import StopInstances
+from master.registry.records import AgentState, TaskRecord
+from master.registry.state import RegistryState
+from trimast.model.ids import AgentId, TaskKey
+from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
+from trimast.model.ports import number_of_ports
+from trimast.model.resources import Resources, total_of
+
+VOLUNTARY = {StopReason.UPDATED, StopReason.RESTARTED, StopReason.DRAINED}
+
+
+class Violation(AssertionError):
+    """An invariant does not hold. The message begins with its name."""
+
+
+def require(holds: object, invariant: str, detail: object) -> None:
+    if not holds:
+        raise Violation(f"{invariant}: {detail}")
+
+
+def holding(registry: RegistryState) -> list[TaskRecord]:
+    return [task for task in registry.tasks.values() if task.holds_resources]
+
+
+def of_job(tasks: Iterable[TaskRecord], job: JobInfo) -> list[TaskRecord]:
+    return [t for t in tasks if t.framework_id == JOBS and t.instance_id.job == job.name]
+
+
+def current(registry: RegistryState, tasks: Iterable[TaskRecord], job: JobInfo) -> int:
+    """Count the tasks of a job, without those that were replaced on a lost agent."""
+    ids = (task.instance_id for task in of_job(tasks, job))
+    found = ((each, registry.jobs.instance(each.job, each.number)) for each in ids)
+    return sum(bool(i and i.is_running and i.attempt == each.attempt) for each, i in found)
+
+
+def is_within(role: str, ancestor: str) -> bool:
+    return f"{role}/".startswith(f"{ancestor}/")
+
+
+def quota_left(
+    registry: RegistryState, job: JobInfo, used: Iterable[tuple[str, Resources]]
+) -> float:
+    """Return how many more instances the limits allow. It is negative if one is exceeded."""
+    used, left = list(used), float("inf")
+    for name, role in registry.roles.items():
+        for limit in role.limit.each if is_within(job.role, name) else ():
+            if needed := job.template.resources.scalar_milli(limit.name):
+                taken = sum(r.scalar_milli(limit.name) for at, r in used if is_within(at, name))
+                left = min(left, (limit.milli - taken) // needed)
+    return left
+
+
+def charged(registry: RegistryState, tasks: Iterable[TaskRecord]) -> list[tuple[str, Resources]]:
+    """Return the roles and resources of the tasks. Unreachable ones count against no quota."""
+    reachable = {a for a, agent in registry.agents.items() if agent.state is AgentState.ACTIVE}
+    return [(task.role, task.info.resources) for task in tasks if task.agent_id in reachable]
+
+
+def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: int = 0) -> None:
+    """Check tasks that a command has just started or prefetched.
+
+    Args:
+        since: Older tasks do not count against quotas, because an agent has returned with them.
+    """
+    tasks = holding(registry)
+    for task in started:
+        job = registry.jobs.records[task.instance_id.job].info
+        agent = registry.agents[task.agent_id]
+        on_agent = [each for each in tasks if each.agent_id == task.agent_id]
+        used = total_of(each.info.resources for each in on_agent)
+        recent = charged(registry, (each for each in tasks if each.fence > since))
+        for holds, limit in (
+            (current(registry, tasks, job) <= job.max_parallel, "max_parallel"),
+            (len(of_job(on_agent, job)) <= (job.max_per_agent or 999), "max_per_agent"),
+            (all(each.accepts(agent.info.attributes) for each in job.constraints), "constraints"),
+            (agent.info.resources.covers(used), "the agent's resources"),
+            (quota_left(registry, job, recent) >= 0, "a quota"),
+        ):
+            require(holds, "limits", f"{task.info.task_id} violates {limit}")
+
+
+def check_results(registry: RegistryState, starts: Counter[tuple[str, int]]) -> None:
+    """Check the results of instances against the number of their processes."""
+    for name, job in registry.jobs.records.items():
+        instances = registry.jobs.instances.get(name, {})
+        for number in range(job.next):
+            count, instance = starts[name, number], instances.get(number)
+            if job.info.is_at_most_once:
+                require(count <= 1, "at most once", f"{name}.{number} has started {count} times")
+            elif job.failed >> number & 1 or (instance is not None and instance.failures):
+                require(count, "no false failures", f"{name}.{number} has never started")
+
+
+def ready_agents(state: LeaderState) -> Iterator[AgentId]:
+    for agent_id, agent in state.registry.agents.items():
+        if agent.drain is None and state.agents.active_link(agent_id) is not None:
+            yield agent_id
+
+
+def room_for(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offers: bool) -> float:
+    """Return how many instances the agents and quotas allow beside these tasks and the offers."""
+    registry, room = state.registry, 0
+    offered = [each.offer for each in state.ledger.open_offers.values() if offers]
+    for agent_id in ready_agents(state):
+        info = registry.agents[agent_id].info
+        if all(each.accepts(info.attributes) for each in job.constraints):
+            here = [task for task in tasks if task.agent_id == agent_id]
+            free = info.resources - total_of(task.info.resources for task in here)
+            free -= total_of(each.resources for each in offered if each.agent_id == agent_id)
+            most = (job.max_per_agent or 999) - len(of_job(here, job))
+            most = min(most, number_of_ports(free) // job.ports) if job.ports else most
+            room += max(0, free.times_covered(job.template.resources, most))
+    used = charged(registry, tasks) + [(each.role, each.resources) for each in offered]
+    return min(room, quota_left(registry, job, used))
+
+
+def check_availability(state: LeaderState, stop: StopInstances, wall_ms: int) -> None:
+    """Check a stop that the leader proposes."""
+    registry = state.registry
+    job = registry.jobs.records[stop.job]
+    if not job.info.is_service or stop.reason not in VOLUNTARY or job.cancelled:
+        return
+    if job.info.is_gang and stop.reason is StopReason.RESTARTED:
+        return  # A user has asked to stop all instances at once.
+    instances = registry.jobs.instances[stop.job]
+    numbers = list(instances) if job.info.is_gang else stop.numbers
+    ids = [task_id_of(stop.job, number, instances[number].attempt) for number in numbers]
+    stopped = [
+        registry.tasks[key] for each in ids if (key := TaskKey(JOBS, each)) in registry.tasks
+    ]
+    drains = [registry.agents[task.agent_id].drain for task in stopped]
+    if any(d and d.deadline_ms is not None and d.deadline_ms <= wall_ms for d in drains):
+        return
+    wanted = sum(number < job.info.count for number in numbers)
+    stopping = [task for task in of_job(holding(registry), job.info) if task.kill is not None]
+    others = [task for task in holding(registry) if task not in stopped and task not in stopping]
+    room = room_for(state, job.info, others, offers=False)
+    require(room >= wanted, "availability", f"{stop}, with room for {room}")
+
+
+def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
+    """Return whether the job itself wants to start an instance."""
+    jobs, info = registry.jobs, job.info
+    if job.held or job.cancelled or job.schedule or job.ended_at_ms is not None:
+        return False
+    for dependency in () if job.next else info.after:
+        other = jobs.records.get(dependency.job)
+        if other is not None and (
+            other.ended_at_ms is None
+            or not (dependency.may_fail or jobs.state_of(other) is JobState.DONE)
+        ):
+            return False
+    waiting = [
+        each
+        for number, each in jobs.instances.get(info.name, {}).items()
+        if not each.is_running and number < info.count
+    ]
+    due = [each for each in waiting if each.not_before_ms <= before_ms]
+    running = current(registry, holding(registry), info)
+    if info.is_gang:
+        return not running and len(due) == len(waiting)
+    return running < info.max_parallel and bool(job.unstarted or any(not e.avoid for e in due))
+
+
+def can_start(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offers: bool) -> bool:
+    return room_for(state, job, tasks, offers=offers) >= (job.count if job.is_gang else 1)
+
+
+def check_work_conservation(state: LeaderState, before_ms: int) -> None:
+    """Check a leader that has had time to start what was due at `before_ms`."""
+    registry = state.registry
+    due = [job.info for job in registry.jobs.records.values() if is_due(registry, job, before_ms)]
+    possible = [job for job in due if can_start(state, job, [], offers=False)]
+    reserving = set(state.jobs.reservations.by_job)
+    for name in reserving:
+        job = registry.jobs.records[name].info
+        is_useful = job.is_service or job in possible or name in state.jobs.queue
+        require(is_useful, "work conservation", f"{name} cannot use its reservation")
+    wanting = [job.role for job in possible]
+    wanting += [role for each in registry.frameworks.values() for role in each.info.roles]
+    guaranteed = [name for name, role in registry.roles.items() if role.guarantee.each]
+    for job in possible:
+        is_withheld = any(
+            is_within(role, name) and not is_within(job.role, name)
+            for name in guaranteed
+            for role in wanting
+        )
+        if not (is_withheld or reserving - {job.name} or state.jobs.failing.of(job.name)):
+            is_idle = can_start(state, job, holding(registry), offers=True)
+            require(not is_idle, "work conservation", f"{job.name} waits beside free resources")

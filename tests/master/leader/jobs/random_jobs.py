@@ -1,0 +1,84 @@
+"""Draws jobs with all of their fields at random, for the property test and the simulator."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from random import Random
+from typing import Any, Final
+
+from master.api.job_parsing import check_launchable
+from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.parser import job_from_fields
+
+ROLES: Final = ("*", "eng/a", "eng/b", "ml")
+CHOICES: Final[Mapping[str, Sequence[Any]]] = {
+    "command": (["a"], ["a"], ["b"]),
+    "env": (None, {"A": "{}"}),
+    "cwd": (None, "/"),
+    "output": (None, "out"),
+    "error": (None, "err"),
+    "stdin": (None, None, None, True),
+    "terminal": (*[None] * 9, True),
+    "user": (None, "nobody"),
+    "labels": (None, {"a": "b"}),
+    "uris": (None, ["/data"]),
+    "image": (*[None] * 9, "debian"),
+    "network": (*[None] * 9, "host", "none"),
+    "cpus": (0.5, 0.5, 1, 1, 2, 5),
+    "memory": (1, 100, 600),
+    "gpus": (*[None] * 7, 1),
+    "resources": (*[None] * 7, "disk:1"),
+    "ports": (0, 0, 0, 1, 3),
+    "count": (None, 1, 2, 3, 6, 40),
+    "array": (*[None] * 5, "1-4"),
+    "items": (*[None] * 5, ["x", "y"]),
+    "max_parallel": (None, None, 1, 3),
+    "gang": (None, None, None, True),
+    "service": (None, None, True),
+    "retries": (None, None, 2, "always"),
+    "max_failed": (None, None, 1),
+    "time_limit": (None, "1h"),
+    "kill_grace": (None, "1s"),
+    "lost_after": (None, "1s", "20s", "never"),
+    "at_most_once": (None, None, True),
+    "health": (None, None, {"command": "true"}),
+    "priority": (0, 0, 5, 50),
+    "role": ROLES,
+    "constraints": (None, None, ["rack=a"], ["rack!=a"]),
+    "strategy": (None, "pack", "spread", "balance"),
+    "max_per_agent": (None, None, 1, 2),
+    "cron": (*[None] * 19, "* * * * *"),
+    "update": (None, {"max_parallel": 2, "min_healthy_time": "1s"}, {"min_healthy_time": "1s"}),
+}
+"""The values of each field. None leaves the field out."""
+DRAWN_SEPARATELY: Final = ("name", "after")
+_CHANGEABLE: Final = (
+    *("command", "cpus", "count", "max_parallel", "max_per_agent"),
+    *("constraints", "priority", "strategy"),
+)
+
+
+def draw_fields(random: Random, name: str, others: Sequence[str]) -> dict[str, Any]:
+    """Return the fields of a valid job, which may depend on one of the other jobs."""
+    while True:
+        fields = {field: random.choice(values) for field, values in CHOICES.items()}
+        if others and random.random() < 0.25:
+            fields["after"] = [random.choice(others) + random.choice(("", ":any"))]
+        if parse(fields | {"name": name}) is not None:
+            return fields | {"name": name}
+
+
+def change_fields(random: Random, fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a valid job in which one field was drawn again."""
+    while True:
+        field = random.choice(_CHANGEABLE)
+        changed = fields | {field: random.choice(CHOICES[field])}
+        if parse(changed) is not None:
+            return changed
+
+
+def parse(fields: Mapping[str, Any]) -> JobInfo | None:
+    with suppress(ValueError):
+        job = job_from_fields({name: each for name, each in fields.items() if each is not None})
+        check_launchable(job)
+        return job
+    return None

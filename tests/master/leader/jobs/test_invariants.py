@@ -1,0 +1,116 @@
+"""The invariants of scheduling hold in random runs, and each one catches a broken variant.
+
+SEEDS=2000 runs more seeds than usual; SEED=7 repeats that one.
+"""
+
+import os
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from master.leader.jobs import (
+    feasibility,
+    placement,
+    preemption,
+    replacements,
+    reservations,
+    starts,
+    waiting,
+)
+from master.registry.jobs import lifecycle, reports
+from master.registry.jobs import starts as start_commands
+from master.registry.jobs.lifecycle import AttemptOutcome
+from tests.master.leader.jobs.invariants import Violation, require
+from tests.master.leader.jobs.random_cluster import RandomRun
+from tests.master.leader.jobs.random_jobs import CHOICES, DRAWN_SEPARATELY
+from trimast.model.jobs.spec import JobSpec
+
+SEED = os.environ.get("SEED")
+SEEDS = [int(SEED)] if SEED else range(int(os.environ.get("SEEDS", "12")))
+
+
+@pytest.fixture(autouse=True)
+def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reservations, "RESERVE_AFTER_MS", 8_000)
+    monkeypatch.setattr(preemption, "PREEMPT_AFTER_MS", 3_000)
+    monkeypatch.setattr(preemption, "OWED_AFTER_MS", 1_000)
+    monkeypatch.setattr(starts, "AVOID_MS", 4_000)
+
+
+def test_every_field_of_a_job_is_drawn() -> None:
+    assert {*CHOICES, *DRAWN_SEPARATELY} == set(JobSpec.__struct_fields__)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_invariants_hold(seed: int) -> None:
+    run = RandomRun(seed)
+    history = run.run()
+    run.check_progress()
+    if seed % 4 == 0:
+        beside = RandomRun(seed, has_unschedulable=True).run()
+        require(beside == history, "isolation", "unschedulable jobs have changed a start")
+
+
+def ignore_max_per_agent(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(feasibility.Snapshot, "running_on", lambda *_: 0)
+    patch.setattr(start_commands, "_spare_slots", lambda *_: 99)
+
+
+def restart_everything(patch: pytest.MonkeyPatch) -> None:
+    def careless(job: Any, *others: Any) -> Any:
+        return lifecycle.next_step(replace(job, is_at_most_once=False), *others)
+
+    patch.setattr(reports, "next_step", careless)
+
+
+def count_drops_as_failures(patch: pytest.MonkeyPatch) -> None:
+    def careless(update: Any, **more: Any) -> AttemptOutcome:
+        outcome = lifecycle.outcome_of(update, **more)
+        return AttemptOutcome.FAILED if outcome is AttemptOutcome.REVOKED else outcome
+
+    patch.setattr(reports, "outcome_of", careless)
+
+
+def stop_without_room(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(replacements, "count_placeable", lambda *_: 99)
+    patch.setattr(replacements, "assess_limits", lambda _, wanted: feasibility.Verdict(wanted))
+
+
+def miss_freed_resources(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr("master.leader.allocator.ledger.OfferLedger.take_freed", lambda _: [])
+
+
+def queue_unschedulable_jobs(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(waiting, "find_lasting_obstacle", lambda _: None)
+
+
+def never_return_to_an_agent(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(placement.Placer, "place_again", lambda *_, **__: None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("invariant", "variant"),
+    [
+        ("limits", ignore_max_per_agent),
+        ("at most once", restart_everything),
+        ("no false failures", count_drops_as_failures),
+        ("availability", stop_without_room),
+        ("work conservation", miss_freed_resources),
+        ("isolation", queue_unschedulable_jobs),
+        ("progress", never_return_to_an_agent),
+    ],
+)
+def test_a_broken_variant_is_caught(
+    invariant: str, variant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    variant(monkeypatch)
+    for seed in range(100):
+        try:
+            test_the_invariants_hold(seed)
+        except Violation as violation:
+            if str(violation).startswith(invariant):
+                return
+    pytest.fail(f"{variant.__name__} was not caught")
