@@ -267,13 +267,16 @@ class Allocator:
         resources: Resources,
         has_fitting_job: Callable[[str], bool],
         now_ms: int,
+        offered: Passed = _NOT_PASSED,
     ) -> bool:
         """Return whether the jobs of a role would get these resources back if they freed them.
 
         Args:
             has_fitting_job: Returns whether a job of another role could start on them.
+            offered: The open offers of the agent. They do not count as a framework's share, since
+                it may be unable to use them without these resources.
         """
-        for other in self.order.ahead_of(jobs, without=resources):
+        for other in self.order.ahead_of(jobs, {**offered, jobs: resources.amounts}):
             if other.framework_id == JOBS:
                 if has_fitting_job(other.role):
                     return False

@@ -356,18 +356,21 @@ class RoleTree:
         finally:
             shift(-1)
 
-    def ahead_of(self, participant: Participant, without: Resources) -> list[Participant]:
-        """Return those who would be served before a participant that used less."""
+    def ahead_of(
+        self, participant: Participant, released: Mapping[Participant, Resources]
+    ) -> list[Participant]:
+        """Return those who would be served before a participant if these resources were free."""
         self._refresh()
         ahead: list[Participant] = []
         if len(self.wanting) > (participant in self.wanting):
-            with self.assuming(released={participant: without.amounts}):
+            with self.assuming(released=released):
                 leaf = self._leaf(participant)
                 for node in path_to_root(leaf):
                     share = self._share(node)
                     for _, _, other in node.parent.waiting if node.parent else ():
                         if other is not node and self._share(other) <= share:
-                            ahead += leaves_of(other) if other.waiting else [other.key]  # type: ignore[list-item]
+                            key = other.key
+                            ahead += [key] if isinstance(key, Participant) else leaves_of(other)
         return ahead
 
     def limits_against(

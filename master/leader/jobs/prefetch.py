@@ -10,6 +10,7 @@ from itertools import islice, takewhile
 from typing import Final
 
 from master.leader.agents.run_orders import run_task
+from master.leader.allocator.ledger import holder_of
 from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.feasibility import Snapshot, assess, jobs_of
@@ -150,8 +151,10 @@ def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) 
         return len(names) > RIVALS_MAX or any(_could_follow(state, e.info, task) for e in rivals)
 
     state.update_shares()
-    needed = info.template.resources
-    return state.allocator.is_next(jobs_of(info.role), agent_id, needed, has_fitting_job, now_ms)
+    offered = {holder_of(each): each.resources.amounts for each in state.ledger.offers_of(agent_id)}
+    return state.allocator.is_next(
+        jobs_of(info.role), agent_id, info.template.resources, has_fitting_job, now_ms, offered
+    )
 
 
 def _could_follow(state: LeaderState, job: JobInfo, task: TaskRecord) -> bool:

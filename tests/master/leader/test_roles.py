@@ -147,8 +147,8 @@ def test_one_role_cannot_starve_another_by_priorities() -> None:
 
 @pytest.mark.parametrize(
     ("fields", "refuse_ms"),
-    [({"image": "busybox"}, 0), ({}, 5_000)],
-    ids=["not prefetched", "prefetched"],
+    [({"image": "busybox"}, 0), ({}, 5_000), ({}, 0)],
+    ids=["not prefetched", "prefetched", "prefetched, with the rest always on offer"],
 )
 def test_frameworks_get_their_share_beside_a_long_queue_of_jobs(
     fields: dict[str, str], refuse_ms: int
