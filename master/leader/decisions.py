@@ -24,6 +24,7 @@ from master.leader.frameworks.subscription import (
 )
 from master.leader.jobs.cron import budget_for, on_cron_run_decided
 from master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
+from master.leader.jobs.replacements import keep_room_for_replacements
 from master.leader.jobs.reports import on_instance_reports_decided
 from master.leader.jobs.rolling_updates import on_job_submitted
 from master.leader.jobs.starts import on_instances_started
@@ -156,6 +157,7 @@ def on_command_decided(
             )
         case FinishUpdate() as command:
             update_jobs(state, (command.job,), now_ms)
+            keep_room_for_replacements(state, command.job, now_ms)
             return []
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)

@@ -95,10 +95,25 @@ def _move(
         if instance is None or (instance.attempt != before and is_instance_up(state, name, each)):
             del moved[each]
     # An instance that is both here and in `moved` has not been stopped yet, or has come back.
-    limit = job.info.update.max_parallel - len(moved.keys() - numbers)
+    down = moved.keys() | _down_for_update(state, job)
+    limit = job.info.update.max_parallel - len(down - set(numbers))
     if limit <= 0 or job.held or job.cancelled:
         return []
     numbers = sorted((n for n in numbers if n < job.info.count), key=lambda n: n not in moved)
     chosen, effects = replace_instances(state, job, numbers, limit, StopReason.DRAINED, now_ms)
     moved.update({number: instances[number].attempt for number in chosen})
     return effects
+
+
+def _down_for_update(state: LeaderState, job: JobRecord) -> set[int]:
+    """Return the instances that a rolling update or restart is waiting for."""
+    name = job.info.name
+    proven = state.jobs.proven.get(name)
+    if proven is None:
+        return set()
+    return {
+        number
+        for number, each in state.registry.jobs.instances[name].items()
+        if not is_instance_up(state, name, number)
+        or (job.is_updating and each.version == job.version and (number, job.version) not in proven)
+    }

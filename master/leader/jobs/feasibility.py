@@ -15,6 +15,7 @@ from master.leader.agents.usable_resources import usable_free, usable_total
 from master.leader.allocator.shares import times_within
 from master.leader.jobs.agent_index import Capacity
 from master.leader.jobs.ready_agents import update_agent_index
+from master.leader.jobs.reserved import Purpose
 from master.leader.state import LeaderState
 from master.registry.jobs.starts import number_active
 from master.registry.records import AgentRecord, AgentState, Participant, TaskRecord
@@ -162,7 +163,7 @@ class Snapshot:
             can_bridge=link is None or link.can_bridge,
         )
         if agent_id in state.jobs.reservations.by_agent:
-            room.free, room.owed = NOTHING, state.jobs.reservations.on(agent_id, self.job.name)
+            room.free, room.owed = NOTHING, state.jobs.reservations.on(agent_id, self.job)
             room.add_free(free)
         return room
 
@@ -229,11 +230,14 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
         return Verdict(count)
     state.update_shares()
     with order.assuming(released=snapshot.released):
-        reserved = state.jobs.reservations.quota_against(job.name)
+        reserved = state.jobs.reservations.quota_against(job)
         count = times_within(needed, order.headroom(job.role, reserved), count)
         if count < least:
             return Verdict(0, Obstacle.QUOTA)
-        count = times_within(needed, order.unguaranteed(jobs_of(job.role)), count)
+        unguaranteed = times_within(needed, order.unguaranteed(jobs_of(job.role)), count)
+    own = state.jobs.reservations.by_job.get(job.name)
+    kept = own.instances if own is not None and own.purpose is Purpose.REPLACEMENT else 0
+    count = min(count, max(unguaranteed, kept))
     return Verdict(count) if count >= least else Verdict(0, Obstacle.GUARANTEES)
 
 

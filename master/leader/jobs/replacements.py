@@ -21,7 +21,7 @@ from master.leader.jobs.reserved import Purpose, Reservation
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, JobName
 from trimast.model.ports import PortPicker
 
 TRIED_MAX: Final = 50
@@ -83,7 +83,7 @@ def find_replaceable(
             snapshot, fitting = trial, fitting + gained
             chosen.append(number)
     count = assess(snapshot, info.count if info.is_gang else len(pending) + len(chosen)).instances
-    agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count if chosen else 0)
+    agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count)
     return chosen, Counter(agents)
 
 
@@ -105,23 +105,22 @@ def reserve_replacements(
     state.jobs.reservations.put(info.name, reservation)
 
 
-def keep_room_for_stopping(state: LeaderState, job: JobRecord, now_ms: int) -> None:
-    """Reserve room for instances that a user or an earlier leader has stopped."""
-    name, jobs = job.info.name, state.registry.jobs
-    if not job.info.is_service or job.held or job.cancelled:
+def keep_room_for_replacements(state: LeaderState, name: JobName, now_ms: int) -> None:
+    """Reserve room for the instances of a service that are stopping, or down during an update.
+
+    They lack a reservation after a move, a failover, a failed new version or a change of the job.
+    """
+    job, jobs = state.registry.jobs.records.get(name), state.registry.jobs
+    if job is None or not job.info.is_service or job.held or job.cancelled:
         return
+    down = _numbers_down(state, job)
+    reasons = {jobs.instances[name][number].stopping for number in down}
     own = state.jobs.reservations.by_job.get(name)
-    down = ((number, jobs.instances[name][number]) for number in _numbers_down(state, job))
-    numbers = [
-        number
-        for number, each in down
-        if each.stopping not in (None, StopReason.PREEMPTED)
-        and (own is None or own.replaces.get(number) != each.attempt)
-    ]
-    if numbers:
-        chosen, agents = find_replaceable(state, job, numbers, len(numbers), takes_offers=False)
-        if chosen:
-            reserve_replacements(state, job, chosen, agents, now_ms)
+    is_needed = reasons - {None, StopReason.PREEMPTED} or state.jobs.is_down_in_update(name)
+    if down and is_needed and (own is None or own.instances < len(down)):
+        _, agents = find_replaceable(state, job, (), 0, takes_offers=False)
+        if agents:
+            reserve_replacements(state, job, [], agents, now_ms)
 
 
 def _numbers_down(state: LeaderState, job: JobRecord) -> list[int]:

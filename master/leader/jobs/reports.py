@@ -10,13 +10,14 @@ from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.feasibility import eligible_agents
 from master.leader.jobs.prefetch import prefetch_behind
+from master.leader.jobs.replacements import keep_room_for_replacements
 from master.leader.jobs.stops import kill_tasks, stop_if_cancelled
-from master.leader.jobs.waiting import update_jobs
+from master.leader.jobs.waiting import on_services_changed, update_jobs
 from master.leader.state import LeaderState
 from master.registry.jobs.reports import UpdateInstanceStatuses
 from master.registry.outcome import Applied
 from trimast.model.agent_link import LinkId, ReportsTaken
-from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
@@ -69,9 +70,19 @@ def on_instance_reports_decided(
     _record_pace(state, ids, event.outcome, now_ms)
     update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
+    if event.outcome.freed_on:
+        _on_services_exited(state, names, now_ms)
     effects = kill_tasks(state, event.outcome.tasks)
     effects += prefetch_behind(state, event.outcome.began, now_ms)
     return effects + _confirm(state, command.updates, reports)
+
+
+def _on_services_exited(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
+    for job in filter(None, map(state.registry.jobs.records.get, sorted(names))):
+        if job.info.is_service:
+            on_services_changed(state, now_ms)
+            if state.jobs.is_down_in_update(job.info.name):
+                keep_room_for_replacements(state, job.info.name, now_ms)
 
 
 def _record_pace(

@@ -5,13 +5,14 @@ that waits for its role's quota reserves only that quota.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import cache
 from itertools import takewhile
 from typing import Final
 
 from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from master.leader.effects import LeaderEffect
+from master.leader.jobs import preemption
 from master.leader.jobs.feasibility import (
     Obstacle,
     Snapshot,
@@ -76,9 +77,30 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
         scheduler.reservations.put(name, made)
         holder_of[job.info.role], may_take_agents = name, may_take_agents and is_quota
         update_jobs(state, (name,), now_ms)
+    _set_aside_hopeless(state, services, now_ms)
     if scheduler.reservations.has_released:
         state.offer_soon((), now_ms)
     return []
+
+
+def _set_aside_hopeless(
+    state: LeaderState, services: Callable[[], _ServiceUsage], now_ms: int
+) -> None:
+    """Dequeue jobs that services leave no room for, so that their role's guarantee can be lent."""
+    scheduler, order = state.jobs, state.allocator.order
+    wait_ms = preemption.OWED_AFTER_MS + preemption.PREEMPT_AFTER_MS * state.settings.preempt
+    roles = scheduler.queue.roles if order.has_guarantees else ()
+    names = [next(scheduler.queue.of(role)) for role in roles if order.is_below_guarantee(role)]
+    since_ms = state.wall_ms(now_ms) - wait_ms
+    names = [name for name in names if scheduler.waiting_since_ms[name] <= since_ms]
+    turn = now_ms // state.settings.tick_ms
+    job = state.registry.jobs.records.get(names[turn % len(names)]) if names else None
+    if job is not None:
+        info = job.info
+        later = _once_batch_work_ends(state, info, eligible_agents(state, info), services())
+        if assess(later, info.count if info.is_gang else 1).obstacle is Obstacle.BUSY:
+            scheduler.blocked_by_services[info.name] = None
+            update_jobs(state, (info.name,), now_ms)
 
 
 def _starving_jobs(state: LeaderState, now_ms: int, *, from_start: bool) -> list[JobName]:
@@ -110,15 +132,17 @@ def _plan(
         if agents.total() == count:
             break
     each = info.template.resources.amounts
-    return Reservation(Purpose.STARVATION, info.role, each, count, agents, now_ms)
+    return Reservation(
+        Purpose.STARVATION, info.role, each, count, agents, now_ms, priority=info.priority
+    )
 
 
 def _fair_count(state: LeaderState, job: JobInfo) -> int:
-    """Return how many more instances fit into an equal share of the cluster, but at least one."""
+    """Return how many more instances fit into an equal share, but at least one if none runs."""
     order = state.allocator.order
     each = max(1, dominant_share(job.template.resources.scalars, order.cluster))
-    fair = WHOLE_CLUSTER // max(2, len(order)) // each - state.jobs.number_running(job.name)
-    return max(1, min(fair, RESERVED_MAX))
+    fair = max(1, WHOLE_CLUSTER // max(2, len(order)) // each)
+    return min(fair - state.jobs.number_running(job.name), RESERVED_MAX)
 
 
 def _can_help(
@@ -130,7 +154,8 @@ def _can_help(
     if job.name not in state.jobs.queue:
         instances = (state.registry.jobs.instance(job.name, each) for each in reservation.replaces)
         is_stopping = any(each is not None and each.stopping is not None for each in instances)
-        return is_stopping or now_ms - reservation.made_ms < STOP_WITHIN_MS
+        is_recent = now_ms - reservation.made_ms < STOP_WITHIN_MS
+        return is_stopping or is_recent or state.jobs.is_down_in_update(job.name)
     later = _once_batch_work_ends(state, job, reservation.agents, services)
     least = job.count if job.is_gang else 1
     return bool((assess if reservation.agents else assess_limits)(later, least).instances)

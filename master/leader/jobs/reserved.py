@@ -1,12 +1,13 @@
 """The resources and quotas that are set aside for jobs. `reservations.py` decides on them."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from master.registry.collections import drop_key
 from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.info import JobInfo
 from trimast.model.resources import NOTHING, Resources
 
 
@@ -27,6 +28,7 @@ class Reservation:
         each: The scalar resources of one instance.
         agents: The number of instances on each agent. It is empty if only the quota is reserved.
         replaces: The attempts that are being stopped, by instance number.
+        priority: The priority of the job.
     """
 
     purpose: Purpose
@@ -36,11 +38,17 @@ class Reservation:
     agents: Counter[AgentId]
     made_ms: int
     replaces: dict[int, int] = field(default_factory=dict)
+    priority: int = 0
+
+    def yields_to(self, job: JobInfo) -> bool:
+        """Return whether a job may ignore it. Waiting long outranks no service and no priority."""
+        is_above = job.role == self.role and job.priority > self.priority
+        return self.purpose is Purpose.STARVATION and (job.is_service or is_above)
 
 
 @dataclass(slots=True)
 class Reservations:
-    """All reservations, oldest first. Where two compete, the older one is served first.
+    """All reservations, oldest first.
 
     Attributes:
         released: The agents on which reserved resources have become available to others.
@@ -83,18 +91,28 @@ class Reservations:
             if agent_id not in reservation.agents:
                 drop_key(self.by_agent, agent_id, name)
 
-    def on(self, agent_id: AgentId, against: JobName | None = None) -> Resources:
+    def on(self, agent_id: AgentId, against: JobInfo | None = None) -> Resources:
         """Return the resources of an agent that this job, or any framework, must leave alone."""
-        total = NOTHING
-        for name in self.by_agent.get(agent_id, ()):
-            if name == against:
-                break
-            total += self.by_job[name].each.times(self.by_job[name].agents[agent_id])
-        return total
+        found = self._binding(self.by_agent.get(agent_id, ()), against)
+        return sum((each.each.times(each.agents[agent_id]) for each in found), NOTHING)
 
-    def quota_against(self, against: JobName | None = None) -> Iterator[tuple[str, Resources]]:
+    def quota_against(self, against: JobInfo | None = None) -> Iterator[tuple[str, Resources]]:
         """Yield the roles and amounts that count against quotas for this job, or any framework."""
-        for name, reservation in self.by_job.items():
-            if name == against:
-                break
+        for reservation in self._binding(self.by_job, against):
             yield reservation.role, reservation.each.times(reservation.instances)
+
+    def _binding(self, names: Collection[JobName], job: JobInfo | None) -> Iterator[Reservation]:
+        """Yield the reservations that a job must respect.
+
+        Its own outranks later ones. But room that instances were stopped for is never given to a
+        job that has merely waited.
+        """
+        own: Reservation | None = None
+        for name in names:
+            other = self.by_job[name]
+            if job is not None and name == job.name:
+                own = other
+            elif job is None or not other.yields_to(job):
+                is_starving = own is not None and own.purpose is Purpose.STARVATION
+                if own is None or (is_starving and other.purpose is not Purpose.STARVATION):
+                    yield other

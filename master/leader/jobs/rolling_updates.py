@@ -7,7 +7,7 @@ fails, the service is rolled back. If no new instance fits, nothing is stopped.
 from master.leader.effects import LeaderEffect, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
-from master.leader.jobs.replacements import keep_room_for_stopping, replace_instances
+from master.leader.jobs.replacements import keep_room_for_replacements, replace_instances
 from master.leader.jobs.stops import needs_restart, stop_later
 from master.leader.jobs.waiting import update_jobs
 from master.leader.periodic import PeriodicTask
@@ -26,7 +26,9 @@ def on_job_submitted(
     if isinstance(event.outcome, Refused):
         return []
     name = command.info.name
+    state.jobs.blocked_by_services.pop(name, None)
     update_jobs(state, (name,), now_ms)
+    keep_room_for_replacements(state, name, now_ms)
     job = state.registry.jobs.records.get(name)
     if job is not None and job.is_updating:
         state.jobs.failing.forget(name)  # Agents that failed the previous version may run this one.
@@ -45,7 +47,7 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
     job = state.registry.jobs.records.get(name) if name in jobs.updating else None
     if job is None or job.held or job.cancelled or not state.settings.place_jobs:
         return []
-    keep_room_for_stopping(state, job, now_ms)
+    keep_room_for_replacements(state, job.info.name, now_ms)
     return _next_step(state, job, now_ms)
 
 

@@ -199,6 +199,7 @@ class JobScheduler:
         jobs: The registry's jobs. Only `apply` changes them.
         queue: The jobs that can start an instance now, or once other work terminates.
         unschedulable: The jobs that must wait until agents, quotas or they themselves change.
+        blocked_by_services: Those of them that must wait until an instance of a service ends.
         outdated: The jobs to requeue shortly.
         doomed: The jobs to cancel, because a dependency has not succeeded.
         backing_off: The queued jobs that time may help, because they avoid some agents.
@@ -246,6 +247,7 @@ class JobScheduler:
     jobs: JobsState
     queue: JobQueue = field(default_factory=JobQueue)
     unschedulable: dict[JobName, None] = field(default_factory=dict)
+    blocked_by_services: dict[JobName, None] = field(default_factory=dict)
     outdated: dict[JobName, None] = field(default_factory=dict)
     doomed: dict[JobName, None] = field(default_factory=dict)
     backing_off: dict[JobName, None] = field(default_factory=dict)
@@ -296,6 +298,10 @@ class JobScheduler:
         """Return the number of a job's instances that are running or proposed."""
         return self.jobs.number_running(name) + len(self.starting.get(name, ()))
 
+    def is_down_in_update(self, name: JobName) -> bool:
+        """Return whether an instance of a service waits during its rolling update or restart."""
+        return name in self.updating and name in self.jobs.waiting
+
     @staticmethod
     def take(names: dict[JobName, None], limit: int) -> list[JobName]:
         """Remove the first names from a set of pending work, and return them."""
@@ -326,6 +332,7 @@ class JobScheduler:
             self.queue.forget_use(name)
             self.failing.forget(name)
             self.keeps_waiting.discard(name)
+            self.blocked_by_services.pop(name, None)
             for each in (self.wake_at_ms, self.paces, self.moved, self.schedules, self.next_run_ms):
                 each.pop(name, None)
         elif job.schedule is not None:

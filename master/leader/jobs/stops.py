@@ -7,7 +7,7 @@ from typing import Final
 from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
-from master.leader.jobs.replacements import keep_room_for_stopping
+from master.leader.jobs.replacements import keep_room_for_replacements
 from master.leader.jobs.waiting import requeue_soon, update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
@@ -102,8 +102,7 @@ def on_instances_stopped(
         return []
     update_jobs(state, (command.job,), now_ms)
     stop_if_cancelled(state, (command.job,), now_ms)
-    if command.job in state.registry.jobs.records and event.outcome.tasks:
-        keep_room_for_stopping(state, state.registry.jobs.records[command.job], now_ms)
+    keep_room_for_replacements(state, command.job, now_ms)
     return kill_tasks(state, event.outcome.tasks)
 
 

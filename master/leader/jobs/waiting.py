@@ -55,6 +55,12 @@ def requeue_soon(state: LeaderState, names: Iterable[JobName], now_ms: int) -> N
         state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
 
 
+def on_services_changed(state: LeaderState, now_ms: int) -> None:
+    """Requeue the jobs that services had left no room for."""
+    requeue_soon(state, state.jobs.blocked_by_services, now_ms)
+    state.jobs.blocked_by_services.clear()
+
+
 def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Put a job where it belongs: into the queue, among the unschedulable jobs, or into neither."""
     scheduler, job = state.jobs, state.registry.jobs.records.get(name)
@@ -88,7 +94,7 @@ def _is_schedulable(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
         scheduler.wake_for_retry(job)
         return False
     scheduler.wake_at_ms.pop(name, None)
-    if find_lasting_obstacle(Snapshot(state, job.info)) is not None:
+    if name in scheduler.blocked_by_services or find_lasting_obstacle(Snapshot(state, job.info)):
         scheduler.unschedulable[name] = None
         return False
     return True
@@ -103,6 +109,8 @@ def _needs_reservation(state: LeaderState, job: JobRecord | None) -> bool:
         return False
     if name in state.jobs.queue or reservation.purpose is not Purpose.REPLACEMENT:
         return name in state.jobs.queue
+    if state.jobs.is_down_in_update(name):  # A rollback may need the room.
+        return True
     found = ((state.registry.jobs.instance(name, n), a) for n, a in reservation.replaces.items())
     return any(each and each.is_running and each.attempt == attempt for each, attempt in found)
 
@@ -170,6 +178,7 @@ def _reassess_if_due(state: LeaderState, now_ms: int) -> None:
     if scheduler.is_cluster_changed and not is_too_early:
         scheduler.is_cluster_changed = False
         scheduler.reassess_ms = now_ms + state.settings.tick_ms
+        scheduler.blocked_by_services.clear()
         scheduler.outdated |= scheduler.unschedulable
         scheduler.outdated.update(dict.fromkeys(scheduler.waiting_since_ms))
         _requeue_outdated(state, now_ms)

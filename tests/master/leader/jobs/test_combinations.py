@@ -315,3 +315,69 @@ def test_a_retry_revives_the_jobs_that_were_cancelled_because_of_the_failure() -
     for _ in range(3):
         cluster.end(*cluster.all_running)
     assert (cluster.state("s2"), cluster.state("unwanted")) == (JobState.DONE, JobState.CANCELLED)
+
+
+def report_healthy(cluster: JobCluster) -> None:
+    for task in list(cluster.registry.tasks.values()):
+        if task.holds_resources:
+            cluster.report_from(task.agent_id, cluster.running_report(task, healthy=True))
+
+
+@pytest.mark.parametrize("cause", ["rollback", "resubmission"])
+def test_a_service_keeps_its_room_until_its_update_is_over(cause: str) -> None:
+    cluster = two_agents()
+    cluster.submit(service=True, role="web", cpus=4)
+    cluster.submit(name="batch", role="other", count=9)
+    cluster.submit(service=True, role="web", cpus=4, command=["new"])
+    cluster.wait(2_000)
+    if cause == "resubmission":
+        cluster.submit(service=True, role="web", cpus=4, memory=200)
+    obey_kills(cluster)
+    if cause == "rollback":
+        cluster.end("job.0.1", state=TaskState.FAILED, wait_ms=3_000)
+    assert len(running(cluster, "job")) == 1
+
+
+def test_a_drain_waits_for_the_instance_that_an_update_has_stopped() -> None:
+    cluster = two_agents()
+    cluster.submit(service=True, count=2)
+    report_healthy(cluster)
+    cluster.submit(service=True, count=2, command=["new"])
+    cluster.wait(2_000)
+    cluster.decide(DrainAgent(AgentId("a2"), Drain(None)))
+    cluster.wait(3_000)
+    assert cluster.killed == {"job.0.0"}
+
+
+def test_a_reservation_for_a_starving_job_does_not_keep_a_service_from_restarting() -> None:
+    cluster = two_agents()
+    cluster.submit(service=True, count=2)
+    cluster.submit(name="long", role="x", cpus=3, count=2)
+    cluster.submit(name="gang", role="y", cpus=3, count=2, gang=True)
+    cluster.wait(RESERVE_AFTER_MS + 5_000)
+    cluster.end(*running(cluster, "job"), state=TaskState.FAILED, wait_ms=3_000)
+    assert len(running(cluster, "job")) == 2
+
+
+def test_a_reservation_for_a_starving_job_does_not_outrank_priorities() -> None:
+    cluster = two_agents(preempt=True)
+    cluster.set_role("eng", limit="cpus:2")
+    cluster.submit(name="low", role="eng", count=9)
+    cluster.wait(RESERVE_AFTER_MS + 5_000)
+    cluster.submit(role="eng", priority=50)
+    cluster.wait(PREEMPT_AFTER_MS + 2_000)
+    obey_kills(cluster)
+    assert running(cluster, "job") == ["job.0.0"]
+
+
+def test_a_job_that_services_leave_no_room_for_does_not_idle_its_guarantee() -> None:
+    cluster = two_agents()
+    cluster.set_role("ml", guarantee="cpus:6")
+    service = cluster.submit(name="web", service=True, count=2, role="web")
+    cluster.submit(role="ml", cpus=4)
+    cluster.submit(name="other", role="ops", count=6)
+    cluster.wait(OWED_AFTER_MS + 3_000)
+    assert len(running(cluster, "other")) == 6
+    cluster.order(service, JobAction.CANCEL)
+    cluster.end(*cluster.all_running)
+    assert cluster.all_running == ["job.0.0"]
