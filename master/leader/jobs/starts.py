@@ -124,6 +124,9 @@ def try_to_start(
     if info.is_gang:
         placed = _place_gang(snapshot, numbers)
     else:
+        if len(numbers) < STARTED_MAX and info.name in state.registry.jobs.waiting:
+            # A retry that waits for another agent must not take the slot of a new instance.
+            numbers = state.jobs.next_numbers(job, STARTED_MAX, state.wall_ms(now_ms))
         placed = _place(snapshot, numbers, allowed, now_ms)
     return _promise(snapshot, job, placed, now_ms) if placed else Obstacle.BUSY
 

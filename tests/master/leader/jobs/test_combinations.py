@@ -381,3 +381,11 @@ def test_a_job_that_services_leave_no_room_for_does_not_idle_its_guarantee() -> 
     cluster.order(service, JobAction.CANCEL)
     cluster.end(*cluster.all_running)
     assert cluster.all_running == ["job.0.0"]
+
+
+def test_a_retry_that_avoids_the_free_agent_does_not_hold_up_new_instances() -> None:
+    cluster = two_agents()
+    cluster.submit(name="full", cpus=4)
+    cluster.submit(count=9, max_parallel=1)
+    cluster.end("job.0.0", state=TaskState.LOST)
+    assert running(cluster, "job") == ["job.1.0"]
