@@ -186,7 +186,9 @@ def check_work_conservation(state: LeaderState, before_ms: int) -> None:
         job = registry.jobs.records[name].info
         is_useful = job.is_service or job in possible or name in state.jobs.queue
         require(is_useful, "work conservation", f"{name} cannot use its reservation")
+    retrying = (registry.jobs.records[name].info for name in registry.jobs.waiting)
     wanting = [job.role for job in possible]
+    wanting += [job.role for job in retrying if can_start(state, job, [], offers=False)]
     wanting += [role for each in registry.frameworks.values() for role in each.info.roles]
     guaranteed = [name for name, role in registry.roles.items() if role.guarantee.each]
     for job in possible:
