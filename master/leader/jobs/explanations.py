@@ -106,11 +106,11 @@ def explain(
         at = format_clock(queue.next_try_ms)
         yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
     else:
+        yield from (f"  {limit}" for limit in queue.limits)
         if info.is_gang:
             yield _explain_gang(info, running, rooms)
         elif retrying:
             yield f"  {pluralize(retrying, 'instance')} will be retried"
-        yield from (f"  {limit}" for limit in queue.limits)
         if queue.reserved:
             yield (
                 f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}"

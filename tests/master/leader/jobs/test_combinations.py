@@ -211,6 +211,8 @@ def test_a_job_that_can_never_start_gets_a_warning(fields: dict[str, Any], warni
     cluster = two_agents()
     cluster.set_role("eng", limit="cpus:2")
     assert warnings_about(cluster.leader.state, cluster.submit(**fields))[0].startswith(warning)
+    if "role" in fields:
+        assert warning in explanation(cluster.leader.state, cluster.job())[1]
 
 
 def test_a_raised_limit_and_a_new_agent_wake_jobs_at_once() -> None:
