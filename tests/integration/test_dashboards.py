@@ -115,7 +115,9 @@ def test_every_expression_is_answered_after_three_failovers(
         trimast("run", "--dir", directory, "--", "true")
         until(lambda: bool(server.ask("increase(trimast_master_tasks_ended_total[1m]) > 0")))
         # A local cluster has no certificates; `test_provisioned_cluster` checks that metric.
-        known = {*server.get("label/__name__/values"), CERTIFICATE_EXPIRY}
+        # No job fails here; the incident drill checks that metric.
+        absent = (CERTIFICATE_EXPIRY, "trimast_master_job_failing")
+        known = {*server.get("label/__name__/values"), *absent}
         for title, panels in DASHBOARDS.items():
             for panel in panels:
                 for expression in panel.queries.values():

@@ -239,7 +239,7 @@ def test_the_work_of_a_revoked_client_is_listed_and_can_be_ended(cluster: Joined
     cluster.token("user", "new", "--level", "developer")
     cluster.run("revoke", "user", "new")
     assert "new was revoked at" in cluster.run(
-        "token", "user", "new", "--level", "developer", code=1
+        "token", "user", "new", "--level", "developer", code=2
     )
     assert '"new"' not in cluster.run("access", "--json")
     cluster.token("user", "new", "--level", "developer", "--same-person")

@@ -130,6 +130,7 @@ class RandomRun:
         state = cluster.leader.state
         for name, job in registry.jobs.records.items():
             is_due = invariants.is_due(registry, job, state.wall_ms(cluster.now_ms))
+            is_due |= name in registry.jobs.waiting and not job.cancelled
             can_run = invariants.can_start(state, job.info, [], offers=False)
             invariants.require(not (is_due and can_run), "progress", f"{name} never starts")
         assert registry.tasks == {}
