@@ -278,6 +278,7 @@ def test_three_of_five_masters_are_lost_for_good(site: Site) -> None:
     site.alerts.wait_for("TrimastNoLeader", severity="page")
     assert "2 of 5 can vote" in site.take_first_look("TrimastNoLeader")
     advice = site.status(survivors[0])["problems"][0]["remedy"]
+    assert "recover plan" in advice, advice
     best = next(each for each in survivors if f"on {id_of(each)}:" in advice)
 
     guide = section("backup-and-recovery", "Recover: a majority is lost, but one disk has survived")
