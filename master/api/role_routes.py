@@ -11,7 +11,7 @@ from master.registry.roles import RoleSpec, change_from_fields
 from master.views.roles import RoleRow, role_rows, validate_guarantees, validate_names
 from master.views.usage import UsageBy, UsageRow, usage_rows
 from trimast.model.access import Verb
-from trimast.model.framework import ROLE_SETTINGS
+from trimast.model.framework import ROLE_SETTINGS, is_within_role
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Slice, rest
 
@@ -59,7 +59,7 @@ class RoleRoutes:
             role_rows(call.registry, call.state),
             key=lambda row: row.settings.name.replace("/", " "),  # Names contain no spaces.
             row=_describe,
-            matches=lambda row: not name or f"{row.settings.name}/".startswith(f"{name}/"),
+            matches=lambda row: not name or is_within_role(row.settings.name, name),
         )
 
     @route("PUT", "/v1/roles/{name:.+}", Verb.ADMIN)

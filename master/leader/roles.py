@@ -14,7 +14,7 @@ from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.roles import SetRoles
 from master.registry.usage import DAY_MS
-from trimast.model.framework import Offer
+from trimast.model.framework import Offer, is_within_role
 from trimast.model.resources import Resources, milli_text
 
 
@@ -76,7 +76,7 @@ def limits_against(state: LeaderState, role: str, more: Resources) -> list[str]:
 def _offers_in(state: LeaderState, role: str) -> Iterator[Offer]:
     """Yield the offers to a role and its descendants, newest first."""
     for opened in reversed(list(state.ledger.open_offers.values())):
-        if f"{opened.offer.role}/".startswith(f"{role}/"):
+        if is_within_role(opened.offer.role, role):
             yield opened.offer
 
 

@@ -314,7 +314,7 @@ def _all_rooms(state: LeaderState, job: JobInfo) -> list[Room]:
 
 
 def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
-    snapshot, count = Snapshot(state, job), job.count if job.is_gang else 1
+    snapshot, count = Snapshot(state, job), job.min_started
     needed = job.template.resources.amounts.times(count)
     if find_lasting_obstacle(snapshot) is Obstacle.QUOTA_TOO_SMALL:
         limits = state.allocator.order.limits_of(job.role)

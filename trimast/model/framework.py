@@ -84,3 +84,8 @@ class Offer(Value):
     attributes: tuple[Attribute, ...] = ()
     role: str = DEFAULT_ROLE
     ip_address: str = ""
+
+
+def is_within_role(role: str, ancestor: str) -> bool:
+    """Return whether a role is `ancestor` or one of its descendants."""
+    return f"{role}/".startswith(f"{ancestor}/")

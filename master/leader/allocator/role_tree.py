@@ -14,7 +14,7 @@ from types import MappingProxyType
 from typing import Final
 
 from master.registry.records import WEIGHT_MILLI, Participant, RoleRecord
-from trimast.model.framework import ancestor_roles
+from trimast.model.framework import ancestor_roles, is_within_role
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING, Resources
@@ -299,7 +299,7 @@ class RoleTree:
         headroom, nodes = Amounts(), list(self._limited_nodes(role))
         reserved = list(reserved) if nodes else []
         for path, node in nodes:
-            inside = [amounts for at, amounts in reserved if f"{at}/".startswith(f"{path}/")]
+            inside = [amounts for at, amounts in reserved if is_within_role(at, path)]
             for name, limit in node.limit.items():
                 taken = quota_usage(node, name) + sum(each.scalar_milli(name) for each in inside)
                 headroom[name] = min(max(0, limit - taken), headroom.get(name, limit))

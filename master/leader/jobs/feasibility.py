@@ -44,11 +44,6 @@ class Obstacle(StrEnum):
     """The free resources are set aside for the guarantees of other roles."""
     BUSY = "busy"
 
-    @property
-    def can_wait(self) -> bool:
-        """Whether it can pass because the tasks of others terminate."""
-        return self in {Obstacle.QUOTA, Obstacle.GUARANTEES, Obstacle.BUSY}
-
 
 class UnschedulableReason(StrEnum):
     """The reason why one agent cannot run an instance."""
@@ -244,7 +239,7 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
 def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     """Return the part of `assess` that would hold even if all other jobs were gone."""
     state, job = snapshot.state, snapshot.job
-    least, most = job.count if job.is_gang else 1, job.max_per_agent or _UNLIMITED
+    least, most = job.min_started, job.max_per_agent or _UNLIMITED
     limits = state.allocator.order.limits_of(job.role)
     if times_within(job.template.resources, limits, least) < least:
         return Obstacle.QUOTA_TOO_SMALL

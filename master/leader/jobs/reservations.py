@@ -65,7 +65,7 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
         job, own = records.get(name), scheduler.reservations.by_job.get(name)
         if job is None or holder_of.get(job.info.role, name) != name or (own and own.agents):
             continue
-        least = job.info.count if job.info.is_gang else 1
+        least = job.info.min_started
         is_quota = assess_limits(Snapshot(state, job.info), least).obstacle is Obstacle.QUOTA
         if (own is not None if is_quota else not may_take_agents) or attempts == ATTEMPTS_MAX:
             continue
@@ -98,7 +98,7 @@ def _set_aside_hopeless(
     if job is not None:
         info = job.info
         later = _once_batch_work_ends(state, info, eligible_agents(state, info), services())
-        if assess(later, info.count if info.is_gang else 1).obstacle is Obstacle.BUSY:
+        if assess(later, info.min_started).obstacle is Obstacle.BUSY:
             scheduler.blocked_by_services[info.name] = None
             update_jobs(state, (info.name,), now_ms)
 
@@ -157,7 +157,7 @@ def _can_help(
         is_recent = now_ms - reservation.made_ms < STOP_WITHIN_MS
         return is_stopping or is_recent or state.jobs.is_down_in_update(job.name)
     later = _once_batch_work_ends(state, job, reservation.agents, services)
-    least = job.count if job.is_gang else 1
+    least = job.min_started
     return bool((assess if reservation.agents else assess_limits)(later, least).instances)
 
 

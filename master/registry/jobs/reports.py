@@ -252,7 +252,7 @@ class StopInstances(JobCommand):
                     state.jobs.set_instance(self.job, number, None)
                     job = job.without_result(number)
                 continue
-            task = state.tasks[TaskKey(JOBS, task_id_of(self.job, number, instance.attempt))]
+            task = state.task_of_instance(self.job, number)
             stopped.append(stop_task(state, task.info.task_id))
             if self.reason is StopReason.LOST:
                 job = _replace_lost(state, job, number, instance, task, commit.at_ms)

@@ -140,6 +140,11 @@ class JobInfo(Value):
         """Return whether an agent with these attributes satisfies all constraints."""
         return all(constraint.accepts(attributes) for constraint in self.constraints)
 
+    @property
+    def min_started(self) -> int:
+        """The fewest instances that can start at a time: all of a gang, and otherwise one."""
+        return self.count if self.is_gang else 1
+
     def runs_like(self, other: "JobInfo") -> bool:
         """Return whether both jobs have the same tasks, so that none has to be replaced."""
         return _task_fields(self) == _task_fields(other)
