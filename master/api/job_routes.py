@@ -10,7 +10,7 @@ import structlog
 from msgspec.structs import replace
 
 from master.api.framework_routes import Explanation
-from master.api.job_parsing import parse_job
+from master.api.job_parser import parse_job
 from master.api.job_waiters import JobWaiters
 from master.api.pages import ITEMS_MAX, Listing
 from master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route

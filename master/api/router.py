@@ -23,7 +23,7 @@ from typing import Annotated, Any, Final, Literal, TypeVar, get_args, get_origin
 import msgspec
 from aiohttp import web
 
-from master.api.blocking import ChangeWatch
+from master.api.change_watch import ChangeWatch
 from master.api.pages import Listing, PageRequest, encode_page
 from master.leader.effects import RespondToOperator
 from master.leader.events import CommandRequested, LeaderEvent

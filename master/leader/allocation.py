@@ -6,8 +6,8 @@ from typing import Final
 from master.leader.agents.usable_resources import offerable
 from master.leader.effects import LeaderEffect
 from master.leader.frameworks.offers import open_offer, send_offers
+from master.leader.jobs.queue_updates import wake_for_changes
 from master.leader.jobs.starts import CHECKS_MAX, take_turn
-from master.leader.jobs.waiting import wake_for_changes
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.records import Participant

@@ -24,12 +24,12 @@ from master.leader.frameworks.subscription import (
 )
 from master.leader.jobs.cron import budget_for, on_cron_run_decided
 from master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
+from master.leader.jobs.queue_updates import update_jobs
 from master.leader.jobs.replacements import keep_room_for_replacements
 from master.leader.jobs.reports import on_instance_reports_decided
 from master.leader.jobs.rolling_updates import on_job_submitted
 from master.leader.jobs.starts import on_instances_started
 from master.leader.jobs.stops import on_instances_stopped, on_job_action_decided
-from master.leader.jobs.waiting import update_jobs
 from master.leader.operator_commands import on_operators_conversion_decided
 from master.leader.restore_hold import on_hold_released
 from master.leader.roles import apply_role_changes, validate_role_limits

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from master.leader.agents.missing_tasks import report_task_gone
 from master.leader.effects import LeaderEffect, SendOrder
-from master.leader.jobs.waiting import update_jobs
+from master.leader.jobs.queue_updates import update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.presence import AgentLink
 from master.leader.state import LeaderState

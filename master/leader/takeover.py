@@ -3,8 +3,8 @@
 from collections import deque
 
 from master.leader.agents.loss import continue_removal
+from master.leader.jobs.queue_updates import update_jobs
 from master.leader.jobs.stops import restart_instances, stop_later
-from master.leader.jobs.waiting import update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.settings import LeaderSettings
 from master.leader.state import LeaderState

@@ -17,10 +17,10 @@ from master.leader.jobs.cron import run_cron_jobs
 from master.leader.jobs.offer_reclaim import reclaim_offers
 from master.leader.jobs.preemption import preempt_instances
 from master.leader.jobs.prefetch import revoke_overdue_prefetches
+from master.leader.jobs.queue_updates import requeue_jobs, retry_instances
 from master.leader.jobs.reservations import maintain_reservations
 from master.leader.jobs.rolling_updates import advance_rolling_updates
 from master.leader.jobs.stops import replace_lost_instances, stop_instances
-from master.leader.jobs.waiting import requeue_jobs, retry_instances
 from master.leader.periodic import PeriodicTask
 from master.leader.restore_hold import resolve_differences
 from master.leader.roles import count_past_usage

@@ -3,8 +3,8 @@
 from typing import Final
 
 from master.leader.effects import LeaderEffect, propose
+from master.leader.jobs.queue_updates import update_jobs
 from master.leader.jobs.stops import stop_if_cancelled
-from master.leader.jobs.waiting import update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.cron import RunCronJob, is_past

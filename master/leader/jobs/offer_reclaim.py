@@ -7,8 +7,8 @@ from master.leader.frameworks.offers import rescind_unanswered
 from master.leader.frameworks.unanswered_offers import unanswered_offers
 from master.leader.jobs.feasibility import Snapshot, assess, candidate_agents
 from master.leader.jobs.placement import Placer
+from master.leader.jobs.queue_updates import RECLAIM_OFFERS_AFTER_MS, wake_for_changes
 from master.leader.jobs.starts import CHECKS_MAX, CHECKS_PER_JOB, STARTED_MAX, try_to_start
-from master.leader.jobs.waiting import RECLAIM_OFFERS_AFTER_MS, wake_for_changes
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord

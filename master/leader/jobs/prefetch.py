@@ -14,7 +14,7 @@ from master.leader.allocator.ledger import holder_of
 from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.feasibility import Snapshot, assess, jobs_of
-from master.leader.jobs.waiting import update_jobs
+from master.leader.jobs.queue_updates import update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord

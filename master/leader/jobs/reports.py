@@ -10,9 +10,9 @@ from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.feasibility import eligible_agents
 from master.leader.jobs.prefetch import prefetch_behind
+from master.leader.jobs.queue_updates import on_services_changed, update_jobs
 from master.leader.jobs.replacements import keep_room_for_replacements
 from master.leader.jobs.stops import kill_tasks, stop_if_cancelled
-from master.leader.jobs.waiting import on_services_changed, update_jobs
 from master.leader.state import LeaderState
 from master.registry.jobs.reports import UpdateInstanceStatuses
 from master.registry.outcome import Applied

@@ -23,8 +23,8 @@ from master.leader.jobs.feasibility import (
     jobs_of,
 )
 from master.leader.jobs.placement import missing_share
+from master.leader.jobs.queue_updates import update_jobs
 from master.leader.jobs.reserved import Purpose, Reservation
-from master.leader.jobs.waiting import update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord

@@ -7,9 +7,9 @@ fails, the service is rolled back. If no new instance fits, nothing is stopped.
 from master.leader.effects import LeaderEffect, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
+from master.leader.jobs.queue_updates import update_jobs
 from master.leader.jobs.replacements import keep_room_for_replacements, replace_instances
 from master.leader.jobs.stops import needs_restart, stop_later
-from master.leader.jobs.waiting import update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord, StopReason

@@ -23,8 +23,8 @@ from master.leader.jobs.feasibility import (
     unschedulable_reason,
 )
 from master.leader.jobs.placement import Placer
+from master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
 from master.leader.jobs.scheduler import Pace, Round
-from master.leader.jobs.waiting import quota_left, requeue, update_jobs, withdraw
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on

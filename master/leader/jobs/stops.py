@@ -7,8 +7,8 @@ from typing import Final
 from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
+from master.leader.jobs.queue_updates import requeue_soon, update_jobs
 from master.leader.jobs.replacements import keep_room_for_replacements
-from master.leader.jobs.waiting import requeue_soon, update_jobs
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.dependencies import dependents_of

@@ -5,7 +5,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-from master.api.job_parsing import check_launchable
+from master.api.job_parser import check_launchable
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 

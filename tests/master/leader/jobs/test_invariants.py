@@ -14,10 +14,10 @@ from master.leader.jobs import (
     feasibility,
     placement,
     preemption,
+    queue_updates,
     replacements,
     reservations,
     starts,
-    waiting,
 )
 from master.registry.jobs import lifecycle, reports
 from master.registry.jobs import starts as start_commands
@@ -83,7 +83,7 @@ def miss_freed_resources(patch: pytest.MonkeyPatch) -> None:
 
 
 def queue_unschedulable_jobs(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(waiting, "find_lasting_obstacle", lambda _: None)
+    patch.setattr(queue_updates, "find_lasting_obstacle", lambda _: None)
 
 
 def never_return_to_an_agent(patch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from master.api.job_parsing import parse_job
+from master.api.job_parser import parse_job
 from master.api.job_waiters import JobWaiters
 from master.registry.jobs.submission import SubmitJob
 from tests.master.api.job_api import JobEdge
