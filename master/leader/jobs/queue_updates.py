@@ -199,7 +199,10 @@ def _requeue_outdated(state: LeaderState, now_ms: int) -> None:
 def requeue_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Requeue a batch of outdated jobs, and cancel jobs whose dependencies have failed."""
     scheduler, jobs = state.jobs, state.registry.jobs
+    queued = len(scheduler.queue)
     _requeue_outdated(state, now_ms)
+    if len(scheduler.queue) > queued:  # A dependent job does not wait for the offer interval.
+        state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
     effects: list[LeaderEffect] = []
     for name in scheduler.take(scheduler.doomed, REQUEUED_MAX):
         job = jobs.records.get(name)
