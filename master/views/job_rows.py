@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from master.leader.jobs.explanations import (
@@ -20,6 +21,8 @@ from master.leader.jobs.feasibility import (
     assess_limits,
     find_lasting_obstacle,
 )
+from master.leader.jobs.scheduler import WAITING_CHECKED
+from master.leader.jobs.starts import avoids_until_ms
 from master.leader.jobs.stops import is_partition_likely, number_to_restart
 from master.leader.roles import limits_against
 from master.leader.state import LeaderState
@@ -356,7 +359,18 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         tuple(_explain_quotas(state, job.info)),
         number_to_restart(state, job),
         len(jobs.prefetched.get(job.info.name, ())),
+        *_avoided_agents(state, job),
     )
+
+
+def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[AgentId], int]:
+    """Return the agents that all waiting instances avoid, and when the first of them gives in."""
+    jobs, name = state.registry.jobs, job.info.name
+    waiting = [jobs.instances[name][n] for n in islice(jobs.waiting.get(name, ()), WAITING_CHECKED)]
+    until_ms = min((avoids_until_ms(state, job.info, each) for each in waiting), default=0)
+    if job.unstarted or job.info.is_gang or not until_ms:
+        return frozenset(), 0
+    return frozenset(waiting[0].avoid).intersection(*(each.avoid for each in waiting)), until_ms
 
 
 def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:

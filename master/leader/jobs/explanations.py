@@ -40,6 +40,7 @@ class Queue:
         limits: Descriptions of the quotas that keep the job from starting.
         to_restart: The number of service instances that still have to be restarted.
         prefetched: The number of instances that are prefetched on agents.
+        avoided: The agents that all waiting instances avoid until `avoided_until_ms`.
     """
 
     jobs_ahead: int
@@ -53,6 +54,8 @@ class Queue:
     limits: tuple[str, ...] = ()
     to_restart: int = 0
     prefetched: int = 0
+    avoided: frozenset[AgentId] = frozenset()
+    avoided_until_ms: int = 0
 
 
 def explain(
@@ -117,7 +120,15 @@ def explain(
             )
         if info.is_gang:
             yield from (f"  {line}" for line in _explain_gang_size(info, rooms))
-        yield from _explain_agents(info, rooms, holder_of, starts_soon=not queue.limits)
+        able = {room.agent_id for room in rooms if unschedulable_reason(info, room) is None}
+        is_avoiding = bool(able) and able <= queue.avoided
+        if is_avoiding:
+            yield (
+                f"  {_agents(len(able), _HAVE)} room, but earlier attempts ended there; retries "
+                f"wait for another agent until {format_clock(queue.avoided_until_ms)}"
+            )
+        starts_soon = not queue.limits and not is_avoiding
+        yield from _explain_agents(info, rooms, holder_of, starts_soon=starts_soon)
     if queue.jobs_ahead and waiting and job.ended_at_ms is None:
         yield (
             f"  ahead of it in the queue: {pluralize(queue.jobs_ahead, 'job')} with "

@@ -154,7 +154,7 @@ def _place(
         if instance is None or not instance.avoid:
             new.append(number)
         elif limit > 0:
-            may_return = _may_return(state, job, instance, now_ms)
+            may_return = state.wall_ms(now_ms) >= avoids_until_ms(state, job, instance)
             agent_id = placer.place_again(instance.avoid, may_return=may_return)
             if agent_id is None:
                 state.jobs.backing_off[job.name] = None
@@ -171,11 +171,11 @@ def _place(
     return placed
 
 
-def _may_return(state: LeaderState, job: JobInfo, instance: Instance, now_ms: int) -> bool:
-    """Return whether an instance may run on an agent that it avoids, if no other has room."""
-    has_waited = state.wall_ms(now_ms) - instance.not_before_ms >= AVOID_MS
-    others = (each not in instance.avoid for each in eligible_agents(state, job))
-    return job.is_service or has_waited or not any(others)
+def avoids_until_ms(state: LeaderState, job: JobInfo, instance: Instance) -> int:
+    """Return the wall-clock time from which an instance may run on an agent that it avoids."""
+    has_others = any(each not in instance.avoid for each in eligible_agents(state, job))
+    is_avoiding = instance.avoid and has_others and not job.is_service
+    return instance.not_before_ms + AVOID_MS if is_avoiding else 0
 
 
 def _probe_failing_agent(snapshot: Snapshot, now_ms: int) -> AgentId | None:

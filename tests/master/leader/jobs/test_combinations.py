@@ -304,7 +304,7 @@ def test_a_dependent_job_starts_in_the_next_allocation() -> None:
     a_chain(cluster, 5)
     for number in range(5):
         assert cluster.all_running == [f"s{number}.0.0"]
-        cluster.end(f"s{number}.0.0", wait_ms=SETTINGS.offer_interval_ms + 5)
+        cluster.end(f"s{number}.0.0", wait_ms=5)
 
 
 def test_a_retry_revives_the_jobs_that_were_cancelled_because_of_the_failure() -> None:
@@ -391,3 +391,13 @@ def test_a_retry_that_avoids_the_free_agent_does_not_hold_up_new_instances() -> 
     cluster.submit(count=9, max_parallel=1)
     cluster.end("job.0.0", state=TaskState.LOST)
     assert running(cluster, "job") == ["job.1.0"]
+
+
+def test_explain_says_that_a_retry_avoids_the_only_free_agent() -> None:
+    cluster = two_agents()
+    cluster.submit(name="long", cpus=4)
+    cluster.submit(retries=1)
+    cluster.end("job.0.0", state=TaskState.FAILED, wait_ms=2_000)
+    lines = "\n".join(explanation(cluster.leader.state, cluster.job()))
+    assert "retries wait for another agent until" in lines
+    assert "shortly" not in lines
