@@ -7,14 +7,9 @@ Each build runs on a cluster of its own, with three masters and three agents.
 
 import argparse
 import json
-import os
-import subprocess
-import sys
-import tempfile
-from pathlib import Path
 from typing import Final
 
-from tests.bench.commands import Commands
+from tests.bench.build_cluster import cluster_of
 from tests.bench.other_build import AGAINST, checkouts
 
 _LIBRARY: Final = """
@@ -40,23 +35,13 @@ print(json.dumps({name: round(1000 * each, 1) for name, each in times_s.items()}
 
 def measure(checkout: str, jobs: int, times: int) -> dict[str, float]:
     """Return the CPU time of each command, and the elapsed time of the calls, in ms."""
-    with tempfile.TemporaryDirectory(prefix="trimast-bench-") as name:
-        variables = {"XDG_STATE_HOME": name, "TRIMAST_CLUSTERS": f"{name}/clusters"}
-        commands = Commands(variables, Path(name) / "cache")
-        commands.call(checkout, "up", "--masters", "3", "--agents", "3")
-        try:
-            commands.call(checkout, "submit", "--count", "3", "--", "sleep", "3600")
-            figures = {
-                f"trimast {each}": commands.compare([each], [checkout], times)[0]
-                for each in ("agents", "tasks", "masters")
-            }
-            printed = subprocess.check_output(
-                [sys.executable, "-P", "-c", _LIBRARY, str(jobs)],
-                env={**os.environ, **variables, "PYTHONPATH": checkout},
-            )
-            return figures | dict(json.loads(printed))
-        finally:
-            commands.call(checkout, "down")
+    with cluster_of(checkout) as cluster:
+        cluster.commands.call(checkout, "submit", "--count", "3", "--", "sleep", "3600")
+        figures = {
+            f"trimast {each}": cluster.commands.compare([each], [checkout], times)[0]
+            for each in ("agents", "tasks", "masters")
+        }
+        return figures | cluster.run(_LIBRARY, str(jobs))
 
 
 def main() -> None:
