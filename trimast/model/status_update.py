@@ -60,6 +60,31 @@ class StatusReason(StrEnum):
     TASK_UNKNOWN = "task_unknown"
 
 
+class Upload(StrEnum):
+    """What became of the upload of a task's results."""
+
+    NONE = "none"
+    """The job has no result store."""
+    STORED = "stored"
+    FAILED = "failed"
+
+
+class RunSummary(Value):
+    """What an agent has measured about a task of a job. A value that is not known is 0 or "".
+
+    Attributes:
+        run_ms: The time from the start of the process to its exit.
+        peak_memory_bytes, cpu_ms: The totals for all processes of the task.
+        last_error_line: The last line of stderr that is not blank, unless the task has succeeded.
+    """
+
+    run_ms: int = 0
+    peak_memory_bytes: int = 0
+    cpu_ms: int = 0
+    last_error_line: str = ""
+    upload: Upload = Upload.NONE
+
+
 class StatusUpdate(Value):
     """The new state of one task.
 
@@ -79,6 +104,7 @@ class StatusUpdate(Value):
         unreachable_ms: since when its agent is unreachable, by the wall clock; 0 if it is not. Only
             in updates of a master that are not committed.
         data, labels: Passed from the executor to the framework. A task with GPUs has GPUS_LABEL.
+        summary: Only in the terminal update of a job's task whose process has started.
     """
 
     framework_id: FrameworkId
@@ -103,3 +129,4 @@ class StatusUpdate(Value):
     is_paused: bool = False
     container: ContainerStatus | None = None
     unreachable_ms: int = 0
+    summary: RunSummary | None = None

@@ -80,6 +80,7 @@ from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import Resources
+from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task import DiscoveryInfo, ExecutorInfo, ExecutorKind, NamedPort, Visibility
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.value import Value
@@ -166,6 +167,7 @@ FULL_UPDATE: Final = replace(
     healthy=False,
     check=CheckResult(ProbeKind.HTTP, 1, 500, False),
     container=ContainerStatus("c", 7, "10.0.0.1"),
+    summary=RunSummary(1, 2, 3, "error", Upload.STORED),
 )
 ENTRIES: Final = [
     Entry(3, 4, LaunchTask(FRAMEWORK, FULL_TASK)),
