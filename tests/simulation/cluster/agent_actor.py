@@ -15,6 +15,7 @@ from tests.simulation.cluster.processes import Launch, Processes
 from tests.simulation.cluster.world import Pipe, World
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import Hello, Inventory, LinkId, Pong, StatusReports
+from trimast.model.attributes import Attribute
 from trimast.model.resources import Resources
 
 RULES = AgentRules(resend_first_ms=1_000, resend_max_ms=4_000, link_timeout_ms=1_000)
@@ -52,6 +53,7 @@ class AgentActor:
     name: str
     total: Resources
     dial: Callable[["AgentActor", int], None]
+    attributes: tuple[Attribute, ...] = ()
     processes: Processes = field(init=False)
     killed: set[Launch] = field(default_factory=set)
     up: Pipe | None = None
@@ -71,7 +73,9 @@ class AgentActor:
 
     def begin(self) -> None:
         """Start, with what the disk has kept."""
-        info = AgentInfo(self.name, 5051, self.total, boot_id=self.boot_id)
+        info = AgentInfo(
+            self.name, 5051, self.total, boot_id=self.boot_id, attributes=self.attributes
+        )
         state, effects = recover(list(self._disk), RULES, info)
         self._agent = Agent(state, Stamps(self.world))
         self.is_up = True

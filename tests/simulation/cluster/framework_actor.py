@@ -50,6 +50,7 @@ class FrameworkActor:
     seen: set[bytes] = field(default_factory=set)
     states: dict[TaskId, TaskState] = field(default_factory=dict)
     has_whims: bool = True
+    role: str | None = None
     kills: int = 0
     used: deque[Offer] = field(default_factory=lambda: deque(maxlen=10))
     _stream: int = 0
@@ -65,6 +66,9 @@ class FrameworkActor:
         info.checkpoint = True
         capability = mesos_pb2.FrameworkInfo.Capability
         info.capabilities.add(type=capability.PARTITION_AWARE)
+        if self.role is not None:
+            info.capabilities.add(type=capability.MULTI_ROLE)
+            info.roles.append(self.role)
         self._send(call)
 
     def unlinked(self) -> None:

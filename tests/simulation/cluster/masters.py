@@ -9,6 +9,7 @@ from master.leader.dispatch import Leader
 from master.leader.effects import LeaderEffect, Propose
 from master.leader.events import CommandDecided, DeadlinePassed, LeaderEvent
 from master.leader.settings import LeaderSettings
+from master.leader.state import LeaderState
 from master.leader.takeover import take_over
 from master.registry.command import Entry
 from master.registry.epochs import BeginEpoch
@@ -64,6 +65,7 @@ class Masters:
     Attributes:
         committed: every command, in the order of the log.
         bugs: make cores raise. Without them, no core may.
+        new_leader: builds the core of each leader.
     """
 
     world: World
@@ -73,6 +75,8 @@ class Masters:
     electing: bool = False
     committed: list[bytes] = field(default_factory=list)
     bugs: Bugs = field(default_factory=no_bugs)
+    settings: LeaderSettings = SETTINGS
+    new_leader: Callable[[LeaderState], Leader] = Leader
     _elections: int = 0
     _log_free_ms: int = 0
 
@@ -125,12 +129,12 @@ class Masters:
         self.electing = False
         state = take_over(
             self.registry_log.state,
-            SETTINGS,
+            self.settings,
             id_prefix="c",
             wall_offset_ms=WALL_OFFSET_MS,
             now_ms=self.world.now_ms,
         )
-        leader = ActiveLeader(name, Leader(state))
+        leader = ActiveLeader(name, self.new_leader(state))
         self.takeovers.append(leader)
         self._set_alarm(leader)
 

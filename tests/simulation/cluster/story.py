@@ -70,11 +70,14 @@ class Story:
         random = Random(self.seed)
         self.world = World(random)
         self.masters = Masters(self.world, self, bugs=self.bugs)
-        self.agents = [AgentActor(self.world, f"host-{n}", TOTAL, self._dial_agent) for n in (1, 2)]
+        self.agents = self._some_agents()
         self.framework = self._a_framework()
         self.world.check = self._check
         self.masters.elect()
         self._dial_framework(self.framework)
+
+    def _some_agents(self) -> list[AgentActor]:
+        return [AgentActor(self.world, f"host-{n}", TOTAL, self._dial_agent) for n in (1, 2)]
 
     def _a_framework(self) -> FrameworkActor:
         return FrameworkActor(self.world, FrameworkId("f1"), wanted=25, dial=self._dial_framework)

@@ -1,62 +1,123 @@
 """Random jobs, quotas and operator actions beside a framework, while leaders and agents crash.
 
 The agents are the real cores, so starts are counted where their processes begin.
-SEEDS=500 runs more seeds than usual; SEED=7 repeats that one.
+SEEDS=500 runs 250 seeds, which is more than usual; SEED=7 repeats that one.
 """
 
-from collections import Counter
+import dataclasses
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
+from functools import partial
+from typing import Any, Final
+from zlib import crc32
 
 import pytest
 
+from agent.core.effects import StartProcess
 from master.leader.events import CommandRequested
 from master.registry.agents import DrainAgent
-from master.registry.command import Command, Entry
-from master.registry.jobs.starts import PrefetchInstances, StartInstances
+from master.registry.command import Command
+from master.registry.jobs.records import StopReason
+from master.registry.jobs.reports import StopInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.records import AgentState, Drain
+from master.registry.records import Drain
 from master.registry.roles import change_from_fields
+from master.server.registry_codec import command_from_bytes
 from tests.master.leader.jobs import invariants
-from tests.master.leader.jobs.random_jobs import change_fields, draw_fields, parse
+from tests.master.leader.jobs import test_invariants as variants
+from tests.master.leader.jobs.monitors import MonitoredLeader, RegistryMonitor, shorten_delays
+from tests.master.leader.jobs.random_jobs import ROLES, change_fields, draw_fields, parse
+from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.framework_actor import FrameworkActor
+from tests.simulation.cluster.masters import SETTINGS
 from tests.simulation.cluster.story import TROUBLE_MS, Story
 from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS
 from tests.simulation.seeds import with_long
-from trimast.model.ids import FrameworkId, JobName, TaskKey
+from trimast.model.attributes import Attribute
+from trimast.model.ids import FrameworkId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.model.resource_syntax import resources_from_text
 
-ACTIONS = (JobAction.HOLD, JobAction.RELEASE, JobAction.CANCEL, JobAction.RETRY, JobAction.RESTART)
+ACTIONS: Final = tuple(each for each in JobAction if each is not JobAction.FORGET)
+PATIENCE_MS: Final = 1_500
+"""The time in which a job must start. The framework answers an offer much sooner."""
+FINISH_MS: Final = 600_000
+"""The time in which all jobs must finish after the faults, including the longest backoff."""
 
 
 @dataclass(slots=True)
 class RandomJobs(Story):
     jobs: dict[JobName, dict[str, Any]] = field(default_factory=dict)
-    _launches: set[tuple[TaskKey, int]] = field(default_factory=set)
-    _unreachable_at: int = 0
+    monitor: RegistryMonitor = field(default_factory=RegistryMonitor)
+    _checked_index: int = 0
 
     def begin(self) -> None:
         Story.begin(self)  # A dataclass with slots cannot use `super()`.
-        self.masters.registry_log.observers.append(self._on_applied)
+        preempt = self.world.random.random() < 0.5
+        self.masters.settings = dataclasses.replace(SETTINGS, preempt=preempt)
+        self.masters.new_leader = partial(MonitoredLeader, patience_ms=PATIENCE_MS, offers=False)
         self._act()
 
-    def count_starts(self) -> Counter[tuple[str, int]]:
-        keys = (key for agent in self.agents for key, _ in agent.processes.starts)
-        ids = (InstanceId.parse(key.task_id) for key in keys if key.framework_id == JOBS)
-        return Counter((each.job, each.number) for each in ids)
+    def check_progress(self) -> None:
+        """Let the remaining instances run. Each job that can run must finish."""
+        assert self.masters.newest is not None
+        state, world = self.masters.newest.leader.state, self.world
+        end_ms = world.now_ms + FINISH_MS
+        while world.now_ms < end_ms and (
+            any(key.framework_id == JOBS for key in state.registry.tasks)
+            or invariants.find_unfinished(state, state.wall_ms(world.now_ms))
+        ):
+            world.run_until(world.now_ms + 1_000)
+        invariants.check_completion(state, state.wall_ms(world.now_ms))
+
+    def _some_agents(self) -> list[AgentActor]:
+        random, agents = self.world.random, []
+        for number, rack in enumerate("aba"):
+            cpus, gpus = random.randint(2, 6), random.choice(("", ";gpus:1"))
+            total = resources_from_text(f"cpus:{cpus};mem:2000;disk:9;ports:[1-8]{gpus}")
+            attributes = (Attribute(name="rack", text=rack),)
+            agent = AgentActor(self.world, f"host-{number}", total, self._dial_agent, attributes)
+            agent.processes.exit_code_of = self._begin_process
+            agent.processes.most_ms_of = self._most_ms_of
+            agents.append(agent)
+        return agents
 
     def _a_framework(self) -> FrameworkActor:
-        return FrameworkActor(self.world, FrameworkId("f1"), wanted=5, dial=self._dial_framework)
+        role = self.world.random.choice(ROLES)
+        return FrameworkActor(self.world, FrameworkId("f1"), 5, self._dial_framework, role=role)
 
-    def _on_applied(self, entry: Entry) -> None:
+    def _begin_process(self, order: StartProcess) -> int | None:
+        """Count a process and return its exit code. Most of those of services never exit."""
+        if order.key.framework_id != JOBS:
+            return 0
         registry = self.masters.registry_log.state
-        if any(agent.state is not AgentState.ACTIVE for agent in registry.agents.values()):
-            self._unreachable_at = len(self.masters.committed) + 1
-        if isinstance(entry.command, StartInstances | PrefetchInstances):
-            tasks = {(k, t.fence): t for k, t in registry.tasks.items() if k.framework_id == JOBS}
-            started = [task for launch, task in tasks.items() if launch not in self._launches]
-            self._launches.update(tasks)
-            invariants.check_limits(registry, started, self._unreachable_at)
+        instance_id = InstanceId.parse(order.key.task_id)
+        self.monitor.starts[instance_id.job, instance_id.number] += 1
+        invariants.check_results(registry, self.monitor.starts)
+        if self.world.now_ms < TROUBLE_MS and self.world.random.random() < 0.15:
+            return 1
+        job = registry.jobs.records.get(instance_id.job)
+        return None if job is not None and job.info.is_service else 0
+
+    def _most_ms_of(self, order: StartProcess) -> int:
+        """Return a duration that lets every third job be prefetched."""
+        if order.key.framework_id != JOBS:
+            return 3_000
+        kind = crc32(InstanceId.parse(order.key.task_id).job.encode()) % 3
+        return (150, 3_000, 10_000 if self.world.now_ms < TROUBLE_MS else 1_000)[kind]
+
+    def _check(self) -> None:
+        Story._check(self)
+        if (index := len(self.masters.committed)) > self._checked_index:
+            self._checked_index = index
+            self.monitor.check(self.masters.registry_log.state, index)
+
+    def crash(self, agent: AgentActor) -> None:
+        """Crash an agent, and sometimes its machine as well."""
+        Story.crash(self, agent)
+        if self.world.random.random() < 0.3:
+            agent.processes.reboot()
+            agent.boot_id = f"boot-{agent.crashes}"
 
     def _act(self) -> None:
         leader, registry = self.masters.newest, self.masters.registry_log.state
@@ -75,7 +136,7 @@ class RandomJobs(Story):
     def _draw_command(self) -> Command:
         random, agents = self.world.random, list(self.masters.registry_log.state.agents)
         name = random.choice(list(self.jobs)) if self.jobs else None
-        match random.randrange(7):
+        match random.randrange(9):
             case 0 if name is not None:
                 return ControlJob(name, random.choice(ACTIONS))
             case 1 if name is not None:
@@ -84,9 +145,13 @@ class RandomJobs(Story):
                 drain = random.choice((None, None, Drain(None), Drain(0)))
                 return DrainAgent(random.choice(agents), drain)
             case 3:
-                role, setting = random.choice((("eng", "limit"), ("ml", "guarantee")))
+                quotas = (("eng", "limit"), ("eng/a", "limit"), ("ml", "guarantee"))
+                role, setting = random.choice(quotas)
                 amount = random.choice(("cpus:1", "cpus:3", "none"))
                 return change_from_fields(role, {setting: amount, "force": True})
+            case 4 if name is not None:
+                reason = random.choice((StopReason.WITHDRAWN, StopReason.MOVED))
+                return StopInstances(name, (0,), reason)
             case _:
                 name = JobName(f"job{len(self.jobs)}")
                 fields = self.jobs[name] = draw_fields(random, name, list(self.jobs))
@@ -95,10 +160,58 @@ class RandomJobs(Story):
         return SubmitJob(info)
 
 
+@pytest.fixture(autouse=True)
+def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
+    shorten_delays(monkeypatch)
+
+
 @pytest.mark.parametrize(
     "seed", with_long(range(SEEDS // 2) if SEED is None else [int(SEED)], short=6, of_three=1)
 )
 def test_the_invariants_of_scheduling_hold(seed: int) -> None:
     story = RandomJobs(seed)
     story.tell()
-    invariants.check_results(story.masters.registry_log.state, story.count_starts())
+    story.check_progress()
+
+
+@pytest.mark.long
+def test_the_stories_draw_quotas_frameworks_actions_and_faults() -> None:
+    seen: set[str] = set()
+    for story in map(RandomJobs, range(10)):
+        story.tell()
+        for data in story.masters.committed:
+            command = command_from_bytes(data).command
+            seen.add(type(command).__name__)
+            if isinstance(command, StopInstances):
+                seen.add(command.reason.name)
+            elif isinstance(command, ControlJob):
+                seen.add(command.action.name)
+        faults = {
+            "failover": story.elections,
+            "cut": story.cuts,
+            "crash": any(agent.crashes for agent in story.agents),
+            "reboot": any(agent.boot_id != "boot" for agent in story.agents),
+        }
+        seen.update(fault for fault, has_struck in faults.items() if has_struck)
+    assert seen >= {"SetRoles", "LaunchTask", "DrainAgent", "PrefetchInstances"}
+    assert seen >= {"failover", "cut", "crash", "reboot", "MarkAgentUnreachable"}
+    assert seen >= {"UPDATED", "DRAINED", "MOVED", "LOST", *(each.name for each in ACTIONS)}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("invariant", "variant"),
+    [
+        ("limits", variants.ignore_max_per_agent),
+        ("at most once", variants.restart_everything),
+        ("availability", variants.stop_without_room),
+        ("work conservation", variants.miss_freed_resources),
+        ("strategy", variants.forget_avoided_agents),
+        ("progress", variants.never_return_to_an_agent),
+    ],
+)
+def test_a_broken_variant_is_caught(
+    invariant: str, variant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    variant(monkeypatch)
+    assert variants.is_caught(invariant, test_the_invariants_of_scheduling_hold)

@@ -4,14 +4,18 @@ See docs/scheduling.md for their definitions.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
+from master.leader.jobs import starts as scheduling
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord, JobState, StopReason
 from master.registry.jobs.reports import StopInstances
+from master.registry.jobs.starts import StartInstances
 from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
-from trimast.model.ids import AgentId, TaskKey
+from trimast.model.ids import AgentId, JobName, TaskKey
+from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
 from trimast.model.ports import number_of_ports
 from trimast.model.resources import Resources, total_of
@@ -107,21 +111,65 @@ def ready_agents(state: LeaderState) -> Iterator[AgentId]:
             yield agent_id
 
 
+def room_on(
+    state: LeaderState, job: JobInfo, agent_id: AgentId, free: Resources, running: int
+) -> int:
+    """Return how many more instances an agent allows beside those that are running there."""
+    attributes = state.registry.agents[agent_id].info.attributes
+    if not all(each.accepts(attributes) for each in job.constraints):
+        return 0
+    most = (job.max_per_agent or 999) - running
+    most = min(most, number_of_ports(free) // job.ports) if job.ports else most
+    return max(0, free.times_covered(job.template.resources, most))
+
+
 def room_for(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offers: bool) -> float:
     """Return how many instances the agents and quotas allow beside these tasks and the offers."""
     registry, room = state.registry, 0
     offered = [each.offer for each in state.ledger.open_offers.values() if offers]
     for agent_id in ready_agents(state):
-        info = registry.agents[agent_id].info
-        if all(each.accepts(info.attributes) for each in job.constraints):
-            here = [task for task in tasks if task.agent_id == agent_id]
-            free = info.resources - total_of(task.info.resources for task in here)
-            free -= total_of(each.resources for each in offered if each.agent_id == agent_id)
-            most = (job.max_per_agent or 999) - len(of_job(here, job))
-            most = min(most, number_of_ports(free) // job.ports) if job.ports else most
-            room += max(0, free.times_covered(job.template.resources, most))
+        here = [task for task in tasks if task.agent_id == agent_id]
+        taken = [task.info.resources for task in here]
+        taken += [each.resources for each in offered if each.agent_id == agent_id]
+        free = registry.agents[agent_id].info.resources
+        free = free - total_of(taken) if taken else free
+        room += room_on(state, job, agent_id, free, len(of_job(here, job)))
     used = charged(registry, tasks) + [(each.role, each.resources) for each in offered]
     return min(room, quota_left(registry, job, used))
+
+
+def check_strategy(
+    state: LeaderState, start: StartInstances, earlier: Sequence[StartInstances]
+) -> None:
+    """Check that a proposed start has passed over no better agent, whoever else is waiting.
+
+    Args:
+        earlier: The other starts in flight.
+    """
+    registry = state.registry
+    job = registry.jobs.records[start.job].info
+    running = Counter(task.agent_id for task in of_job(holding(registry), job))
+    for on in (on for each in (*earlier, start) if each.job == job.name for on in each.starts):
+        running[on.agent_id] += len(on.numbers)
+    failing = state.jobs.failing.of(job.name)
+    spare = [
+        each
+        for each in ready_agents(state)
+        if each not in failing
+        and each not in state.jobs.reservations.by_agent
+        and room_on(state, job, each, state.ledger.accounts[each].free, running[each])
+    ]
+    instances = registry.jobs.instances.get(job.name, {})
+    avoided = {number: each.avoid for number, each in instances.items() if each.avoid}
+    for on in (on for on in start.starts if on.agent_id not in failing):
+        if job.strategy is Strategy.SPREAD and avoided.keys().isdisjoint(start.numbers):
+            better = [each for each in spare if running[each] < running[on.agent_id] - 1]
+            require(not better, "strategy", f"{job.name} crowds {on.agent_id} and not {better}")
+        for number in () if job.is_gang else on.numbers:
+            if on.agent_id in avoided.get(number, ()):
+                better = [each for each in spare if each not in avoided[number]]
+                detail = f"{job.name}.{number} returns to {on.agent_id} and not to {better}"
+                require(not better, "strategy", detail)
 
 
 def check_availability(state: LeaderState, stop: StopInstances, wall_ms: int) -> None:
@@ -149,7 +197,7 @@ def check_availability(state: LeaderState, stop: StopInstances, wall_ms: int) ->
 
 
 def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
-    """Return whether the job itself wants to start an instance."""
+    """Return whether the job itself wants to start an instance, on any agent."""
     jobs, info = registry.jobs, job.info
     if job.held or job.cancelled or job.schedule or job.ended_at_ms is not None:
         return False
@@ -169,34 +217,98 @@ def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
     running = current(registry, holding(registry), info)
     if info.is_gang:
         return not running and len(due) == len(waiting)
-    return running < info.max_parallel and bool(job.unstarted or any(not e.avoid for e in due))
+    return running < info.max_parallel and bool(job.unstarted or due)
+
+
+def is_choosy(registry: RegistryState, job: JobRecord, before_ms: int, patience_ms: float) -> bool:
+    """Return whether all due instances may still be waiting for an agent that they do not avoid."""
+    instances = registry.jobs.instances.get(job.info.name, {}).items()
+    return not (job.unstarted or job.info.is_gang) and all(
+        each.not_before_ms + (patience_ms if each.avoid else 0) > before_ms
+        for number, each in instances
+        if not each.is_running and number < job.info.count
+    )
 
 
 def can_start(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offers: bool) -> bool:
     return room_for(state, job, tasks, offers=offers) >= (job.count if job.is_gang else 1)
 
 
-def check_work_conservation(state: LeaderState, before_ms: int) -> None:
-    """Check a leader that has had time to start what was due at `before_ms`."""
-    registry = state.registry
-    due = [job.info for job in registry.jobs.records.values() if is_due(registry, job, before_ms)]
-    possible = [job for job in due if can_start(state, job, [], offers=False)]
+class Stall(NamedTuple):
+    """A state that violates work conservation or progress, unless the leader ends it shortly."""
+
+    invariant: str
+    job: JobName
+    detail: str
+
+
+def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator[Stall]:
+    """Examine a leader without proposals in flight that should have started what was due.
+
+    Args:
+        offers: Whether open offers count as used resources.
+    """
+    registry, tasks = state.registry, holding(state.registry)
+    due = [job for job in registry.jobs.records.values() if is_due(registry, job, before_ms)]
+    possible = [job for job in due if can_start(state, job.info, [], offers=False)]
     reserving = set(state.jobs.reservations.by_job)
-    for name in reserving:
-        job = registry.jobs.records[name].info
-        is_useful = job.is_service or job in possible or name in state.jobs.queue
-        require(is_useful, "work conservation", f"{name} cannot use its reservation")
-    retrying = (registry.jobs.records[name].info for name in registry.jobs.waiting)
-    wanting = [job.role for job in possible]
-    wanting += [job.role for job in retrying if can_start(state, job, [], offers=False)]
-    wanting += [role for each in registry.frameworks.values() for role in each.info.roles]
-    guaranteed = [name for name, role in registry.roles.items() if role.guarantee.each]
+    for name in sorted(reserving):
+        job = registry.jobs.records[name]
+        if not (job.info.is_service or job in possible or name in state.jobs.queue):
+            yield Stall("work conservation", name, "cannot use its reservation")
     for job in possible:
-        is_withheld = any(
-            is_within(role, name) and not is_within(job.role, name)
-            for name in guaranteed
-            for role in wanting
-        )
-        if not (is_withheld or reserving - {job.name} or state.jobs.failing.of(job.name)):
-            is_idle = can_start(state, job, holding(registry), offers=True)
-            require(not is_idle, "work conservation", f"{job.name} waits beside free resources")
+        info, name = job.info, job.info.name
+        if name not in state.jobs.queue:
+            # Only tasks that never end by themselves may keep a job from waiting for its turn.
+            lasting = [each for each in tasks if _is_lasting(registry, each, info)]
+            if can_start(state, info, lasting, offers=False):
+                yield Stall("progress", name, "could run, but is not in the queue")
+        if reserving - {name} or state.jobs.failing.of(name):
+            continue
+        if not can_start(state, info, tasks, offers=offers) or _is_withheld(state, info, possible):
+            continue
+        if not is_choosy(registry, job, before_ms, float("inf")):
+            yield Stall("work conservation", name, "waits beside free resources")
+        elif not is_choosy(registry, job, before_ms, scheduling.AVOID_MS):
+            yield Stall("progress", name, "never stops waiting for another agent")
+
+
+def _is_lasting(registry: RegistryState, task: TaskRecord, waiting: JobInfo) -> bool:
+    job = registry.jobs.records.get(task.instance_id.job) if task.framework_id == JOBS else None
+    return job is None or job.info.is_service or job.info.name == waiting.name
+
+
+def _is_withheld(state: LeaderState, job: JobInfo, possible: list[JobRecord]) -> bool:
+    """Return whether another role with a guarantee has a use for resources."""
+    registry = state.registry
+    retrying = (registry.jobs.records[name].info for name in registry.jobs.waiting)
+    wanting = [each.info.role for each in possible]
+    wanting += [each.role for each in retrying if can_start(state, each, [], offers=False)]
+    wanting += [role for each in registry.frameworks.values() for role in each.info.roles]
+    return any(
+        is_within(role, name) and not is_within(job.role, name)
+        for name, record in registry.roles.items()
+        if record.guarantee.each
+        for role in wanting
+    )
+
+
+def find_unfinished(state: LeaderState, wall_ms: int) -> list[JobName]:
+    """Return the jobs that could run on the idle cluster, and still have something to start."""
+    registry = state.registry
+    return [
+        name
+        for name, job in registry.jobs.records.items()
+        if is_due(registry, job, wall_ms) or (name in registry.jobs.waiting and not job.cancelled)
+        if can_start(state, job.info, [], offers=False)
+    ]
+
+
+def check_completion(state: LeaderState, wall_ms: int) -> None:
+    """Check a repaired cluster without services, in which all tasks have had time to succeed."""
+    unfinished = find_unfinished(state, wall_ms)
+    require(not unfinished, "progress", f"{unfinished} never start")
+    tasks = [key.task_id for key in state.registry.tasks if key.framework_id == JOBS]
+    require(not tasks, "progress", f"{tasks} never end")
+    assert not state.jobs.starting
+    assert not state.jobs.reservations.by_job

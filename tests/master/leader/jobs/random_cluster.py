@@ -1,30 +1,29 @@
 """A leader under random jobs, quotas, frameworks, operator actions and faults."""
 
 import dataclasses
-from collections import Counter
 from random import Random
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from master.leader import events as ev
-from master.leader.effects import LeaderEffect, Propose
 from master.registry.agents import DrainAgent
 from master.registry.command import Entry
 from master.registry.jobs.records import StopReason
 from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.starts import PrefetchInstances, StartInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.outcome import Applied, Outcome
-from master.registry.records import AgentState, Drain
-from tests.master.job_cluster import JobCluster
+from master.registry.outcome import Outcome
+from master.registry.records import Drain
+from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.leader.jobs import invariants
+from tests.master.leader.jobs.monitors import MonitoredLeader, RegistryMonitor
 from tests.master.leader.jobs.random_jobs import ROLES, change_fields, draw_fields, parse
 from tests.master.led_cluster import FRAMEWORK_INFO, SETTINGS, STREAM
 from trimast.model.agent import AgentInfo
+from trimast.model.agent_link import RunTask
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.model.jobs.info import JOBS, InstanceId, JobInfo
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -45,33 +44,28 @@ _UNSCHEDULABLE: Final[tuple[dict[str, Any], ...]] = (
 
 @dataclasses.dataclass
 class CheckedCluster(JobCluster):
-    """Checks each command when it is proposed, and when it is applied.
+    """Checks the invariants at every event, command and start of a process."""
 
-    Attributes:
-        returned_at: The log index at which an unreachable agent last returned.
-    """
+    monitor: RegistryMonitor = dataclasses.field(default_factory=RegistryMonitor)
 
-    returned_at: int = 0
+    def elect(self, leader_id: str = "m1") -> None:
+        super().elect(leader_id)
+        self.leader = MonitoredLeader(self.leader.state, SETTLE_MS, offers=True)
 
-    def _perform(self, effects: list[LeaderEffect]) -> list[LeaderEffect]:
-        state = self.leader.state
-        for effect in effects:
-            is_own = isinstance(effect, Propose) and not effect.correlation_id
-            command = effect.entry.command if isinstance(effect, Propose) and is_own else None
-            if isinstance(command, StopInstances):
-                invariants.check_availability(state, command, state.wall_ms(self.now_ms))
-        return super()._perform(effects)
+    def count_start(self, task_id: TaskId, change: int) -> None:
+        instance_id = InstanceId.parse(task_id)
+        self.monitor.starts[instance_id.job, instance_id.number] += change
+        invariants.check_results(self.registry, self.monitor.starts)
+
+    def _run(self, agent_id: AgentId, run: RunTask) -> None:
+        before = len(self.started)
+        super()._run(agent_id, run)
+        if len(self.started) > before:
+            self.count_start(run.task.task_id, 1)
 
     def _apply(self, entry: Entry) -> Outcome:
-        agents = self.registry.agents
-        lost = [name for name, agent in agents.items() if agent.state is not AgentState.ACTIVE]
         outcome = super()._apply(entry)
-        if any(agents[name].state is AgentState.ACTIVE for name in lost):
-            self.returned_at = self.index
-        if isinstance(entry.command, StartInstances | PrefetchInstances):
-            assert isinstance(outcome, Applied) or outcome.detail
-            started = outcome.tasks if isinstance(outcome, Applied) else ()
-            invariants.check_limits(self.registry, started, self.returned_at)
+        self.monitor.check(self.registry, self.index)
         return outcome
 
 
@@ -86,7 +80,6 @@ class RandomRun:
         self.cluster.set_role("tiny", limit="cpus:0.9")
         self._agents = {AgentId(f"a{number}"): self._draw_agent() for number in range(AGENTS)}
         self._jobs: dict[JobName, dict[str, Any]] = {}
-        self._never_started: list[TaskId] = []
         self._framework_role = self._random.choice((None, None, None, *ROLES[2:]))
         self._connect_all()
 
@@ -128,28 +121,11 @@ class RandomRun:
             idle_ms = 0 if cluster.all_running else idle_ms + 2_000
             cluster.end(*cluster.all_running, wait_ms=100 if cluster.all_running else 2_000)
         state = cluster.leader.state
-        for name, job in registry.jobs.records.items():
-            is_due = invariants.is_due(registry, job, state.wall_ms(cluster.now_ms))
-            is_due |= name in registry.jobs.waiting and not job.cancelled
-            can_run = invariants.can_start(state, job.info, [], offers=False)
-            invariants.require(not (is_due and can_run), "progress", f"{name} never starts")
-        assert registry.tasks == {}
-        assert not state.jobs.starting
-        assert not state.jobs.reservations.by_job
+        invariants.check_completion(state, state.wall_ms(cluster.now_ms))
 
     def _settle(self, wait_ms: int) -> None:
-        cluster = self.cluster
         self._obey()
-        cluster.wait(wait_ms)
-        before_ms = cluster.leader.state.wall_ms(cluster.now_ms) - SETTINGS.tick_ms
-        cluster.wait(SETTLE_MS)
-        starts = Counter(InstanceId.parse(run.task.task_id) for run in cluster.started)
-        starts.subtract(map(InstanceId.parse, self._never_started))
-        invariants.check_results(
-            cluster.registry, Counter((i.job, i.number) for i in starts.elements())
-        )
-        if before_ms >= cluster.leader.state.wall_ms(cluster.elected_ms):
-            invariants.check_work_conservation(cluster.leader.state, before_ms)
+        self.cluster.wait(wait_ms + SETTLE_MS)
 
     def _obey(self) -> None:
         """Let agents kill tasks and report healthy ones, and let the framework decline offers."""
@@ -259,6 +235,43 @@ class RandomRun:
         for task_id in sorted(cluster.running[agent_id])[-1:]:
             task = cluster.registry.tasks.get(TaskKey(JOBS, task_id))
             if task is not None and task.latest is None and task_id not in cluster.lined_up:
-                self._never_started.append(task_id)
+                cluster.count_start(task_id, -1)
                 update = cluster.ended(task_id, TaskState.DROPPED, agent_id)
                 cluster.report_from(agent_id, replace(update, reason=StatusReason.AGENT_RESTARTED))
+
+
+def place_beside_rivals(seed: int, *, rivals: int) -> list[list[tuple[TaskId, AgentId]]]:
+    """Return where jobs that spread and fail run after each step, while other roles wait.
+
+    The rivals are in the queue, since they wait for a license that is in use. The run ends before
+    they have waited long enough for a reservation, which may change placements.
+    """
+    random, cluster = Random(seed), CheckedCluster()
+    for number in range(random.randint(2, AGENTS)):
+        cluster.connect(f"a{number}", an_agent(cpus=random.randint(1, 4)))
+    # The size of this agent lets a job start in one turn, so its instances are numbered alike.
+    licensed = resources_from_text("cpus:1000;mem:1000000;license:1")
+    rack = Attribute(name="rack", text="licensed")
+    cluster.connect("licensed", replace(an_agent(), resources=licensed, attributes=(rack,)))
+    for number, role in enumerate(ROLES[: 1 + rivals]):
+        cluster.decide(SubmitJob(_needing_license(f"rival{number}", role)))
+        cluster.wait(0 if number else 100)
+    history = []
+    for step in range(6):
+        if step < 3:
+            kind = random.choice(({"service": True}, {"retries": "always"}))
+            fields = {"strategy": "spread", "constraints": ["rack!=licensed"], **kind}
+            cluster.submit(name=f"job{step}", count=random.randint(2, 4), **fields)
+        own = [task_id for task_id in cluster.all_running if task_id.startswith("job")]
+        failed = random.sample(own, k=min(len(own), random.randint(0, 2)))
+        cluster.end(*failed, state=TaskState.FAILED, wait_ms=1_100)
+        history.append(sorted((t, agent) for agent, on in cluster.running.items() for t in on))
+    assert len(cluster.leader.state.jobs.queue.roles) >= rivals
+    return history
+
+
+def _needing_license(name: str, role: str) -> JobInfo:
+    fields = {"command": ["x"], "cpus": 0.5, "memory": 1, "resources": "license:1"}
+    info = parse(fields | {"name": name, "role": role})
+    assert info is not None
+    return info

@@ -4,27 +4,25 @@ SEEDS=2000 runs more seeds than usual; SEED=7 repeats that one.
 """
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from master.leader.jobs import (
-    feasibility,
-    placement,
-    preemption,
-    queue_updates,
-    replacements,
-    reservations,
-    starts,
-)
+from master.leader.jobs import feasibility, placement, queue_updates, replacements, starts
+from master.leader.state import LeaderState
 from master.registry.jobs import lifecycle, reports
 from master.registry.jobs import starts as start_commands
 from master.registry.jobs.lifecycle import AttemptOutcome
 from tests.master.leader.jobs.invariants import Violation, require
-from tests.master.leader.jobs.random_cluster import RandomRun
+from tests.master.leader.jobs.monitors import shorten_delays
+from tests.master.leader.jobs.random_cluster import RandomRun, place_beside_rivals
 from tests.master.leader.jobs.random_jobs import CHOICES, DRAWN_SEPARATELY
+from trimast.model.ids import AgentId
+from trimast.model.jobs.choices import Strategy
+from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.spec import JobSpec
 
 SEED = os.environ.get("SEED")
@@ -33,10 +31,7 @@ SEEDS = [int(SEED)] if SEED else range(int(os.environ.get("SEEDS", "12")))
 
 @pytest.fixture(autouse=True)
 def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reservations, "RESERVE_AFTER_MS", 8_000)
-    monkeypatch.setattr(preemption, "PREEMPT_AFTER_MS", 3_000)
-    monkeypatch.setattr(preemption, "OWED_AFTER_MS", 1_000)
-    monkeypatch.setattr(starts, "AVOID_MS", 4_000)
+    shorten_delays(monkeypatch)
 
 
 def test_every_field_of_a_job_is_drawn() -> None:
@@ -51,6 +46,8 @@ def test_the_invariants_hold(seed: int) -> None:
     if seed % 4 == 0:
         beside = RandomRun(seed, has_unschedulable=True).run()
         require(beside == history, "isolation", "unschedulable jobs have changed a start")
+        is_same = place_beside_rivals(seed, rivals=0) == place_beside_rivals(seed, rivals=3)
+        require(is_same, "strategy", "waiting jobs of other roles have changed a placement")
 
 
 def ignore_max_per_agent(patch: pytest.MonkeyPatch) -> None:
@@ -90,6 +87,41 @@ def never_return_to_an_agent(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(placement.Placer, "place_again", lambda *_, **__: None)
 
 
+def deal_agents_to_roles(patch: pytest.MonkeyPatch) -> None:
+    def dealt(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
+        agents = feasibility.candidate_agents(state, job)
+        roles = len(state.jobs.queue.roles)
+        return islice(agents, 0, None, roles if job.strategy is Strategy.SPREAD else 1)
+
+    patch.setattr(starts, "candidate_agents", dealt)
+
+
+def return_at_once_beside_other_roles(patch: pytest.MonkeyPatch) -> None:
+    may_return = starts._may_return
+
+    def hasty(state: LeaderState, *others: Any) -> bool:
+        return len(state.jobs.queue.roles) > 1 or may_return(state, *others)
+
+    patch.setattr(starts, "_may_return", hasty)
+
+
+def forget_avoided_agents(patch: pytest.MonkeyPatch) -> None:
+    place_again = placement.Placer.place_again
+    patch.setattr(
+        placement.Placer, "place_again", lambda self, _, **more: place_again(self, (), **more)
+    )
+
+
+def is_caught(invariant: str, test: Callable[[int], None]) -> bool:
+    for seed in range(100):
+        try:
+            test(seed)
+        except Violation as violation:
+            if str(violation).startswith(invariant):
+                return True
+    return False
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("invariant", "variant"),
@@ -100,6 +132,9 @@ def never_return_to_an_agent(patch: pytest.MonkeyPatch) -> None:
         ("availability", stop_without_room),
         ("work conservation", miss_freed_resources),
         ("isolation", queue_unschedulable_jobs),
+        ("strategy", deal_agents_to_roles),
+        ("strategy", return_at_once_beside_other_roles),
+        ("strategy", forget_avoided_agents),
         ("progress", never_return_to_an_agent),
     ],
 )
@@ -107,10 +142,4 @@ def test_a_broken_variant_is_caught(
     invariant: str, variant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     variant(monkeypatch)
-    for seed in range(100):
-        try:
-            test_the_invariants_hold(seed)
-        except Violation as violation:
-            if str(violation).startswith(invariant):
-                return
-    pytest.fail(f"{variant.__name__} was not caught")
+    assert is_caught(invariant, test_the_invariants_hold)
