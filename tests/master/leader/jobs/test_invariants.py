@@ -97,12 +97,12 @@ def deal_agents_to_roles(patch: pytest.MonkeyPatch) -> None:
 
 
 def return_at_once_beside_other_roles(patch: pytest.MonkeyPatch) -> None:
-    may_return = starts._may_return
+    avoids_until_ms = starts.avoids_until_ms
 
-    def hasty(state: LeaderState, *others: Any) -> bool:
-        return len(state.jobs.queue.roles) > 1 or may_return(state, *others)
+    def hasty(state: LeaderState, *others: Any) -> int:
+        return 0 if len(state.jobs.queue.roles) > 1 else avoids_until_ms(state, *others)
 
-    patch.setattr(starts, "_may_return", hasty)
+    patch.setattr(starts, "avoids_until_ms", hasty)
 
 
 def forget_avoided_agents(patch: pytest.MonkeyPatch) -> None:
