@@ -10,6 +10,7 @@ from trimast.model.agent import BrokenGpu, HeldVolume
 from trimast.model.agent_link import KillTask, LinkId, PauseTask, RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.ids import ExecutorKey, TaskId, TaskKey
+from trimast.model.status_update import NO_SUMMARY, RunSummary
 from trimast.model.value import Value
 
 
@@ -146,6 +147,7 @@ class ProcessExited(Value):
     exit_code: int | None
     signal: int | None
     memory: MemoryExceeded | None = None
+    summary: RunSummary = NO_SUMMARY
 
 
 class VanishReason(StrEnum):

@@ -13,7 +13,7 @@ from agent.launcher.durable_files import sync_directory, write_all
 from agent.launcher.journal_format import Preallocator, frame, free_bytes, read_intact_frames
 from agent.launcher.json_codec import DecodeError, Decoder, encode
 from agent.launcher.launch import Launch
-from agent.launcher.messages import LaunchPhase
+from agent.launcher.messages import NO_TOTALS, LaunchPhase, Totals
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 
@@ -31,6 +31,7 @@ class LaunchStarted(Value, tag=True):
     directory: str
     cgroup: str
     launcher: str
+    has_new_cgroup: bool = False
 
 
 class LaunchSignalled(Value, tag=True):
@@ -45,6 +46,7 @@ class LaunchEnded(Value, tag=True):
     signal: int | None
     reason: str
     memory: tuple[int | None, ...]
+    totals: Totals = NO_TOTALS
 
     def __post_init__(self) -> None:
         if self.phase not in _FINAL_PHASES:
@@ -62,7 +64,8 @@ RECORDS: Final = Decoder[list[Record]](list[Record])
 
 def started_record(launch: Launch) -> Record:
     process = (launch.pid, launch.start_ticks, launch.boot_id)
-    return LaunchStarted(launch.name, *process, launch.directory, launch.cgroup, launch.launcher)
+    place = (launch.directory, launch.cgroup)
+    return LaunchStarted(launch.name, *process, *place, launch.launcher, launch.has_new_cgroup)
 
 
 def starting_record(name: LaunchId, boot_id: str, cgroup: str, launcher: str) -> Record:
@@ -79,8 +82,8 @@ def marked_record(launch: Launch) -> Record:
 
 
 def ended_record(launch: Launch) -> Record:
-    status = (launch.exit_code, launch.signal)
-    return LaunchEnded(launch.name, launch.phase, *status, launch.reason, launch.memory)
+    status = (launch.exit_code, launch.signal, launch.reason)
+    return LaunchEnded(launch.name, launch.phase, *status, launch.memory, launch.totals)
 
 
 class Journal:
@@ -199,6 +202,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
             launches[name] = Launch(
                 name, LaunchPhase.RUNNING, *identity, cgroup=cgroup, launcher=launcher
             )
+            launches[name].has_new_cgroup = record.has_new_cgroup
         case LaunchSignalled():
             if record.launch in launches:
                 launches[record.launch].mark = record.mark
@@ -206,6 +210,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
             launch = launches.setdefault(record.launch, Launch(record.launch))
             launch.phase, launch.reason, launch.memory = record.phase, record.reason, record.memory
             launch.exit_code, launch.signal = record.exit_code, record.signal
+            launch.totals = record.totals
         case LaunchForgotten():
             launches.pop(record.launch, None)
 

@@ -1,10 +1,11 @@
 """One start of one task, as the launcher remembers it."""
 
 import os
+import time
 from dataclasses import dataclass, field
 from typing import Final
 
-from agent.launcher.messages import LaunchPhase, StartTask, TaskReport
+from agent.launcher.messages import NO_TOTALS, LaunchPhase, StartTask, TaskReport, Totals
 from agent.launcher.processes import open_if_same, process_facts
 from trimast.model.ids import LaunchId
 from trimast.process.system_calls import pidfd_open
@@ -24,6 +25,8 @@ class Launch:
         exit_code, signal: One of them is set in phase ENDED.
         reason: An error message in phase FAILED, or one of the constants above in phase VANISHED.
         cgroup: The name of its cgroup, or "" for none.
+        has_new_cgroup: True if it is known that no other task has run in its cgroup.
+        started_s: When it started by CLOCK_BOOTTIME, or 0 if an earlier launcher started it.
         launcher: The launcher that was about to start it, if no pid was recorded.
         memory: Limit, usage and peak in bytes after an OOM kill, otherwise empty.
         mark: The mark that the agent attached to its first signal.
@@ -48,6 +51,9 @@ class Launch:
     cgroup: str = ""
     launcher: str = ""
     memory: tuple[int | None, ...] = ()
+    totals: Totals = NO_TOTALS
+    has_new_cgroup: bool = False
+    started_s: float = field(default=0.0, compare=False)
     is_paused: bool = False
     is_reported: bool = True
     is_child: bool = False
@@ -72,6 +78,8 @@ def launch_of_child(order: StartTask, pid: int, boot_id: str) -> Launch:
         boot_id,
         order.directory,
         cgroup=order.cgroup,
+        has_new_cgroup=not order.has_used_cgroup,
+        started_s=time.clock_gettime(time.CLOCK_BOOTTIME),
         is_child=True,
         handle=pidfd_open(pid),
         order=order,
@@ -91,6 +99,7 @@ def report_of(launch: Launch) -> TaskReport:
         launch.mark,
         launch.memory,
         launch.is_paused,
+        launch.totals,
     )
 
 

@@ -87,6 +87,17 @@ class Streams:
     error: str = ""
 
 
+class Totals(Value):
+    """What a task has used; see `meter.py`. A value that is not known is 0."""
+
+    run_ms: int = 0
+    peak_bytes: int = 0
+    cpu_ms: int = 0
+
+
+NO_TOTALS: Final = Totals()
+
+
 # Orders, from the agent.
 
 
@@ -107,6 +118,8 @@ class StartTask(Value, tag=True):
         own_tmp: A directory to mount as /tmp and /var/tmp if possible, or "" for none.
         predecessor: The launch that must succeed first, or None to start immediately.
         streams: None for a task that has no input, and writes only to `stdout` and `stderr`.
+        is_proxy: True if the program only waits for the task's processes, as `podman run` does.
+        has_used_cgroup: Set by the launcher if `cgroup` is that of the predecessor.
     """
 
     launch: LaunchId
@@ -126,6 +139,8 @@ class StartTask(Value, tag=True):
     predecessor: LaunchId | None = None
     bridge: Bridge | None = None
     streams: Streams | None = None
+    is_proxy: bool = False
+    has_used_cgroup: bool = False
 
 
 class CancelStart(Value, tag=True):
@@ -287,6 +302,7 @@ class TaskReport(Value, tag=True):
     mark: str
     memory: tuple[int | None, ...] = ()
     paused: bool = False
+    totals: Totals = NO_TOTALS
 
 
 class ExecReport(Value, tag=True):

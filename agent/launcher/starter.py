@@ -120,7 +120,7 @@ class CannotFork(Exception):
 AGE_MAX_S: Final = 5.0
 """The age after which a slot is not reused.
 
-Cgroup counters cannot be reset, so this bounds how much earlier usage a task's figures include.
+This bounds how much earlier usage the figures of a running task include.
 """
 LEFT_BYTES_MAX: Final = 2 * 1024 * 1024
 """Memory that earlier tasks may have left in the cgroup: mostly cached files."""
@@ -156,7 +156,8 @@ class Slots:
         predecessor = order.predecessor
         slot = None if predecessor is None else self._free.get(predecessor)
         if predecessor is not None and slot is not None and slot.is_compatible(order):
-            order = replace(order, cgroup=slot.first.cgroup)
+            order = replace(order, cgroup=slot.first.cgroup, has_used_cgroup=True)
+            self._cgroups.meter.reset(order.cgroup)
             if is_entered:
                 self._cgroups.unlimit_cpu(order)
             self._used[order.launch] = self._free.pop(predecessor)

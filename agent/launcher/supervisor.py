@@ -143,6 +143,8 @@ class Supervisor:
             # Its main process exited while there was no launcher; others may remain.
             launch.reason = LAUNCHER_DIED
             launch.is_reported = False
+            launch.memory = self._cgroups.exceeded_memory(launch)
+            launch.totals = self._cgroups.meter.measure(launch, has_just_exited=False)
             self.live += 1
             self._exiting.append(launch)
             return
@@ -181,6 +183,7 @@ class Supervisor:
             # task appear to have exited by itself.
             launch.mark = mark
             self._journal.append([marked_record(launch)])
+        self._cgroups.meter.sample_cpu(launch)
         if self._is_ours(launch) and not self._cgroups.signal(launch, number):
             log("task_not_signalled", launch=name, signal=number)
 
@@ -276,6 +279,7 @@ class Supervisor:
                 self._slots.give_up(launch.name)
                 # Read now: the figures are gone once the cgroup is removed.
                 launch.memory = self._cgroups.exceeded_memory(launch)
+            launch.totals = self._cgroups.meter.measure(launch, has_just_exited=True)
             self._exiting.append(launch)
 
     def _read_errors(self, launch: Launch) -> None:

@@ -10,6 +10,7 @@ from agent.launcher.cgroups.interface import LAUNCHER, Bounds, Groups, Usage
 from agent.launcher.launch import Launch
 from agent.launcher.log import log
 from agent.launcher.messages import StartTask
+from agent.launcher.meter import Meter
 from agent.launcher.processes import is_stopped, signal_group
 from trimast.process.system_calls import pidfd_send_signal
 
@@ -21,6 +22,7 @@ class TaskCgroups:
 
     def __init__(self, groups: Groups) -> None:
         self._groups = groups
+        self.meter = Meter(groups)
         self._to_remove: set[str] = set()
 
     @property
@@ -104,6 +106,7 @@ class TaskCgroups:
             return False
 
     def remove_empty(self, name: str) -> None:
+        self.meter.release(name)
         if not self._groups.remove(name):
             self._to_remove.add(name)
 
@@ -115,6 +118,7 @@ class TaskCgroups:
         """Kill a task's remaining processes and remove its cgroup. Return False to be retried."""
         if not launch.cgroup:
             return True
+        self.meter.release(launch.cgroup)
         try:
             if self._groups.remove(launch.cgroup):
                 return True  # Already empty, as almost always.
@@ -195,6 +199,7 @@ class TaskCgroups:
 
     def remove_pending(self) -> None:
         for name in list(self._to_remove):
+            self.meter.release(name)
             try:
                 if self._groups.kill_all(name) and self._groups.remove(name):
                     self._to_remove.discard(name)

@@ -16,9 +16,12 @@ from agent.runtime.errors import report_internal_error
 from agent.runtime.preparation import LaunchPreparer, Prepared
 from agent.sandbox.fetcher.fetcher import Fetcher
 from agent.sandbox.fetcher.settings import FetchFailed
+from agent.sandbox.last_line import read_last_line
 from agent.sandbox.sandboxes import Sandboxes
 from agent.sandbox.volumes import VolumeMissing
 from trimast.model.ids import LaunchId
+from trimast.model.jobs.info import JOBS
+from trimast.model.status_update import ERROR_LINE_CHARS_MAX, NO_SUMMARY, RunSummary
 from trimast.process.fatal import start_critical_task
 
 BATCH_SIZE_MAX: Final = 32
@@ -163,10 +166,11 @@ def started_event(run: LaunchId, report: TaskReport) -> ev.ProcessStarted:
     return ev.ProcessStarted(*run, report.pid, report.start_ticks, stop_reason)
 
 
-def termination_event(run: LaunchId, report: TaskReport) -> ContainerEvent:
+def termination_event(run: LaunchId, report: TaskReport, sandbox: str) -> ContainerEvent:
     match report.phase:
         case LaunchPhase.ENDED:
-            return ev.ProcessExited(*run, report.exit_code, report.signal, _memory_exceeded(report))
+            memory, summary = _memory_exceeded(report), _summarize(report, sandbox)
+            return ev.ProcessExited(*run, report.exit_code, report.signal, memory, summary)
         case LaunchPhase.FAILED:
             return start_failed(run, report.reason)
         case LaunchPhase.REVOKED:
@@ -176,6 +180,14 @@ def termination_event(run: LaunchId, report: TaskReport) -> ContainerEvent:
         case _:
             assert report.phase is LaunchPhase.UNKNOWN, report
             return ev.ProcessMissing(*run)
+
+
+def _summarize(report: TaskReport, sandbox: str) -> RunSummary:
+    if report.launch.key.framework_id != JOBS:
+        return NO_SUMMARY
+    has_succeeded = report.exit_code == 0 and not report.mark and not report.memory
+    line = "" if has_succeeded else read_last_line(f"{sandbox}/stderr")[:ERROR_LINE_CHARS_MAX]
+    return RunSummary(report.totals.run_ms, report.totals.peak_bytes, report.totals.cpu_ms, line)
 
 
 def _memory_exceeded(report: TaskReport) -> ev.MemoryExceeded | None:

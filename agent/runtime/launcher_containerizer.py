@@ -375,7 +375,7 @@ class LauncherContainerizer:
             self._submit_end(run, held, report)
 
     def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
-        end = termination_event(run, report)
+        end = termination_event(run, report, held.order.directory)
         if held.is_reported or not report.pid:
             self._submit(run, end)
             return

@@ -85,6 +85,10 @@ class RunSummary(Value):
     upload: Upload = Upload.NONE
 
 
+NO_SUMMARY: Final = RunSummary()
+ERROR_LINE_CHARS_MAX: Final = 200
+
+
 class StatusUpdate(Value):
     """The new state of one task.
 

@@ -21,6 +21,9 @@ _PIDFD_SEND_SIGNAL: Final = 424
 _PIDFD_OPEN: Final = 434
 """The same numbers on all architectures for which there are wheels of gRPC."""
 _BPF: Final = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "ppc64le": 361, "s390x": 351}
+_WAITID: Final = {"x86_64": 247, "aarch64": 95, "riscv64": 95, "ppc64le": 272, "s390x": 281}.get(
+    os.uname().machine
+)
 _SPAWN_SETSIGDEF: Final = 0x04
 _SPAWN_SETSID: Final = 0x80
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -38,6 +41,19 @@ def pidfd_open(pid: int) -> int:
 def pidfd_send_signal(handle: int, number: int) -> None:
     """Send a signal to the process of a pidfd, or raise OSError."""
     _syscall(_PIDFD_SEND_SIGNAL, handle, number, 0, 0)
+
+
+def read_child_usage(pid: int) -> tuple[int, int]:
+    """Return the CPU time in microseconds and the peak RSS in bytes of a child that has exited.
+
+    Unlike `os.wait4`, this does not reap the child. Both values are 0 if they are unknown.
+    """
+    usage = (ctypes.c_long * 18)()
+    if _WAITID is not None and ctypes.sizeof(ctypes.c_long) == 8:
+        options = os.WEXITED | os.WNOWAIT | os.WNOHANG
+        _syscall(_WAITID, os.P_PID, pid, 0, options, ctypes.addressof(usage))
+    user_s, user_us, system_s, system_us, peak_kib = usage[:5]
+    return (user_s + system_s) * 1_000_000 + user_us + system_us, peak_kib * 1024
 
 
 @contextmanager

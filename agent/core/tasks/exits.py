@@ -45,6 +45,7 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         exit_code=event.exit_code,
         signal=event.signal,
         limitation=limitation,
+        summary=event.summary,
     )
     return report_terminal(state, task, report)
 

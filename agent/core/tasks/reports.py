@@ -21,7 +21,13 @@ from trimast.model.container import ContainerStatus
 from trimast.model.ids import ExecutorKey, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources
-from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
+from trimast.model.status_update import (
+    NO_SUMMARY,
+    RunSummary,
+    StatusReason,
+    StatusSource,
+    StatusUpdate,
+)
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -37,11 +43,13 @@ def make_report(
     exit_code: int | None = None,
     signal: int | None = None,
     limitation: Resources | None = None,
+    summary: RunSummary = NO_SUMMARY,
 ) -> StatusReported:
     """Create the next report about `task`. The caller must record it before it is sent."""
     assert state.agent_id is not None
     if task_state.is_terminal:
         drop_superseded(state, task)
+    has_summary = task_state.is_terminal and task.key.framework_id == JOBS and bool(task.pid)
     update = StatusUpdate(
         framework_id=task.key.framework_id,
         task_id=task.key.task_id,
@@ -63,6 +71,7 @@ def make_report(
         is_paused=task.is_paused and task_state is TaskState.RUNNING,
         container=status_of_task(state, task),
         labels=gpu_labels(task.metadata.gpus),
+        summary=summary if has_summary else None,
     )
     task.stream.add(update)
     task.state = task_state

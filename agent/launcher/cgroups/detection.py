@@ -227,6 +227,12 @@ class NoGroups:
     def usage(self, name: str) -> Usage:
         self._refuse()
 
+    def open_peak(self, name: str) -> int:
+        return -1
+
+    def cpu_us(self, name: str) -> int | None:
+        return None
+
     def remove(self, name: str) -> bool:
         return True
 

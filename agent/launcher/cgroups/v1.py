@@ -288,6 +288,15 @@ class V1Groups:
             int(read(self._directories["pids"], f"{name}/pids.current")),
         )
 
+    def open_peak(self, name: str) -> int:
+        path = f"{name}/memory.max_usage_in_bytes"
+        return os.open(path, os.O_RDWR | os.O_CLOEXEC, dir_fd=self._directories["memory"])
+
+    def cpu_us(self, name: str) -> int | None:
+        if not self._counts_cpu:
+            return None
+        return int(read(self._directories["cpu"], f"{name}/cpuacct.usage")) // 1000
+
     def _cpu_times(self, name: str) -> tuple[int, int]:
         """Return user and system ticks.
 

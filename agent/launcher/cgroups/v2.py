@@ -221,6 +221,16 @@ class V2Groups:
             pids[0],
         )
 
+    def open_peak(self, name: str) -> int:
+        # The file exists since Linux 5.19, and is writable since 6.12.
+        for mode in (os.O_RDWR, os.O_RDONLY):
+            with contextlib.suppress(FileNotFoundError, PermissionError):
+                return os.open(f"{name}/memory.peak", mode | os.O_CLOEXEC, dir_fd=self._root)
+        return -1
+
+    def cpu_us(self, name: str) -> int | None:
+        return read_counters(self._root, f"{name}/cpu.stat").get("usage_usec")
+
     def remove(self, name: str) -> bool:
         if remove_directory(self._root, name):
             return True

@@ -440,8 +440,7 @@ def events_after_exit(
             if not has_started and unreported is not None:
                 reason = last_error or f"it exited with status {event.exit_code}"
                 return [ev.StartFailed(event.key, event.fence, (NOT_RUN + reason)[:1000])]
-            memory = _memory(state, mem_bytes)
-            exited = ev.ProcessExited(event.key, event.fence, event.exit_code, event.signal, memory)
+            exited = replace(event, memory=_memory(state, mem_bytes))
             return [exited] if unreported is None else [unreported, exited]
         case ev.ProcessVanished(reason=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(
             state, has_started

@@ -98,6 +98,7 @@ class PodmanOrders:
             # The launcher recognizes a task's processes by the sandbox path in their environment.
             environment={**environment(), "MESOS_SANDBOX": start.directory},
             user=None,
+            is_proxy=True,
             restrictions=UNRESTRICTED,
             own_shm=False,  # The container has its own.
             # The limits apply to the container. podman itself needs more memory than many tasks.

@@ -11,11 +11,11 @@ from typing import Final
 
 from agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
 from agent.launcher.json_codec import DecodeError, Decoder, encode
+from agent.sandbox.last_line import read_last_line
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 
 _SUFFIX: Final = ".json"
-_TAIL_BYTES: Final = 4096
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
@@ -123,17 +123,7 @@ class ContainerRecords:
 
 def read_last_error(path: str) -> str:
     """Return the last line of podman's output, or "" if there is none."""
-    try:
-        file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
-    except OSError:
-        return ""
-    try:
-        size_bytes = os.fstat(file).st_size
-        tail = os.pread(file, _TAIL_BYTES, max(0, size_bytes - _TAIL_BYTES))
-    finally:
-        os.close(file)
-    lines = tail.decode("utf-8", "replace").strip().splitlines()
-    return lines[-1].removeprefix("Error: ")[:500] if lines else ""
+    return read_last_line(path).removeprefix("Error: ")[:500]
 
 
 def remove_empty_cgroups(group: str, *, with_parents: bool = False) -> None:

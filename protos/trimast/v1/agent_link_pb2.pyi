@@ -11,6 +11,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from protos.mesos.v1 import mesos_pb2 as _mesos_pb2
 from protos.trimast.v1 import access_pb2 as _access_pb2
 import builtins as _builtins
@@ -610,6 +611,7 @@ class StatusReport(_message.Message):
     STATUS_FIELD_NUMBER: _builtins.int
     SEQUENCE_FIELD_NUMBER: _builtins.int
     FENCE_FIELD_NUMBER: _builtins.int
+    SUMMARY_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     sequence: _builtins.int
     """The sequence number among the reports of this task, starting at 1."""
@@ -617,6 +619,10 @@ class StatusReport(_message.Message):
     """The fence of the task's launch, since a task id can be reused after the task terminates."""
     @_builtins.property
     def status(self) -> _mesos_pb2.TaskStatus: ...
+    @_builtins.property
+    def summary(self) -> Global___RunSummary:
+        """Only in the terminal report of a job's task whose process has started."""
+
     def __init__(
         self,
         *,
@@ -624,14 +630,63 @@ class StatusReport(_message.Message):
         status: _mesos_pb2.TaskStatus | None = ...,
         sequence: _builtins.int = ...,
         fence: _builtins.int = ...,
+        summary: Global___RunSummary | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["status", b"status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["status", b"status", "summary", b"summary"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fence", b"fence", "framework_id", b"framework_id", "sequence", b"sequence", "status", b"status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fence", b"fence", "framework_id", b"framework_id", "sequence", b"sequence", "status", b"status", "summary", b"summary"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StatusReport: _TypeAlias = StatusReport  # noqa: Y015
+
+@_typing.final
+class RunSummary(_message.Message):
+    """What the agent has measured about a task. A value that is not known is 0 or empty."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Upload:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _UploadEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[RunSummary._Upload.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        UPLOAD_NONE: RunSummary._Upload.ValueType  # 0
+        UPLOAD_STORED: RunSummary._Upload.ValueType  # 1
+        UPLOAD_FAILED: RunSummary._Upload.ValueType  # 2
+
+    class Upload(_Upload, metaclass=_UploadEnumTypeWrapper): ...
+    UPLOAD_NONE: RunSummary.Upload.ValueType  # 0
+    UPLOAD_STORED: RunSummary.Upload.ValueType  # 1
+    UPLOAD_FAILED: RunSummary.Upload.ValueType  # 2
+
+    RUN_MS_FIELD_NUMBER: _builtins.int
+    PEAK_MEMORY_BYTES_FIELD_NUMBER: _builtins.int
+    CPU_MS_FIELD_NUMBER: _builtins.int
+    LAST_ERROR_LINE_FIELD_NUMBER: _builtins.int
+    UPLOAD_FIELD_NUMBER: _builtins.int
+    run_ms: _builtins.int
+    peak_memory_bytes: _builtins.int
+    cpu_ms: _builtins.int
+    last_error_line: _builtins.str
+    upload: Global___RunSummary.Upload.ValueType
+    def __init__(
+        self,
+        *,
+        run_ms: _builtins.int = ...,
+        peak_memory_bytes: _builtins.int = ...,
+        cpu_ms: _builtins.int = ...,
+        last_error_line: _builtins.str = ...,
+        upload: Global___RunSummary.Upload.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_ms", b"cpu_ms", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RunSummary: _TypeAlias = RunSummary  # noqa: Y015
 
 @_typing.final
 class ReportsTaken(_message.Message):

@@ -221,3 +221,13 @@ def test_a_task_whose_launcher_died_before_limiting_its_cpu_gets_its_limit(line:
     line.start("b", "exec sleep 60", predecessor="a", bounds=bounds)
     report(line, "b", "running")
     assert file.read_text().split()[0] == "50000"
+
+
+def test_the_totals_of_a_task_exclude_its_predecessor_in_the_same_cgroup(line: Rig) -> None:
+    work = "import time\nx = b'x' * (40 << 20)\nwhile time.process_time() < 0.1: pass"
+    bounds = BOUNDS | {"mem_bytes": 128 << 20}
+    line_up(line, f'{sys.executable} -S -c "{work}"; true', WHERE, bounds=bounds)
+    run_ms, peak_bytes, cpu_ms = go(line, until="a")["totals"]
+    assert (run_ms >= 90, peak_bytes >= 40 << 20, cpu_ms >= 100) == (True, True, True)
+    _, peak_bytes, cpu_ms = report(line, "b")["totals"]
+    assert (peak_bytes < 8 << 20, cpu_ms < 80) == (True, True)

@@ -14,7 +14,7 @@ from trimast.model.checks import CheckResult, ProbeKind
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
 from trimast.model.resources import Resources
-from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
+from trimast.model.status_update import RunSummary, StatusReason, StatusSource, StatusUpdate, Upload
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage
 
@@ -113,3 +113,9 @@ def test_limitations_and_pauses_survive_encoding_and_decoding() -> None:
 
 def test_every_reason_of_mesos_is_known() -> None:
     assert {f"REASON_{each.name}" for each in StatusReason} == {*mesos_pb2.TaskStatus.Reason.keys()}
+
+
+@pytest.mark.parametrize("summary", [RunSummary(), RunSummary(1, 2, 3, "é", Upload.STORED)])
+def test_the_summary_survives_encoding_and_decoding(summary: RunSummary) -> None:
+    update = replace(an_update(TaskState.FAILED), summary=summary)
+    assert status_report_from_proto(status_report_to_proto(update)) == update

@@ -1,0 +1,104 @@
+"""Measures the run time, peak memory and CPU time of tasks. What is unknown is reported as 0.
+
+The figures of a cgroup cover all processes of a task. Where there are none, the kernel's figures
+for the main process are used, which include the descendants that it has waited for.
+"""
+
+import contextlib
+import os
+import resource
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from agent.launcher.cgroups.interface import Groups
+from agent.launcher.launch import Launch
+from agent.launcher.messages import Totals
+from agent.launcher.processes import cpu_ticks
+from trimast.process.system_calls import read_child_usage
+
+_TICK_MS: Final = 1000 // os.sysconf("SC_CLK_TCK")
+
+
+@dataclass(slots=True)
+class _Counters:
+    """The counters of a cgroup, which consecutive tasks may share.
+
+    Attributes:
+        peak_file: The open file with the peak. In v2, a reset applies only to that descriptor.
+        peak_bytes, cpu_us: The values when the previous task exited; 0 after a reset.
+    """
+
+    peak_file: int
+    peak_bytes: int = 0
+    cpu_us: int = 0
+
+
+class Meter:
+    def __init__(self, groups: Groups) -> None:
+        self._groups = groups
+        self._counters: dict[str, _Counters] = {}
+
+    def measure(self, launch: Launch, *, has_just_exited: bool) -> Totals:
+        """Return the totals of a task whose main process has exited but is not reaped."""
+        run_ms = _measure_run_ms(launch) if has_just_exited else 0
+        peak_bytes, cpu_us = self._read_cgroup(launch)
+        cpu_ms = launch.totals.cpu_ms if cpu_us is None else cpu_us // 1000
+        is_proxy = launch.order is None or launch.order.is_proxy
+        if (peak_bytes is None or cpu_us is None) and launch.is_child and not is_proxy:
+            own_us, own_bytes = read_child_usage(launch.pid)
+            if cpu_us is None:
+                cpu_ms = max(cpu_ms, own_us // 1000)
+            # The peak of a process starts at that of the launcher, from which it was created.
+            if peak_bytes is None and own_bytes > _read_own_peak_bytes():
+                peak_bytes = own_bytes
+        return Totals(run_ms, peak_bytes or 0, cpu_ms)
+
+    def sample_cpu(self, launch: Launch) -> None:
+        """Note the CPU time of processes before a signal, since nobody may wait for them."""
+        if launch.cgroup and launch.order is not None and not launch.order.is_proxy:
+            with contextlib.suppress(OSError):
+                ticks = sum(sum(cpu_ticks(pid)) for pid in self._groups.members(launch.cgroup))
+                cpu_ms = max(launch.totals.cpu_ms, ticks * _TICK_MS)
+                launch.totals = Totals(launch.totals.run_ms, launch.totals.peak_bytes, cpu_ms)
+
+    def reset(self, cgroup: str) -> None:
+        """Prepare for the next task in a cgroup. Before Linux 6.12, v2 cannot reset the peak."""
+        counters = self._counters.get(cgroup)
+        if counters is not None and counters.peak_file != -1:
+            with contextlib.suppress(OSError):
+                os.pwrite(counters.peak_file, b"0", 0)
+                counters.peak_bytes = 0
+
+    def release(self, cgroup: str) -> None:
+        counters = self._counters.pop(cgroup, None)
+        if counters is not None and counters.peak_file != -1:
+            os.close(counters.peak_file)
+
+    def _read_cgroup(self, launch: Launch) -> tuple[int | None, int | None]:
+        """Return the task's peak in bytes and its CPU time in microseconds, each if known."""
+        name = launch.cgroup
+        counters = self._counters.get(name)
+        if counters is None and (not name or not launch.has_new_cgroup):
+            return None, None  # Only an earlier launcher knew what the predecessors have used.
+        try:
+            if counters is None:
+                counters = self._counters[name] = _Counters(self._groups.open_peak(name))
+            peak = 0 if counters.peak_file == -1 else int(os.pread(counters.peak_file, 32, 0))
+            cpu_us = self._groups.cpu_us(name)
+        except OSError:
+            return None, None
+        own_peak = peak if peak > counters.peak_bytes else None
+        own_cpu_us = None if cpu_us is None else cpu_us - counters.cpu_us
+        counters.peak_bytes, counters.cpu_us = peak, cpu_us or 0
+        return own_peak, own_cpu_us
+
+
+def _measure_run_ms(launch: Launch) -> int:
+    now_s = time.clock_gettime(time.CLOCK_BOOTTIME)
+    started_s = launch.started_s or launch.start_ticks * _TICK_MS / 1000
+    return max(1, round((now_s - started_s) * 1000))
+
+
+def _read_own_peak_bytes() -> int:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
