@@ -6,7 +6,6 @@ for the main process are used, which include the descendants that it has waited 
 
 import contextlib
 import os
-import resource
 import time
 from dataclasses import dataclass
 from typing import Final
@@ -18,6 +17,8 @@ from agent.launcher.processes import cpu_ticks
 from trimast.process.system_calls import read_child_usage
 
 _TICK_MS: Final = 1000 // os.sysconf("SC_CLK_TCK")
+_RSS_ERROR_BYTES: Final = 2 * 1024 * 1024
+"""The kernel counts the memory of a process only approximately."""
 
 
 @dataclass(slots=True)
@@ -38,6 +39,7 @@ class Meter:
     def __init__(self, groups: Groups) -> None:
         self._groups = groups
         self._counters: dict[str, _Counters] = {}
+        self._launcher_bytes = 0
 
     def measure(self, launch: Launch, *, has_just_exited: bool) -> Totals:
         """Return the totals of a task whose main process has exited but is not reaped."""
@@ -49,8 +51,7 @@ class Meter:
             own_us, own_bytes = read_child_usage(launch.pid)
             if cpu_us is None:
                 cpu_ms = max(cpu_ms, own_us // 1000)
-            # The peak of a process starts at that of the launcher, from which it was created.
-            if peak_bytes is None and own_bytes > _read_own_peak_bytes():
+            if peak_bytes is None and self._exceeds_launcher(own_bytes):
                 peak_bytes = own_bytes
         return Totals(run_ms, peak_bytes or 0, cpu_ms)
 
@@ -74,6 +75,12 @@ class Meter:
         counters = self._counters.pop(cgroup, None)
         if counters is not None and counters.peak_file != -1:
             os.close(counters.peak_file)
+
+    def _exceeds_launcher(self, peak_bytes: int) -> bool:
+        """Return whether a process has reached its peak itself. It starts with the launcher's."""
+        if peak_bytes > self._launcher_bytes:
+            self._launcher_bytes = _read_own_peak_bytes() + _RSS_ERROR_BYTES
+        return peak_bytes > self._launcher_bytes
 
     def _read_cgroup(self, launch: Launch) -> tuple[int | None, int | None]:
         """Return the task's peak in bytes and its CPU time in microseconds, each if known."""
@@ -101,4 +108,5 @@ def _measure_run_ms(launch: Launch) -> int:
 
 
 def _read_own_peak_bytes() -> int:
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+    with open("/proc/self/status", "rb") as file:
+        return int(file.read().partition(b"VmHWM:")[2].split()[0]) * 1024
