@@ -272,7 +272,7 @@ async def run_master(config: MasterConfig) -> None:
         ),
         AgentRoutes(),
         FrameworkRoutes(),
-        JobRoutes(waits),
+        JobRoutes(waits, config.default_store),
         RoleRoutes(),
         TaskRoutes(registry_log.history),
         sandboxes,

@@ -12,7 +12,9 @@ from trimast.model.addresses import (
     is_wildcard,
     parse_ip_and_port,
 )
+from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.listen_policy import check_may_listen
+from trimast.model.specs import field_errors
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
 SUPERVISORS = ("systemd", "external", "self")
@@ -143,6 +145,11 @@ class MasterConfig:
 
     With 0, only current usage counts.
     """
+    results: str = ""
+    """Result store of jobs that name none, such as file:///shared/results or s3://bucket/results.
+
+    It applies to jobs that are submitted from now on, except services. Set it on all masters.
+    """
     jobs_max: int = 100_000
     """Maximum number of unfinished jobs. The last 10% are reserved for operators."""
     job_bytes_max: int = 1024 * 1024 * 1024
@@ -248,9 +255,16 @@ class MasterConfig:
         ):
             if getattr(self, name) < minimum:
                 raise ValueError(f"{name} must be at least {minimum}, not {getattr(self, name)}")
+        _ = self.default_store  # Raises if it is invalid.
         _ = self.dns_server  # Raises if it is invalid.
         if self.peers and self.id not in {peer.partition("=")[0] for peer in self.peers}:
             raise ValueError(f"peers must list all masters, but {self.id} is missing")
+
+    @property
+    def default_store(self) -> str:
+        """The normalized URL of `results`, or "". Raises ValueError if it is invalid."""
+        with field_errors("results"):
+            return "" if self.results in ("", NO_STORE) else normalize_store(self.results)
 
     @property
     def dns_server(self) -> tuple[str, int] | None:

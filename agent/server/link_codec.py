@@ -48,14 +48,18 @@ from trimast.model.agent_link import (
 from trimast.model.framework import FrameworkInfo
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
+from trimast.model.jobs.results import ResultPlan
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, TaskInfo
+from trimast.net.message_map import MessageMap
 from trimast.net.messages import BadMessage, check_text, in_batches, valid_text
 
 LINK_TIMEOUT_MS_MIN: Final = 100
+
+_RESULTS: Final = MessageMap(ResultPlan, pb.ResultPlan)
 
 MessageT = TypeVar("MessageT")
 ValueT = TypeVar("ValueT")
@@ -242,6 +246,7 @@ def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
         message.owner,
         decode_error,
         TaskId(message.predecessor) if message.HasField("predecessor") else None,
+        results=_RESULTS.read(message.results) if message.HasField("results") else None,
     )
 
 

@@ -16,7 +16,7 @@ ATTEMPT_MAX: Final = 10**9
 PORT_MAX: Final = 65_535
 
 
-def parse_job(description: str) -> JobInfo:
+def parse_job(description: str, default_store: str = "") -> JobInfo:
     """Parse and validate a job description in JSON, or raise ValueError."""
     try:
         given = json.loads(description)
@@ -24,7 +24,7 @@ def parse_job(description: str) -> JobInfo:
         raise ValueError(f"the description is not valid JSON: {error}") from None
     if not isinstance(given, dict):
         raise ValueError("the description must be a JSON object")
-    job = job_from_fields(given)
+    job = job_from_fields(given, default_store)
     check_launchable(job)
     if not job.name:
         raise ValueError("name: is required")

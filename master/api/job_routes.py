@@ -109,7 +109,8 @@ class JobStates:
 
 
 class JobRoutes:
-    def __init__(self, waiters: JobWaiters) -> None:
+    def __init__(self, waiters: JobWaiters, default_store: str = "") -> None:
+        self._default_store = default_store
         self._waiters = waiters
 
     @route("GET", "/v1/jobs", Verb.VIEW)
@@ -165,7 +166,7 @@ class JobRoutes:
                 id: it then succeeds without effect, even if the job has finished meanwhile.
         """
         try:
-            job = await read_input(len(body), parse_job, body)
+            job = await read_input(len(body), parse_job, body, self._default_store)
         except ValueError as error:
             raise ApiError(400, str(error)) from None
         principal = current_principal()

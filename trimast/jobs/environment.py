@@ -14,6 +14,7 @@ _TERMINAL_VARIABLES: Final = frozenset(
     ("_", "COLUMNS", "DISPLAY", "LINES", "OLDPWD", "PWD", "SHLVL", "TERM", "WINDOWID")
 )
 """Variables that differ between terminals, and would make a resubmitted job look changed."""
+_SANDBOX_FIELDS: Final = ("outputs",)
 _EXCLUDED_PREFIXES: Final = ("TRIMAST_", "MESOS_", "SSH_", "XDG_SESSION_")
 
 
@@ -42,11 +43,15 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return a job that runs in the current directory, with the current environment.
 
     Services and cron jobs get only PATH, since a change to any other variable would restart them.
+    A job that names files in its sandbox runs there.
     """
     is_long_lived = fields.get("service") or fields.get("cron")
     variables = {"PATH": os.environ.get("PATH", os.defpath)} if is_long_lived else _environment()
     inherited = {name: _escape(fields, value) for name, value in variables.items()}
-    return {**fields, "cwd": resolve_cwd(fields), "env": {**inherited, **(fields.get("env") or {})}}
+    job = {**fields, "env": {**inherited, **(fields.get("env") or {})}}
+    if not fields.get("cwd") and any(fields.get(name) for name in _SANDBOX_FIELDS):
+        return job
+    return {**job, "cwd": resolve_cwd(fields)}
 
 
 def resolve_cwd(fields: Mapping[str, Any]) -> str:

@@ -18,6 +18,7 @@ from trimast.model.ids import (
     TaskId,
     TaskKey,
 )
+from trimast.model.jobs.results import ResultPlan
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.value import Value
@@ -57,6 +58,7 @@ class RunTask(Value):
         predecessor: A task of the same framework that must terminate first; None to start now.
         decode_error: The error for which the agent rejects the task, normally "". If it is set,
             `task` contains little more than its id.
+        results: Set for a task of a job with `outputs` or a result store.
     """
 
     framework_id: FrameworkId
@@ -70,6 +72,7 @@ class RunTask(Value):
     owner: str = ""
     decode_error: str = ""
     predecessor: TaskId | None = None
+    results: ResultPlan | None = None
 
     @property
     def key(self) -> TaskKey:

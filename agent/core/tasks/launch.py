@@ -198,6 +198,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         network_of(info) is not Network.HOST,
         run.group_size if is_custom else 0,
         gpus,
+        results=run.results,
     )
 
 

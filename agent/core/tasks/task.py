@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
+from trimast.model.jobs.results import ResultPlan
 from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.task import Limits, TaskInfo
 from trimast.model.task_lifecycle import TaskState
@@ -157,6 +158,7 @@ class TaskMetadata(Value):
         has_own_network: True if the task does not use the host's network.
         group_size: the number of tasks that its executor must receive together; 0 for one task.
         gpus: the numbers of the GPUs that are assigned to the task.
+        results: the outputs and result store of a job's task; None if it has neither.
     """
 
     boot_id: str = ""
@@ -171,6 +173,7 @@ class TaskMetadata(Value):
     has_own_network: bool = False
     group_size: int = 0
     gpus: tuple[str, ...] = ()
+    results: ResultPlan | None = None
 
 
 NO_METADATA: Final = TaskMetadata()

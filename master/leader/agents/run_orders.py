@@ -12,7 +12,8 @@ from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import TaskKey
-from trimast.model.jobs.info import JOBS, run_info, task_id_of
+from trimast.model.jobs.info import JOBS, JobInfo, outputs_of, run_info, task_id_of
+from trimast.model.jobs.results import ResultPlan
 from trimast.model.ports import ports_in
 
 
@@ -63,6 +64,7 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
     name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
     job = state.registry.jobs.records.get(name)
     info, role, owner = task.info, DEFAULT_ROLE, ""
+    results = None
     # Otherwise the task was replaced, and is about to be killed. A later job may have its name.
     if job is not None and job.index < task.fence:
         instance = state.registry.jobs.instance(name, number)
@@ -70,10 +72,25 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
         described = job.good.info if is_old and job.good is not None else job.info
         info = run_info(described, number, attempt, info, _peers(state, job, task))
         role, owner = job.info.role, job.owner
+        results = _plan_results(job, described, number, attempt)
     order = RunTask(
-        JOBS, info, task.fence, user="", role=role, owner=owner, predecessor=task.behind
+        JOBS,
+        info,
+        task.fence,
+        user="",
+        role=role,
+        owner=owner,
+        predecessor=task.behind,
+        results=results,
     )
     return SendOrder(link_id, order)
+
+
+def _plan_results(job: JobRecord, info: JobInfo, number: int, attempt: int) -> ResultPlan | None:
+    if not (info.outputs or info.store):
+        return None
+    prefix = f"{job.store_prefix}/{number}/{attempt}" if info.store else ""
+    return ResultPlan(outputs_of(info, number), info.store, prefix, info.is_default_store)
 
 
 def peers_of(

@@ -9,6 +9,7 @@ from msgspec.structs import astuple, replace
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.results import job_prefix
 from trimast.model.resources import Resources
 from trimast.model.value import Value
 
@@ -216,6 +217,11 @@ class JobRecord(Value):
         return replace(
             self, info=info, failures=self.failures[-1:], good=None, rejected=None, met=()
         )
+
+    @property
+    def store_prefix(self) -> str:
+        """The directory of the job in a result store."""
+        return job_prefix(self.owner, self.info.name, self.index, self.submitted_at_ms)
 
     @property
     def number_failed(self) -> int:

@@ -401,6 +401,7 @@ class RunTask(_message.Message):
     OWNER_FIELD_NUMBER: _builtins.int
     GROUP_SIZE_FIELD_NUMBER: _builtins.int
     PREDECESSOR_FIELD_NUMBER: _builtins.int
+    RESULTS_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     fence: _builtins.int
     """The log index of the launch. A task is started only once for each fence."""
@@ -422,6 +423,10 @@ class RunTask(_message.Message):
     def framework(self) -> _mesos_pb2.FrameworkInfo:
         """Set for tasks with an executor, which receives it in SUBSCRIBED."""
 
+    @_builtins.property
+    def results(self) -> Global___ResultPlan:
+        """Set for a task of a job with `outputs` or a result store."""
+
     def __init__(
         self,
         *,
@@ -435,16 +440,48 @@ class RunTask(_message.Message):
         owner: _builtins.str = ...,
         group_size: _builtins.int = ...,
         predecessor: _builtins.str | None = ...,
+        results: Global___ResultPlan | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "framework", b"framework", "predecessor", b"predecessor", "task", b"task"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "framework", b"framework", "predecessor", b"predecessor", "results", b"results", "task", b"task"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "owner", b"owner", "predecessor", b"predecessor", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__predecessor: _TypeAlias = _typing.Literal["predecessor"]  # noqa: Y015
     _WhichOneofArgType__predecessor: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__predecessor) -> _WhichOneofReturnType__predecessor | None: ...
 
 Global___RunTask: _TypeAlias = RunTask  # noqa: Y015
+
+@_typing.final
+class ResultPlan(_message.Message):
+    """What the agent does with the results of one attempt; see trimast/model/jobs/results.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OUTPUTS_FIELD_NUMBER: _builtins.int
+    STORE_FIELD_NUMBER: _builtins.int
+    PREFIX_FIELD_NUMBER: _builtins.int
+    IS_DEFAULT_STORE_FIELD_NUMBER: _builtins.int
+    store: _builtins.str
+    prefix: _builtins.str
+    is_default_store: _builtins.bool
+    @_builtins.property
+    def outputs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        outputs: _abc.Iterable[_builtins.str] | None = ...,
+        store: _builtins.str = ...,
+        prefix: _builtins.str = ...,
+        is_default_store: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_default_store", b"is_default_store", "outputs", b"outputs", "prefix", b"prefix", "store", b"store"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResultPlan: _TypeAlias = ResultPlan  # noqa: Y015
 
 @_typing.final
 class AccessRules(_message.Message):

@@ -69,6 +69,23 @@ JOB_OPTIONS: Final = (
         choices=("host", "none", "bridge"),
     ),
     JobOption(
+        "--outputs",
+        "outputs",
+        "Files and directories in the sandbox that are results, besides stdout and stderr. An "
+        "attempt fails if a pattern matches nothing. Without any, all files that it writes are "
+        "results. Can be repeated.",
+        kind="list",
+        metavar="PATTERN",
+    ),
+    JobOption(
+        "--results",
+        "results",
+        "Result store to which agents upload the results: file:///DIRECTORY on a shared file "
+        "system, s3://, gs:// or az://; or none. Example: 's3://bucket/results'.  [default: the"
+        " masters' setting]",
+        metavar="URL",
+    ),
+    JobOption(
         "--cpus",
         "cpus",
         "CPU of each instance, in cores.  [default: 0.1]",

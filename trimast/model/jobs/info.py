@@ -3,6 +3,7 @@
 A job has `count` instances, numbered from 0. Each attempt to run an instance is a task.
 """
 
+import glob
 import posixpath
 from shlex import quote
 from typing import Any, Final
@@ -107,6 +108,9 @@ class JobInfo(Value):
         output, error: files that receive a copy of the output, relative to `cwd`; "" for none.
         has_stdin: a client writes to the stdin of the task, through its agent.
         is_at_most_once: an instance whose process may have started is never started again.
+        outputs: patterns of the files that are results; () for all files that a task writes.
+        store: the URL of the result store, or "".
+        is_default_store: the store was the cluster's default when the job was submitted.
     """
 
     name: JobName
@@ -135,6 +139,9 @@ class JobInfo(Value):
     error: str
     has_stdin: bool
     is_at_most_once: bool
+    outputs: tuple[str, ...] = ()
+    store: str = ""
+    is_default_store: bool = False
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""
@@ -155,7 +162,7 @@ class JobInfo(Value):
 
 def _task_fields(job: JobInfo) -> dict[str, Any]:
     names = ("template", "items", "is_filled_in", "ports", "health_port")
-    of_process = ("cwd", "output", "error", "has_stdin")
+    of_process = ("cwd", "output", "error", "has_stdin", "outputs", "store", "is_default_store")
     return {name: getattr(job, name) for name in (*names, *of_process)}
 
 
@@ -256,6 +263,13 @@ def _item_of(job: JobInfo, number: int) -> str:
 
 def _fill_in(job: JobInfo, number: int, text: str) -> str:
     return substitute(text, _item_of(job, number)) if job.is_filled_in else text
+
+
+def outputs_of(job: JobInfo, number: int) -> tuple[str, ...]:
+    """Return the patterns of an instance's outputs. Its item stands for itself in them."""
+    if not job.is_filled_in:
+        return job.outputs
+    return tuple(substitute(each, glob.escape(_item_of(job, number))) for each in job.outputs)
 
 
 def output_path(job: JobInfo, number: int, path: str) -> str:

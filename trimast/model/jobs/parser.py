@@ -13,6 +13,7 @@ from trimast.model.jobs.cron import Cron, check_cron
 from trimast.model.jobs.info import Constraint, Dependency, JobInfo, UpdatePace
 from trimast.model.jobs.names import ANY_END
 from trimast.model.jobs.placeholders import has_placeholder
+from trimast.model.jobs.results import NO_STORE, normalize_output, normalize_store
 from trimast.model.jobs.spec import (
     MAX_DELAY_MIN,
     CronSpec,
@@ -36,8 +37,11 @@ _TEMPLATE: Final = TaskId("template")
 """Placeholder for the ids of the job's tasks."""
 
 
-def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
+def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobInfo:
     """Validate the fields of a job, and return the job.
+
+    Args:
+        default_store: The cluster's result store, or "".
 
     Raises:
         ValueError: names the field that is unknown or invalid, and the remedy.
@@ -47,9 +51,14 @@ def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
     template = _build_template(spec, health)
     with field_errors("constraints"):
         constraints = tuple(map(constraint_from_text, spec.constraints))
+    with field_errors("outputs"):
+        outputs = tuple(map(normalize_output, spec.outputs))
+    with field_errors("results"):
+        store = _choose_store(spec, default_store)
     items, array_limit = _build_items(spec)
     is_array = bool(items) or (spec.count or 1) > 1
     cwd = spec.cwd or ""
+    paths = (cwd, spec.output, spec.error, *outputs)
     job = JobInfo(
         name=JobName(spec.name or ""),
         template=template,
@@ -76,14 +85,23 @@ def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
         update=UpdatePace(spec.update.max_parallel, duration_ms(spec.update.min_healthy_time)),
         cron=None if spec.cron is None else build_cron(spec.cron),
         # A single command may use `{}` for itself, as `find -exec` does.
-        is_filled_in=is_array and has_placeholder(template.command, cwd, spec.output, spec.error),
+        is_filled_in=is_array and has_placeholder(template.command, *paths),
         cwd=cwd,
         output=spec.output,
         error=spec.error,
         has_stdin=spec.stdin,
+        outputs=outputs,
+        store=store,
+        is_default_store=bool(store) and store == default_store,
     )
     check_job(job)
     return job
+
+
+def _choose_store(spec: JobSpec, default_store: str) -> str:
+    if spec.results is None:
+        return "" if spec.service else default_store  # A restart must not wait for an upload.
+    return "" if spec.results == NO_STORE else normalize_store(spec.results)
 
 
 def _build_items(spec: JobSpec) -> tuple[tuple[str, ...], int | None]:

@@ -18,6 +18,7 @@ from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.jobs.arrays import ARRAY_PATTERN, parse_array
 from trimast.model.jobs.choices import COUNT_MAX, PORTS_MAX, Network, Overlap, Strategy
 from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
+from trimast.model.jobs.results import OUTPUTS_MAX
 from trimast.model.jobs.validation import AFTER_MAX, GANG_MAX, SERVICE_COUNT_MAX
 from trimast.model.specs import Spec, doc, string_format
 from trimast.model.units import (
@@ -240,6 +241,29 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             " `none`."
         ),
     ] = Network.HOST
+
+    # Results
+
+    outputs: Annotated[
+        Annotated[list[str], Meta(max_length=OUTPUTS_MAX)],
+        doc(
+            "Files and directories in the sandbox that are results, besides stdout and stderr. An"
+            " attempt fails if a pattern matches nothing. Without any, all files that it writes"
+            " are results.",
+            metavar="PATTERN",
+            example=["model.pt", "*.csv"],
+        ),
+    ] = []
+    results: Annotated[
+        str | None,
+        doc(
+            "Result store to which agents upload the results: `file:///DIRECTORY` on a shared file"
+            " system, `s3://`, `gs://` or `az://`; or `none`.",
+            metavar="URL",
+            unset="the masters' setting",
+            example="s3://bucket/results",
+        ),
+    ] = None
 
     # Resources
 

@@ -21,6 +21,8 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "user": (None, "nobody"),
     "labels": (None, {"a": "b"}),
     "uris": (None, ["/data"]),
+    "outputs": (None, None, ["out-{}"]),
+    "results": (None, None, "s3://bucket"),
     "image": (*[None] * 9, "debian"),
     "network": (*[None] * 9, "host", "none"),
     "cpus": (0.5, 0.5, 1, 1, 2, 5),

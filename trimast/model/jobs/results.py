@@ -1,0 +1,85 @@
+"""The results of an attempt: which files they are, and where a result store keeps them.
+
+The layout of a store is `STORE/OWNER/NAME.INDEX.TIME/NUMBER/ATTEMPT/`. Names are reused, and
+clusters may share a store, so a job's directory also has the log index and time of its submission.
+"""
+
+import re
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+from typing import Final
+
+from trimast.model.value import Value
+
+OUTPUTS_MAX: Final = 100
+NO_STORE: Final = "none"
+"""The value of `results` that opts out of the cluster's default store."""
+BUCKET_SCHEMES: Final = ("s3", "gs", "az")
+_URL_CHARS_MAX: Final = 500
+_URL: Final = re.compile(
+    rf"(file://|({'|'.join(BUCKET_SCHEMES)})://[A-Za-z0-9][\w.-]*)(/[^/?#%\x00-\x1f\x7f]+)*"
+)
+_JOB_DIRECTORY: Final = re.compile(r"[^.]+\.\d+\.\d{13,}", re.ASCII)
+
+
+class ResultPlan(Value):
+    """What an agent does with the results of one attempt.
+
+    Attributes:
+        outputs: The patterns of the job's `outputs`, for this instance.
+        store: The URL of the result store, or "" if the results stay on the agent.
+        prefix: The directory of this attempt in the store.
+        is_default_store: Whether an operator chose the store, and not the job's owner.
+    """
+
+    outputs: tuple[str, ...] = ()
+    store: str = ""
+    prefix: str = ""
+    is_default_store: bool = False
+
+
+def matches_output(path: str, pattern: str) -> bool:
+    """Return whether a pattern names a file or one of its parents. `*` also matches `/`."""
+    return fnmatchcase(path, pattern) or fnmatchcase(path, f"{pattern}/*")
+
+
+def normalize_output(pattern: str) -> str:
+    """Return a pattern of `outputs` without redundant slashes and dots. Raises ValueError."""
+    parts = [part for part in pattern.split("/") if part not in ("", ".")]
+    if pattern.startswith("/") or ".." in parts or "\0" in pattern or not 0 < len(pattern) <= 1000:
+        raise ValueError(
+            f"{pattern[:80]!r} must be a path or pattern below the sandbox (examples: model.pt, "
+            "plots/, '*.csv')"
+        )
+    return "/".join(parts) or "*"
+
+
+def normalize_store(url: str) -> str:
+    """Return the URL of a result store without a final slash. Raises ValueError."""
+    bare = url.rstrip("/")
+    parts = bare.split("/")[2:]
+    if len(url) > _URL_CHARS_MAX or not _URL.fullmatch(bare) or {".", ".."} & set(parts):
+        shown = "a URL with `@` or `?`" if {"@", "?"} & set(url) else repr(url[:80])
+        raise ValueError(
+            f"{shown} is not a valid result store (examples: file:///shared/results, "
+            "s3://bucket/results, gs://bucket, az://container); credentials belong to the agents"
+        )
+    if owners_in(parts):
+        raise ValueError(f"{url[:200]!r} is inside of the results of a job; name the store itself")
+    return bare
+
+
+def owner_directory(owner: str) -> str:
+    """Return the name of a user's directory. Different users have different directories."""
+    escaped = re.sub(r"^[._]|[^\w.@-]", lambda c: f"={ord(c[0]):x}=", owner, flags=re.ASCII)
+    return escaped or "_"
+
+
+def job_prefix(owner: str, name: str, index: int, submitted_at_ms: int) -> str:
+    """Return the directory of a job in its store."""
+    return f"{owner_directory(owner)}/{name}.{index}.{submitted_at_ms:013d}"
+
+
+def owners_in(parts: Sequence[str]) -> set[str]:
+    """Return the directories of the users to whose results a path leads, in whichever store."""
+    return {parts[n - 1] for n in range(1, len(parts)) if _JOB_DIRECTORY.fullmatch(parts[n])}
