@@ -1,9 +1,11 @@
 """Serves the files and output of all instances of a job in one response.
 
 For each file, the response has a line of JSON, `{"number": 3, "attempt": 0, "fence": 52, "path":
-"a.npy", "bytes": 17, "dropped": 0}`, followed by the file's contents. In a pattern, `*` also
-matches `/`. `numbers=0,7` selects instances. With `list`, the contents are omitted, and each
-instance without matching files also gets a line.
+"a.npy", "size": 17}`, followed by the file's contents; see trimast/jobs/agent_files.py.
+A line without a path ends the files of a sandbox, and says whether they are complete.
+
+In a pattern, `*` also matches `/`. `numbers=0,7` selects instances, and `attempt` one of their
+attempts instead of the newest. With `list`, the contents are omitted.
 
 `since` is the log index of the job. An earlier job with the same name has lower fences.
 
@@ -11,12 +13,13 @@ stdout and stderr include their rotated parts. `dropped` counts the bytes that r
 """
 
 import asyncio
+import errno
 import json
 import os
 import re
 import stat
 import threading
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -31,8 +34,8 @@ from agent.sandbox.open_beneath import open_beneath
 from agent.sandbox.sandboxes import TMP, Sandboxes, owner_of, validate_read_access
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
-from trimast.model.ids import JobName
-from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.model.ids import JobName, TaskKey
+from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.net.http_server import json_error
 
 
@@ -45,21 +48,8 @@ class Run:
     sandbox: Path
 
 
-@dataclass(frozen=True, slots=True)
-class _File:
-    """A file to send.
-
-    Attributes:
-        dropped: The bytes of output that rotation has deleted.
-        contents: The data, which must be consumed before the next file.
-    """
-
-    path: str
-    size: int
-    dropped: int
-    contents: Iterator[bytes]
-
-
+_File = tuple[Mapping[str, object], Iterable[bytes]]
+"""The fields of a file's header, and its contents, which must be consumed before the next file."""
 _Found = Mapping[int, Run]
 
 
@@ -74,32 +64,59 @@ def add_job_files_route(
 
     async def files(request: web.Request) -> web.StreamResponse:
         chosen = request.query.get("numbers", "")
-        if not re.fullmatch(r"(\d+(,\d+)*)?", chosen, re.ASCII):
+        if not re.fullmatch(r"(\d{1,9}(,\d{1,9})*)?", chosen, re.ASCII):
             raise web.HTTPBadRequest(text="numbers: must look like 0,7")
         since = request.query.get("since", "0")
         if not re.fullmatch(r"\d{1,19}", since, re.ASCII):
             raise web.HTTPBadRequest(text="since: must be a log index")
+        attempt = request.query.get("attempt")
+        if attempt is not None and not (chosen and re.fullmatch(r"\d{1,19}", attempt, re.ASCII)):
+            raise web.HTTPBadRequest(text="attempt: must be a number, and needs `numbers`")
         numbers = {int(number) for number in chosen.split(",")} if chosen else None
         job = JobName(request.match_info["name"])
-        found, denial = newest_runs(sandboxes, job, int(since), numbers)
+        if attempt is None:
+            found, denial = newest_runs(sandboxes, job, int(since), numbers)
+        else:
+            found, denial = find_runs(sandboxes, job, int(since), numbers or (), int(attempt))
         pattern = request.query.get("pattern", "*")
         what = f"{pattern} in the sandboxes of job {job}"
-        if denial and not found:
+        if denial and (attempt is not None or not found):
             record_refused(f"read {what}", denial)
             return json_error(403, denial)
         if current_principal().kind is not None:  # Without certificates, no owner is known.
             for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
                 record_read(what, owner)
-        parts = _response_parts(found, pattern, rotation, is_listing="list" in request.query)
+        parts = _response_parts(
+            sandboxes, job, found, pattern, rotation, is_listing="list" in request.query
+        )
+        batch = await asyncio.to_thread(_batch, parts)
+        if len(batch) < BATCH_BYTES:
+            return web.Response(body=batch)
         response = web.StreamResponse()
         response.content_type = "application/octet-stream"
         await response.prepare(request)
-        while batch := await asyncio.to_thread(_batch, parts):
+        while batch:
             await response.write(batch)
+            batch = await asyncio.to_thread(_batch, parts)
         await response.write_eof()
         return response
 
     app.router.add_get("/jobs/{name}/files", files)
+
+
+def find_runs(
+    sandboxes: Sandboxes, job: JobName, since: int, numbers: Collection[int], attempt: int
+) -> tuple[dict[int, Run], str]:
+    """Return one attempt of each instance, like `newest_runs`. Later jobs have later fences."""
+    found: dict[int, Run] = {}
+    for number in sorted(numbers):
+        key = TaskKey(JOBS, task_id_of(job, number, attempt))
+        fence = min((each for each in sandboxes.fences_of(key) if each >= since), default=None)
+        if fence is not None and (path := sandboxes.find(key, fence)) is not None:
+            if denial := validate_read_access(path):
+                return {}, denial
+            found[number] = Run(attempt, fence, path)
+    return found, ""
 
 
 def newest_runs(
@@ -140,57 +157,84 @@ def _batch(parts: Iterator[bytes]) -> bytes:
 
 
 def _response_parts(
-    found: _Found, pattern: str, rotation: threading.Lock, *, is_listing: bool
+    sandboxes: Sandboxes,
+    job: JobName,
+    found: _Found,
+    pattern: str,
+    rotation: threading.Lock,
+    *,
+    is_listing: bool,
 ) -> Iterator[bytes]:
     for number, run in found.items():
-        is_empty = True
-        for file in _files(run.sandbox, pattern, rotation):
-            is_empty = False
-            yield _file_header(number, run, file)
+        head = f'{{"number": {number}, "attempt": {run.attempt}, "fence": {run.fence}'
+        files, error = _files(run.sandbox, pattern, rotation), ""
+        while True:
+            try:
+                fields, contents = next(files)
+            except StopIteration:
+                break
+            except OSError as problem:
+                error = f"a file cannot be read: {problem.strerror}"
+                break
+            yield f"{head}, {json.dumps(fields)[1:]}\n".encode()
             if not is_listing:
-                yield from file.contents
-        if is_empty and is_listing:
-            yield _file_header(number, run, _File("", 0, 0, iter(())))
-
-
-def _file_header(number: int, run: Run, file: _File) -> bytes:
-    head = {
-        "number": number,
-        "attempt": run.attempt,
-        "fence": run.fence,
-        "path": file.path,
-        "bytes": file.size,
-        "dropped": file.dropped,
-    }
-    return json.dumps(head).encode() + b"\n"
+                yield from contents  # An error aborts the response, whose framing is broken.
+        # The collector forgets a sandbox before it deletes the first file.
+        key = TaskKey(JOBS, task_id_of(job, number, run.attempt))
+        if sandboxes.find(key, run.fence) is not None:
+            yield f'{head}, "error": {json.dumps(error)}}}\n'.encode()
 
 
 def _files(sandbox: Path, pattern: str, rotation: threading.Lock) -> Iterator[_File]:
-    """Yield the matching regular files, without following the sandbox's untrusted symlinks."""
-    try:
-        root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
-    except OSError:
-        return  # It was removed meanwhile.
+    """Yield the matching files and links, without following the sandbox's untrusted symlinks.
+
+    Raises:
+        OSError: The sandbox, or a file that exists, cannot be read.
+    """
+    root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         for path in _paths(root, pattern):
-            if path in NAMES:
-                try:
-                    output = WholeOutput(root, path, rotation)
-                except OSError:
-                    continue
-                yield _File(path, output.kept_bytes, output.dropped_bytes, output.contents())
-                continue
-            file = _try_open(root, path)
-            if file is None:
+            file = _open_or_read_link(root, path)
+            if not isinstance(file, int):
+                yield from [({"path": path, "link": file}, ())] if file else ()
                 continue
             try:
                 info = os.fstat(file)
-                if stat.S_ISREG(info.st_mode):
-                    yield _File(path, info.st_size, 0, _contents(file, path, info.st_size))
+                if not stat.S_ISREG(info.st_mode):
+                    continue
+                if path in NAMES:
+                    whole = WholeOutput(root, path, rotation)
+                    sizes = {"size": whole.kept_bytes, "dropped": whole.dropped_bytes}
+                    yield {"path": path, **sizes}, whole.contents()
+                    continue
+                mode = {"is_executable": True} if info.st_mode & stat.S_IXUSR else {}
+                fields = {"path": path, "size": info.st_size, **mode}
+                yield fields, _contents(file, path, info.st_size)
             finally:
                 os.close(file)
     finally:
         os.close(root)
+
+
+def _open_or_read_link(root: int, path: str) -> int | str | None:
+    """Return a descriptor, the target of a symlink, or None if there is no such file.
+
+    Raises:
+        OSError: The file cannot be read, or one of its parents is a symlink.
+    """
+    try:
+        return open_beneath(root, path, os.O_RDONLY)
+    except OSError as error:
+        if error.errno in _NOT_A_FILE:
+            return None
+        if error.errno != errno.ELOOP:
+            raise
+    parent, name = os.path.split(path)
+    directory = open_beneath(root, parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        return os.readlink(name, dir_fd=directory)
+    finally:
+        os.close(directory)
 
 
 def _contents(file: int, path: str, end: int) -> Iterator[bytes]:
@@ -203,26 +247,31 @@ def _contents(file: int, path: str, end: int) -> Iterator[bytes]:
         yield data
 
 
-def _try_open(root: int, path: str) -> int | None:
-    try:
-        return open_beneath(root, path, os.O_RDONLY)
-    except OSError:
-        return None
-
-
 def _paths(root: int, pattern: str) -> Iterator[str]:
     if not any(character in pattern for character in "*?["):
         yield pattern
         return
-    for directory, directories, names, _ in os.fwalk(".", dir_fd=root):
+    for directory, directories, names, parent in os.fwalk(".", dir_fd=root, onerror=_raise):
         if directory == "." and TMP in directories and not pattern.startswith(TMP):
             directories.remove(TMP)  # `*` does not match temporary files.
-        for name in sorted(names):
+        links = [name for name in directories if _is_link(parent, name)]
+        directories[:] = sorted(set(directories) - set(links))
+        for name in sorted(names + links):
             path = os.path.normpath(os.path.join(directory, name))
             if fnmatchcase(path, pattern) and not is_rotated(path):
                 yield path
 
 
+def _is_link(directory: int, name: str) -> bool:
+    return stat.S_ISLNK(os.lstat(name, dir_fd=directory).st_mode)
+
+
+def _raise(error: OSError) -> None:
+    if not isinstance(error, FileNotFoundError):  # A running task may remove its directories.
+        raise error
+
+
+_NOT_A_FILE: Final = {errno.ENOENT, errno.ENOTDIR, errno.ENXIO}
 BATCH_BYTES: Final = 1024 * 1024
 
 

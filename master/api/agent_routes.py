@@ -7,6 +7,7 @@ from master.api.pages import Listing
 from master.api.router import ApiError, Body, Call, Count, has_labels, route
 from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.records import AgentRecord, Drain
+from master.views.attempts import count_unstored
 from master.views.details import ReservationRow, VolumeRow, reservation_rows, volume_rows
 from master.views.rows import AgentRow, agent_row, agent_state_of
 from trimast.model.access import Verb
@@ -28,11 +29,13 @@ class AgentDetails:
         agent: The agent, as in the list of agents.
         reservations: The resources that are reserved for each role.
         volumes: Its persistent volumes.
+        results: For each job, how many successful instances have their results only here.
     """
 
     agent: AgentRow
     reservations: list[ReservationRow]
     volumes: list[VolumeRow]
+    results: dict[str, int]
 
 
 class DrainRequest(Body, frozen=True):
@@ -102,6 +105,7 @@ class AgentRoutes:
             agent_row(registry, agent, agent_state_of(call.state)(agent)),
             reservation_rows(registry, agent.agent_id),
             volume_rows(registry, agent.agent_id),
+            count_unstored(registry, agent.agent_id),
         )
 
     @route("POST", "/v1/agents/{agent_id}/drain", Verb.OPERATE)

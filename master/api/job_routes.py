@@ -1,5 +1,6 @@
 """The routes for jobs and their instances."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from itertools import islice
@@ -12,13 +13,20 @@ from msgspec.structs import replace
 from master.api.framework_routes import Explanation
 from master.api.job_parser import parse_job
 from master.api.job_waiters import JobWaiters
-from master.api.pages import ITEMS_MAX, Listing
+from master.api.pages import ITEMS_MAX, Listing, PageRequest
 from master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
 from master.discovery.catalog import read_addresses
 from master.leader.jobs.replacements import find_replaceable
 from master.registry.jobs.records import JobRecord, JobState, StopReason
 from master.registry.jobs.reports import StopInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.views.attempts import (
+    LOCATED_MAX,
+    AttemptRow,
+    OutputLocation,
+    attempt_rows,
+    locate_outputs,
+)
 from master.views.job_rows import (
     InstanceRow,
     JobDetails,
@@ -33,6 +41,7 @@ from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
+from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.refusal import Refused
@@ -68,6 +77,35 @@ class JobActionRequest(Body, frozen=True):
     """
 
     reason: Annotated[str, msgspec.Meta(max_length=1_000)] = ""
+
+
+class RetryRequest(JobActionRequest, frozen=True):
+    """The details of a retry.
+
+    Attributes:
+        reason: Ignored.
+        lost: Also start these instances again, which are done but whose results are gone. Each is
+            the number of an instance and that of its deciding attempt.
+    """
+
+    lost: Annotated[tuple[tuple[Count, Count], ...], msgspec.Meta(max_length=LOST_MAX)] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class OutputLocations:
+    """Where the output of a range of instances is.
+
+    Attributes:
+        job: The job, as in the list of jobs.
+        locations: Groups that together contain each instance of the range once.
+        next: The `start` of the next range, or null if no later instance has ever started.
+        end: The number after the last instance of the range.
+    """
+
+    job: JobRow
+    locations: list[OutputLocation]
+    next: int | None
+    end: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,6 +255,49 @@ class JobRoutes:
         number = None if instance is None else _parse_number(job, str(instance))
         return job_details(call.registry, job, number, addresses)
 
+    @route("GET", "/v1/jobs/{name}/attempts", Verb.VIEW)
+    async def list_attempts(
+        self, call: Call, name: str, *, instance: Count | None = None
+    ) -> Listing[AttemptRow]:
+        """List finished attempts by instance: the latest of each, and the last 250 before those.
+
+        Args:
+            name: The name of the job, or `last`.
+            instance: Only the attempts of the instance with this number.
+        """
+        job = _find_with_attempts(call, name)
+        numbers = _numbers_of(job, instance)
+
+        def seek(page: PageRequest) -> Iterator[AttemptRow]:
+            after = page.after[:7]
+            if not (after.isascii() and after.isdecimal()):
+                return attempt_rows(call.registry, job, numbers[:: -1 if page.reverse else 1])
+            first = max(0, int(after) - numbers.start)
+            return attempt_rows(call.registry, job, numbers[first :: -1 if page.reverse else 1])
+
+        return Listing(
+            seek, key=lambda row: f"{row.number:07d}.{row.attempt:010d}", row=lambda r: r
+        )
+
+    @route("GET", "/v1/jobs/{name}/outputs", Verb.VIEW)
+    async def locate_job_outputs(
+        self, call: Call, name: str, *, start: Count = 0, instance: Count | None = None
+    ) -> OutputLocations:
+        """Return which attempt of each instance counts, and which agent has its output.
+
+        Args:
+            name: The name of the job, or `last`.
+            start: The first of up to 5,000 instances.
+            instance: Only the instance with this number.
+        """
+        job = _find_with_attempts(call, name)
+        numbers = _numbers_of(job, instance)
+        start = min(max(start, numbers.start), numbers.stop)
+        end = min(start + LOCATED_MAX, numbers.stop)
+        locations = locate_outputs(call.registry, job, start, end)
+        following = end if end < numbers.stop else None
+        return OutputLocations(job_row(call.registry, job), locations, following, end)
+
     @route("GET", "/v1/jobs/{name}/explanation", Verb.VIEW)
     async def explain_job(self, call: Call, name: str) -> Explanation:
         """Explain why a job is waiting.
@@ -254,7 +335,7 @@ class JobRoutes:
         return await _control(call, name, JobAction.RELEASE, body)
 
     @route("POST", "/v1/jobs/{name}/retry", Verb.CONTROL)
-    async def retry_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
+    async def retry_job(self, call: Call, name: str, body: RetryRequest) -> JobActionResult:
         """Start the failed and cancelled instances of a job again.
 
         Args:
@@ -350,7 +431,8 @@ async def _control(
         if action is JobAction.RETRY:
             raise ApiError(409, f"only the result of {name} is still known; submit it again")
         return JobActionResult(name, is_changed=False)
-    response = await call.commit(ControlJob(name, action, body.reason))
+    lost = body.lost if isinstance(body, RetryRequest) else ()
+    response = await call.commit(ControlJob(name, action, body.reason, lost=lost))
     log.info("job_action_requested", job=name, action=action, reason=body.reason)
     return JobActionResult(name, not isinstance(response.outcome, Refused))
 
@@ -363,6 +445,25 @@ def _find(call: Call, name: str) -> JobRecord:
         raise ApiError(404, f"`{LAST}` is your newest job, but you have none; see: trimast jobs")
     advice = _suggest_name(call, name) or "see: trimast jobs --completed"
     raise ApiError(404, f"there is no job {name:.250}; {advice}")
+
+
+def _find_with_attempts(call: Call, name: str) -> JobRecord:
+    job, jobs = _find(call, name), call.registry.jobs
+    name = job.info.name
+    if name not in jobs.records and name not in jobs.attempts.pages and job.next:
+        raise ApiError(
+            404,
+            f"{name} was evicted from the list of jobs, so the masters no longer know where its "
+            "output is; submit it again",
+        )
+    return job
+
+
+def _numbers_of(job: JobRecord, instance: int | None) -> range:
+    """Return this instance, or all that may have started."""
+    if instance is None:
+        return range(job.next)
+    return range(_parse_number(job, str(instance)), instance + 1)
 
 
 def _suggest_name(call: Call, name: str) -> str | None:

@@ -40,12 +40,13 @@ class Listing(Generic[RowT]):
 
     Attributes:
         records: Immutable records, from a snapshot that does not change while they are listed.
+            Or a function that returns them in the order of a page, from about its start.
         key: Returns a unique, non-empty string by which the records are sorted.
         row: Converts a record to its item. It is called only for the records of the page.
         matches: Returns whether a record passes the filters of the request.
     """
 
-    records: Iterable[Any]
+    records: Iterable[Any] | Callable[[PageRequest], Iterable[Any]]
     key: Callable[[Any], str]
     row: Callable[[Any], RowT]
     matches: Callable[[Any], bool] = lambda _record: True
@@ -76,11 +77,15 @@ async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, A
         chosen.sort(key=itemgetter(0), reverse=page.reverse)
         del chosen[wanted:]
 
-    for number, record in enumerate(listing.records, 1):
+    is_sorted = callable(listing.records)
+    records = listing.records(page) if callable(listing.records) else listing.records
+    for number, record in enumerate(records, 1):
         key = listing.key(record)
         is_within = (not first or precedes(first, key)) and (not last or precedes(key, last))
         if is_within and listing.matches(record):
             chosen.append((key, record))
+            if is_sorted and len(chosen) == wanted:
+                break
             if len(chosen) >= 2 * wanted:
                 trim()
                 last = chosen[-1][0]

@@ -234,7 +234,9 @@ def _snapshot(registry: RegistryState, task_id: TaskId, *, completed: bool) -> I
         jobs = [job for name, job in records if not task_id or task_id.startswith(f"{name}.")]
 
     def iterate() -> Iterator[_Record]:
-        yield from ((job, row) for job in jobs for row in finished_task_rows(job))
+        yield from (
+            (job, row) for job in jobs for row in finished_task_rows(registry, job, task_id)
+        )
         yield from tasks
 
     return iterate()

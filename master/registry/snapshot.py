@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field, fields
 
 from master.registry.auth_state import AccessState
+from master.registry.jobs.attempts import JobAttempts
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.records import (
     AgentRecord,
@@ -46,6 +47,7 @@ class RegistrySnapshot:
     machines: list[MachineRecord] = field(default_factory=list)
     backups: BackupRecord = field(default_factory=BackupRecord)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
+    attempts: list[JobAttempts] = field(default_factory=list)
 
 
 def capture(state: RegistryState) -> RegistrySnapshot:
@@ -74,6 +76,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         list(state.machines.values()),
         state.backups,
         state.restore,
+        [state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
     )
 
 

@@ -115,7 +115,7 @@ class RegistryState:
     changes: UndoLog = field(default_factory=UndoLog, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        for part in (self, self.jobs):
+        for part in (self, self.jobs, self.jobs.attempts):
             for each in fields(part):
                 setattr(part, each.name, undoable(getattr(part, each.name), self.changes))
 

@@ -15,6 +15,7 @@ from msgspec.structs import astuple, force_setattr, replace
 
 from master.registry.command import Command, Entry
 from master.registry.commands import COMMANDS
+from master.registry.jobs.attempts import JobAttempts
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.reports import UpdateInstanceStatuses
 from master.registry.records import (
@@ -147,6 +148,8 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "jobs": list[_StoredJob],
     "instances": list[tuple[JobName, int, Instance]],
     "past_jobs": list[_StoredJob],
+    "attempts": list[JobAttempts],
+    "attempt_pages": list[tuple[JobName, int, bytes]],
     "end": list[None],
 }
 """Each chunk of a snapshot is the name of a section and a list of some of its records."""
@@ -210,6 +213,12 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
             for number, instance in instances
         ),
         "past_jobs": map(_StoredJob.from_record, snapshot.past_jobs),
+        "attempts": (replace(each, pages={}) for each in snapshot.attempts),
+        "attempt_pages": (
+            (each.job, number, page)
+            for each in snapshot.attempts
+            for number, page in each.pages.items()
+        ),
     }
 
 
@@ -302,6 +311,11 @@ class SnapshotDecoder:
                 state.jobs.restore(record.to_record())
             case "past_jobs":
                 state.jobs.put_past(record.to_record())
+            case "attempts":
+                state.jobs.attempts.restore(record)
+            case "attempt_pages":
+                name, number, page = record
+                state.jobs.attempts.pages.setdefault(name, {})[number] = page
             case _:
                 raise AssertionError(f"section {section} has no records")
 

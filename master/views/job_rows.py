@@ -5,7 +5,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Final
 
 from master.leader.jobs.explanations import (
     Queue,
@@ -26,12 +25,21 @@ from master.leader.jobs.starts import avoids_until_ms
 from master.leader.jobs.stops import is_partition_likely, number_to_restart
 from master.leader.roles import limits_against
 from master.leader.state import LeaderState
+from master.registry.jobs.attempts import Attempt
 from master.registry.jobs.dependencies import pending_dependencies
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.reports import is_awaited
 from master.registry.ownership import owner_of_framework, owner_of_job
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
+from master.views.attempts import (
+    INSTANCES_SHOWN,
+    AttemptRow,
+    InstanceStates,
+    attempt_rows,
+    deciding_attempt,
+    first_successes,
+)
 from master.views.job_health import find_failure
 from master.views.service_addresses import InstanceAddress
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
@@ -40,8 +48,6 @@ from trimast.model.ports import ports_in
 from trimast.model.resources import Resources, milli_text
 from trimast.model.status import FailureKind
 from trimast.model.task import TaskInfo
-
-INSTANCES_SHOWN: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +115,7 @@ class InstanceRow:
         agent_http: The agent's `host:port`, or "" if it has no HTTP server.
         gpus: The numbers of the instance's GPUs.
         restart_reason: Why the previous attempt terminated, or "" if there was none.
+        last_error_line: The last line of the stderr of an instance that has failed.
     """
 
     number: int
@@ -121,6 +128,7 @@ class InstanceRow:
     ports: tuple[int, ...] = ()
     gpus: str = ""
     restart_reason: str = ""
+    last_error_line: str = ""
 
 
 def job_rows(registry: RegistryState, *, completed: bool) -> Iterator[JobRow]:
@@ -190,48 +198,28 @@ def open_instances(
 
 
 def instance_row(registry: RegistryState, job: JobRecord, number: int) -> InstanceRow:
-    """Return any one instance. Of all but the latest results, only the state is known."""
-    details = job_details(registry, job, number)
-    if details.instances:
-        return details.instances[0]
-    if job.failed >> number & 1:
-        state, rows = "failed", details.failures
-    elif number >= job.next or (job.again | job.withdrawn) >> number & 1:
-        state, rows = "waiting" if job.schedule and not job.cancelled else "cancelled", []
-    else:
-        state, rows = "done", details.successes
-    exit_code = 0 if state == "done" else None
-    return rows[-1] if rows else InstanceRow(number, TaskId(""), state, AgentId(""), "", exit_code)
+    """Return any one instance."""
+    if rows := open_instances(registry, job, number):
+        return rows[0]
+    if (attempt := deciding_attempt(registry, job, number)) is not None:
+        return _decided_row(registry, job, attempt)
+    state = InstanceStates(registry, job, number, number + 1).of(number)
+    if state == "waiting" and job.schedule is None:  # It is beyond a lowered `count`.
+        state = "cancelled"
+    return InstanceRow(number, TaskId(""), state, AgentId(""), "", 0 if state == "done" else None)
 
 
-def failed_instances(registry: RegistryState, job: JobRecord) -> list[InstanceRow]:
-    name = job.info.name
-    return [
-        InstanceRow(
-            failure.number,
-            task_id_of(name, failure.number, failure.attempt),
-            "failed",
-            failure.agent_id,
-            failure.message,
-            failure.exit_code,
-            _http_of(registry, failure.agent_id),
-        )
-        for failure in job.failures
-    ]
-
-
-def successful_instances(registry: RegistryState, job: JobRecord) -> list[InstanceRow]:
-    return [
-        InstanceRow(
-            done.number,
-            task_id_of(job.info.name, done.number, done.attempt),
-            "done",
-            done.agent_id,
-            exit_code=0,
-            agent_http=_http_of(registry, done.agent_id),
-        )
-        for done in job.successes
-    ]
+def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> InstanceRow:
+    return InstanceRow(
+        attempt.number,
+        task_id_of(job.info.name, attempt.number, attempt.attempt),
+        "done" if attempt.is_success else "failed",
+        attempt.agent_id,
+        "" if attempt.is_success else attempt.message,
+        attempt.shell_status,
+        _http_of(registry, attempt.agent_id),
+        last_error_line=attempt.last_error_line,
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,7 +230,8 @@ class JobDetails:
         job: The job, as in the list of jobs.
         instances: The unfinished instances with the lowest numbers, at most 100.
         failures: The most recent failures, oldest first.
-        successes: The most recent successes, oldest first.
+        successes: Those of the first 100 instances that are done.
+        attempts: The finished attempts, if the job or the request has only one instance.
         addresses: The `host:port` of each running, healthy instance.
         labels: The labels of the job.
         request_id: The `request_id` of the latest submission that took effect, or "".
@@ -252,6 +241,7 @@ class JobDetails:
     instances: list[InstanceRow]
     failures: list[InstanceRow]
     successes: list[InstanceRow]
+    attempts: list[AttemptRow]
     addresses: list[str]
     labels: dict[str, str]
     request_id: str
@@ -269,12 +259,18 @@ def job_details(
         only: The number of a single instance to show.
         addresses: The addresses of all serving instances, which are too slow to compute here.
     """
-    failures, successes = failed_instances(registry, job), successful_instances(registry, job)
+    failures, successes = job.failures, first_successes(registry, job) if only is None else []
+    if only is not None:
+        decided = tuple(filter(None, [deciding_attempt(registry, job, only)]))
+        failures = tuple(each for each in decided if not each.is_success)
+        successes = [each for each in decided if each.is_success]
+    number = 0 if job.info.count == 1 and only is None else only
     return JobDetails(
         job_row(registry, job),
         open_instances(registry, job, only),
-        [row for row in failures if only in (None, row.number)],
-        [row for row in successes if only in (None, row.number)],
+        [_decided_row(registry, job, each) for each in failures],
+        [_decided_row(registry, job, each) for each in successes],
+        [] if number is None else list(attempt_rows(registry, job, range(number, number + 1))),
         [each.first for each in addresses if only in (None, each.number)],
         dict(job.info.template.labels),
         job.request_id,

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from master.leader.state import LeaderState
-from master.registry.jobs.records import Failure, JobRecord, Success
+from master.registry.jobs.records import JobRecord
 from master.registry.records import (
     AgentRecord,
     AgentState,
@@ -14,6 +14,7 @@ from master.registry.records import (
     TaskRecord,
 )
 from master.registry.state import RegistryState
+from master.views.attempts import deciding_attempt, first_successes
 from master.views.cluster_counts import agent_state
 from trimast.model.attributes import format_attributes
 from trimast.model.framework import Offer
@@ -176,22 +177,29 @@ def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
     return state_of
 
 
-def finished_task_rows(job: JobRecord) -> Iterator[TaskRow]:
-    """Yield rows for finished instances, whose tasks are no longer in the registry."""
-    results: tuple[Success | Failure, ...] = (*job.successes, *job.failures)
-    for end in results:
-        has_failed = isinstance(end, Failure)
+def finished_task_rows(registry: RegistryState, job: JobRecord, task_id: str) -> Iterator[TaskRow]:
+    """Yield rows for the tasks that decided instances, which are no longer in the registry.
+
+    Args:
+        task_id: The only task to look for. With "", the latest failures and first successes.
+    """
+    number = task_id.removeprefix(f"{job.info.name}.").partition(".")[0]
+    if number.isdecimal() and len(number) < 10:
+        ends = filter(None, [deciding_attempt(registry, job, int(number))])
+    else:
+        ends = filter(None, [*first_successes(registry, job), *job.failures])
+    for end in ends:
         yield TaskRow(
             id=task_id_of(job.info.name, end.number, end.attempt),
-            state=(TaskState.FAILED if has_failed else TaskState.FINISHED).value,
+            state=(TaskState.FINISHED if end.is_success else TaskState.FAILED).value,
             name=f"{job.info.name}.{end.number}",
             framework_id=JOBS,
             agent_id=end.agent_id,
             resources=str(job.info.template.resources),
             fence=0,
             launched_at_ms=job.submitted_at_ms,
-            exit_code=end.exit_code if isinstance(end, Failure) else 0,
-            message=end.message if isinstance(end, Failure) else "",
+            exit_code=end.shell_status,
+            message="" if end.is_success else end.message,
             unacknowledged=0,
             paused=False,
         )

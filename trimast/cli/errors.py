@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from trimast.jobs.description import BadDescription
+from trimast.jobs.errors import JobFailed
 from trimast.model.strings import printable_lines
 from trimast.net import errors
 
@@ -89,7 +90,7 @@ def cli_errors() -> Iterator[None]:
         raise InvalidUsage(str(error)) from error
     except errors.NoLeader as error:
         raise LeaderMissing(str(error)) from error
-    except errors.ClusterError as error:
+    except (errors.ClusterError, JobFailed) as error:
         raise Failed(str(error)) from error
     except click.ClickException:
         raise

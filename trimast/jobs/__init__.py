@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from trimast.jobs.calls.executor import Executor
     from trimast.jobs.calls.parallel_map import as_completed, map, results  # noqa: A004 - Its own name.
-    from trimast.jobs.errors import JobFailed, NeverStarts
+    from trimast.jobs.errors import JobFailed, NeverStarts, PartialResults, ResultsMissing
     from trimast.jobs.groups import list_jobs, states, wait_all, wait_any
-    from trimast.jobs.job import Failure, Instance, Job, Progress, submit
+    from trimast.jobs.job import Attempt, Failure, Instance, Job, Progress, submit
     from trimast.net.errors import (
         ClusterError,
         Conflict,
@@ -32,7 +32,7 @@ else:
     _MODULES = {
         "jobs.calls.executor": ("Executor",),
         "jobs.calls.parallel_map": ("as_completed", "map", "results"),
-        "jobs.errors": ("JobFailed", "NeverStarts"),
+        "jobs.errors": ("JobFailed", "NeverStarts", "PartialResults", "ResultsMissing"),
         "jobs.groups": ("list_jobs", "states", "wait_all", "wait_any"),
         "net.errors": (
             "ClusterError",
@@ -43,7 +43,7 @@ else:
             "NotFound",
             "OutcomeUnknown",
         ),
-        "jobs.job": ("Failure", "Instance", "Job", "Progress", "submit"),
+        "jobs.job": ("Attempt", "Failure", "Instance", "Job", "Progress", "submit"),
     }
 
     def __getattr__(name):
@@ -60,6 +60,7 @@ else:
 
 
 __all__ = [
+    "Attempt",
     "ClusterError",
     "Conflict",
     "Denied",
@@ -73,7 +74,9 @@ __all__ = [
     "NoLeader",
     "NotFound",
     "OutcomeUnknown",
+    "PartialResults",
     "Progress",
+    "ResultsMissing",
     "as_completed",
     "list_jobs",
     "map",

@@ -64,11 +64,19 @@ class JobApi:
     def instance(self, name: str, number: int) -> Document:
         return self.api.get(_path(name, number))
 
+    def attempts(self, name: str, number: int | None = None) -> list[Document]:
+        """Return the `AttemptRow`s of the job, or of one instance."""
+        return list(self.api.list(f"{_path(self._resolve(name))}/attempts", instance=number))
+
+    def locations(self, name: str, start: int, number: int | None) -> Document:
+        """Return the `OutputLocations` of the instances from `start` on, or of one instance."""
+        return self.api.get(f"{_path(name)}/outputs", start=start, instance=number)
+
     def explain(self, name: str) -> list[str]:
         return list(self.api.get(f"{_path(name)}/explanation")["lines"])
 
     def control(
-        self, name: str, action: str, reason: str = "", *, number: int | None = None
+        self, name: str, action: str, reason: str = "", *, number: int | None = None, **details: Any
     ) -> Document:
         """Apply an action such as "cancel" to a job or an instance; see `JobActionResult`."""
         name = self._resolve(name)
@@ -80,7 +88,7 @@ class JobApi:
             is_over = shown is None or (action == "cancel" and has_finished(shown["job"]))
             return is_over and {"name": name, "is_changed": True}
 
-        body = {"reason": reason} if number is None else None
+        body = {"reason": reason, **details} if number is None else None
         path = f"{_path(name, number)}/{action}"
         return self.api.write("POST", path, body, find_outcome=find_outcome)
 
@@ -145,24 +153,13 @@ class JobApi:
             else:
                 shown = next(changes)
 
-    def agents(self, *, unreachable: bool = False) -> list[HttpPeer]:
-        """Return the reachable agents, or with `unreachable` only the unreachable ones."""
+    def agents(self) -> list[HttpPeer]:
+        """Return the reachable agents."""
         return [
             self.api.peer(row["http"], IdentityKind.AGENT)
             for row in self.api.list("/v1/agents")
-            if row["http"] and (row["state"] == "unreachable") is unreachable
+            if row["http"] and row["state"] != "unreachable"
         ]
-
-    def agents_of(self, shown: Document) -> list[HttpPeer]:
-        """Return the agents, often just one, that may have the latest files of an instance.
-
-        Args:
-            shown: The result of `show` for that instance.
-        """
-        newest = newest_task(shown)
-        if newest is None:
-            return self.agents()
-        return [self.api.peer(newest["agent_http"], IdentityKind.AGENT)]
 
     def cpus(self) -> float:
         """Return the total number of CPUs of all agents, including those in use."""
@@ -189,12 +186,6 @@ def has_finished(job: Document) -> bool:
 def is_over(shown: Document, number: int | None) -> bool:
     """Return whether the shown job, or its instance with this number, has finished."""
     return has_finished(shown["job"]) or not (number is None or shown["instances"])
-
-
-def newest_task(shown: Document) -> Document:
-    """Return the latest task of the shown instance, or None if its agent is not known."""
-    rows = shown["instances"] or [*shown["failures"], *shown["successes"]]
-    return rows[-1] if rows and rows[-1]["agent_http"] else None
 
 
 def _path(name: str, number: int | None = None) -> str:

@@ -12,6 +12,22 @@ class JobFailed(Exception):
     """The job finished unsuccessfully. The message contains the reason."""
 
 
+class ResultsMissing(JobFailed):
+    """The output of some instances cannot be read. The message names them, and the remedy.
+
+    Attributes:
+        missing: The reason for each of these instances, by number.
+    """
+
+    def __init__(self, message: str, missing: Mapping[int, str] | None = None) -> None:
+        super().__init__(message)
+        self.missing = dict(missing or {})
+
+
+class PartialResults(UserWarning):
+    """The output of some instances was left out, as requested. The message names them."""
+
+
 class NeverStarts(UserWarning):
     """No agent can ever run the submitted job. The message gives the reason."""
 

@@ -7,17 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from trimast.jobs import outputs
 from trimast.jobs.api import JobApi
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
 from trimast.jobs.errors import JobFailed, find_remedy, warn_about
-from trimast.jobs.outputs import (
-    Outputs,
-    collect_outputs,
-    fetch_files,
-    validate_complete,
-    validate_untruncated,
-)
+from trimast.jobs.locations import Gaps, JobLocations, locate
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
 
@@ -54,6 +49,33 @@ class Failure:
     message: str
     exit_code: int | None
     agent_id: str
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """A finished attempt to run an instance. docs/results.md describes the fields.
+
+    Attributes:
+        is_deciding: Whether it is the result of its instance, which is done or has failed.
+        reason: Why it ended: exited, signalled, out_of_memory, time_limit, lost, ...
+        started_at_ms, ended_at_ms: In milliseconds since the Unix epoch.
+        peak_memory_bytes, cpu_ms: None if the agent could not measure them.
+    """
+
+    number: int
+    attempt: int
+    is_deciding: bool
+    reason: str
+    agent_id: str
+    started_at_ms: int
+    ended_at_ms: int
+    exit_code: int | None
+    signal: int | None
+    peak_memory_bytes: int | None
+    cpu_ms: int | None
+    message: str
+    last_error_line: str
+    is_stored: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,22 +123,31 @@ class Job:
         rows = self._show()["failures"]
         return [Failure(*(row[name] for name in Failure.__slots__)) for row in rows]
 
+    @property
+    def attempts(self) -> list[Attempt]:
+        """The finished attempts, by instance. `pandas.DataFrame(job.attempts)` tabulates them."""
+        return _to_attempts(self._client.attempts(self.name))
+
     def __getitem__(self, number: int) -> "Instance":
         count = self.progress.count
         if not 0 <= number < count:
             raise IndexError(f"{self.name} has {count} instances, from 0 to {count - 1}")
         return Instance(self, number)
 
-    def files(self, path: str) -> dict[int, bytes]:
-        """Return the contents of a sandbox file, by the number of each instance that wrote it.
+    def files(self, path: str, *, partial: bool = False) -> dict[int, bytes]:
+        """Return a file of each instance's deciding attempt, if that has written it, by number.
 
             tables = {number: np.load(BytesIO(data)) for number, data in job.files("a.npy").items()}
 
+        Args:
+            partial: See `outputs`.
+
         Raises:
-            JobFailed: no instance has written it, or an agent does not respond.
+            ResultsMissing: See `outputs`.
+            JobFailed: No instance has written the file.
         """
-        found = self._read_complete(path)
-        if not found:
+        found = self._read(path, is_partial=partial)
+        if not (found or partial):
             raise JobFailed(
                 f"no sandbox of {self.name} has a file {path}; on a local cluster, tasks "
                 "run in your directory: let them write to $MESOS_SANDBOX, or submit them "
@@ -124,48 +155,71 @@ class Job:
             )
         return found
 
-    def fetch(self, directory: str | Path = "", pattern: str = "*") -> list[Path]:
-        """Copy files from the sandboxes to `directory/<number>/`, and return their paths.
+    def fetch(
+        self, directory: str | Path = "", pattern: str = "*", *, partial: bool = False
+    ) -> list[Path]:
+        """Copy the files of the deciding attempts to `directory/<number>/`; return their paths.
 
         Args:
             directory: The target directory; by default, the name of the job.
             pattern: such as `*.npy`; `*` also stands for `/`.
+            partial: See `outputs`.
 
         Raises:
-            JobFailed: an agent does not respond.
+            ResultsMissing: See `outputs`.
         """
-        row = self._show()["job"]
-        return fetch_files(self._client.agents(), row, pattern, Path(directory or row["name"]))
+        found = locate(self._client, self.name)
+        decided = self._select_decided(found, is_partial=partial)
+        paths, gaps = outputs.fetch(decided, pattern, Path(directory or found.job["name"]))
+        self._report(found, gaps, is_partial=partial)
+        return paths
 
-    def outputs(self, file: str = "stdout") -> dict[int, bytes]:
-        """Return the stdout or stderr of each instance, by instance number.
+    def outputs(self, file: str = "stdout", *, partial: bool = False) -> dict[int, bytes]:
+        """Return the stdout or stderr of each instance's deciding attempt, by instance number.
+
+        That is its successful attempt or, if the instance has failed, its last one.
+
+        Args:
+            partial: Return what can be read, and warn with `PartialResults` about the rest.
 
         Raises:
-            JobFailed: an agent does not respond, or has deleted sandboxes or part of a very long
-                output to free disk space.
+            ResultsMissing: An instance has not finished, or its output is lost or truncated.
         """
-        return self._read_complete(file)
+        return self._read(file, is_partial=partial)
 
     def cancel(self, reason: str = "") -> None:
         """Stop all instances, without waiting for them. This does nothing to a finished job."""
         self._client.cancel(self.name, reason)
 
-    def retry(self) -> bool:
-        """Start the failed and cancelled instances again, and return whether there were any."""
+    def retry(self, *, lost: bool = False) -> bool:
+        """Start the failed and cancelled instances again, and return whether there were any.
+
+        Args:
+            lost: Also start those that are done, but whose results are gone.
+        """
+        if lost:
+            return outputs.retry_lost(self._client, self.name)[1]
         return bool(self._client.control(self.name, "retry")["is_changed"])
 
     def forget(self) -> None:
         """Remove the job, which must have finished, so that its name can be used again."""
         self._client.control(self.name, "forget")
 
-    def _read_complete(self, file: str) -> dict[int, bytes]:
-        row = self._show()["job"]
-        found = collect_outputs(self._client.agents(), row, file)
-        if error := validate_complete(found, row["done"]):
-            raise JobFailed(error)
-        if error := validate_untruncated(self.name, found.dropped):
-            raise JobFailed(error)
-        return found.by_number
+    def _read(self, file: str, *, is_partial: bool) -> dict[int, bytes]:
+        found = locate(self._client, self.name)
+        contents, gaps = outputs.collect(self._select_decided(found, is_partial=is_partial), file)
+        self._report(found, gaps, is_partial=is_partial)
+        return contents
+
+    def _select_decided(self, found: JobLocations, *, is_partial: bool) -> JobLocations:
+        if not is_partial:
+            found.undecided.report(found.job, is_partial=False)
+        return found.in_states("done", "failed")
+
+    def _report(self, found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
+        outputs.confirm_job(self._client, found)
+        gaps.merge(found.undecided)
+        gaps.report(found.job, is_partial=is_partial)
 
     def _show(self) -> Any:
         return self._client.show(self.name)
@@ -192,22 +246,32 @@ class Instance:
         self.job._client.control(self.job.name, "cancel", number=self.number)
 
     @property
+    def attempts(self) -> list[Attempt]:
+        """The finished attempts, oldest first."""
+        return _to_attempts(self.job._client.attempts(self.job.name, self.number))
+
+    @property
     def logs(self) -> str:
-        """The output of the latest attempt so far: first stdout, then stderr.
+        """The stdout and then the stderr of the deciding attempt, or so far of the latest one.
 
-        If an agent has deleted part of the output, a line says so.
+        If an agent has deleted part of a long output, a line says so.
+
+        Raises:
+            ResultsMissing: The output cannot be read.
         """
-        shown = self.job._client.show(self.job.name, self.number)
-        agents = self.job._client.agents_of(shown)
-        return "".join(
-            self._log(collect_outputs(agents, shown["job"], file, {self.number}), file)
-            for file in ("stdout", "stderr")
-        )
+        found, text = locate(self.job._client, self.job.name, self.number), ""
+        for file in ("stdout", "stderr"):
+            contents, gaps = outputs.collect(found, file)
+            if gaps.truncated:
+                text += f"[a part of {file} is gone]\n"
+            else:
+                gaps.report(found.job, is_partial=False, option="")
+            text += contents.get(self.number, b"").decode(errors="replace")
+        return text
 
-    def _log(self, found: Outputs, file: str) -> str:
-        text = found.by_number.get(self.number, b"").decode(errors="replace")
-        dropped = found.dropped.get(self.number)
-        return f"[{dropped:,} bytes of {file} are gone]\n{text}" if dropped else text
+
+def _to_attempts(rows: Iterable[Mapping[str, Any]]) -> list[Attempt]:
+    return [Attempt(*(row[name] for name in Attempt.__slots__)) for row in rows]
 
 
 def submit(

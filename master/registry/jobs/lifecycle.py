@@ -44,7 +44,7 @@ class AttemptOutcome(Enum):
     """It was refused, and every other agent would refuse it too."""
 
 
-_NEVER_STARTED: Final = {AttemptOutcome.REVOKED, AttemptOutcome.DECLINED}
+NEVER_STARTED: Final = {AttemptOutcome.REVOKED, AttemptOutcome.DECLINED}
 _NO_FAILURES: Final = {AttemptOutcome.SUCCEEDED, AttemptOutcome.KILLED}
 
 
@@ -91,7 +91,7 @@ def next_step(
     is_done = finished.outcome is AttemptOutcome.SUCCEEDED and not job.is_service
     if is_done and not (job.is_gang and instance.stopping is not None):
         return Result.DONE
-    if job.is_at_most_once and finished.outcome not in _NEVER_STARTED:
+    if job.is_at_most_once and finished.outcome not in NEVER_STARTED:
         return Result.FAILED
     waiting = replace(
         instance,
@@ -108,7 +108,7 @@ def next_step(
         retry_at_ms = finished.at_ms + FIRST_DELAY_MS
         waiting = replace(_avoid(waiting, finished.agent_id), not_before_ms=retry_at_ms)
     is_lost_unstarted = finished.outcome is AttemptOutcome.LOST and instance.is_prefetched
-    if finished.outcome in _NEVER_STARTED or is_lost_unstarted:
+    if finished.outcome in NEVER_STARTED or is_lost_unstarted:
         return replace(waiting, losses=instance.losses)
     if finished.outcome is AttemptOutcome.LOST:
         waiting = _avoid(replace(waiting, losses=instance.losses + 1), finished.agent_id)

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from msgspec.structs import astuple, replace
 
+from master.registry.jobs.attempts import BYTES_PER_INSTANCE, Attempt
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
@@ -84,29 +85,6 @@ class Instance(Value):
         return not (self.is_running or self.failures or self.losses)
 
 
-class Failure(Value):
-    """The final failure of an instance.
-
-    Attributes:
-        exit_code: As in a shell: 128 + the signal number after a signal, 1 if there was no process.
-    """
-
-    number: int
-    attempt: int
-    agent_id: AgentId
-    at_ms: int
-    message: str
-    exit_code: int = 1
-
-
-class Success(Value):
-    """Where an instance has succeeded, so that its output can be found."""
-
-    number: int
-    attempt: int
-    agent_id: AgentId
-
-
 class CronState(Value):
     """The runs of a cron job.
 
@@ -143,8 +121,7 @@ class JobRecord(Value):
         failed: A bit set of the numbers of failed instances.
         again: A bit set of instances that have no result and must be restarted, because the job
             was retried or was cancelled while they ran.
-        failures: The most recent failures, oldest first.
-        successes: The most recent successes, oldest first.
+        failures: The deciding attempts of the instances that have failed last, oldest first.
         held: Why the job is held and starts nothing, or "" if it is not held.
         cancelled: Why the job was cancelled, or "" if it was not.
         restart_before: Running attempts with a lower fence must be restarted.
@@ -176,8 +153,7 @@ class JobRecord(Value):
     done: int = 0
     failed: int = 0
     again: int = 0
-    failures: tuple[Failure, ...] = ()
-    successes: tuple[Success, ...] = ()
+    failures: tuple[Attempt, ...] = ()
     held: str = ""
     cancelled: str = ""
     restart_before: int = 0
@@ -295,15 +271,15 @@ _STRING_BYTES: Final = 56
 def size_of(record: JobRecord) -> int:
     """Return the estimated memory of a job in bytes, including all of its versions."""
     good = None if record.good is None else record.good.info
-    return size_of_info(record.info) + size_of_info(good) + size_of_info(record.rejected)
+    return size_of_info(record.info) + size_of_strings(good) + size_of_strings(record.rejected)
 
 
-def size_of_info(info: JobInfo | None) -> int:
-    """Return the estimated memory of the strings in a job specification, in bytes.
+def size_of_info(info: JobInfo) -> int:
+    """Return the estimated memory of a job specification and of its attempt records, in bytes.
 
     The result affects `apply`, so a new job field may add to it only when the field is set.
     """
-    return size_of_strings(info)
+    return size_of_strings(info) + BYTES_PER_INSTANCE * info.count
 
 
 def size_of_strings(value: Any) -> int:

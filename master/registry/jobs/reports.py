@@ -5,9 +5,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from master.registry.command import Commit
+from master.registry.jobs.attempts import Attempt, EndReason
 from master.registry.jobs.command import JobCommand, format_numbers, weight_of
+from master.registry.jobs.end_reasons import describe_attempt
 from master.registry.jobs.lifecycle import (
     NEVER_AGAIN,
+    NEVER_STARTED,
     AttemptOutcome,
     FinishedAttempt,
     Result,
@@ -17,7 +20,7 @@ from master.registry.jobs.lifecycle import (
     stop_all,
     stop_task,
 )
-from master.registry.jobs.records import Failure, Instance, JobRecord, StopReason, Success
+from master.registry.jobs.records import Instance, JobRecord, StopReason
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import Participant, TaskRecord
 from master.registry.state import RegistryState
@@ -28,20 +31,7 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
-RESULTS_MAX: Final = 100
-MESSAGE_CHARS_MAX: Final = 300
-_STOP_MESSAGES: Final = {
-    StopReason.LOST: "its agent was lost",
-    StopReason.DRAINED: "its agent was drained",
-    StopReason.MOVED: "a user moved it to another agent",
-    StopReason.PREEMPTED: "it was preempted by a job with a higher priority or a guarantee",
-    StopReason.RESTARTED: "a user restarted it",
-    StopReason.CANCELLED: "its job was cancelled",
-    StopReason.WITHDRAWN: "a user cancelled it",
-    StopReason.UPDATED: "its job was updated",
-    StopReason.GANG: "another instance of its gang had to restart",
-    StopReason.DONE: "an earlier attempt has succeeded",
-}
+FAILURES_MAX: Final = 100
 
 
 class UpdateInstanceStatuses(JobCommand):
@@ -117,7 +107,7 @@ def _as_health_failure(task: TaskRecord, update: StatusUpdate) -> StatusUpdate:
     """Convert the kill with which an agent ends an unhealthy task into a failure."""
     detail = task.latest.message if task.latest is not None and task.latest.healthy is False else ""
     message = f"its health check has failed{f' ({detail})' if detail else ''}: {update.message}"
-    return replace(update, state=TaskState.FAILED, message=message)
+    return replace(update, state=TaskState.FAILED, message=message, healthy=False)
 
 
 def _finish_attempt(
@@ -128,35 +118,40 @@ def _finish_attempt(
     name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
     job = state.jobs.records.get(name)
     instance = state.jobs.instance(name, number)
-    if job is None or instance is None:
-        return []  # Another attempt has produced the result.
-    if task.fence < job.index:
+    if job is None or task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
+    if instance is None:  # Another attempt has produced the result.
+        latest = state.jobs.attempts.latest(name, number)
+        if latest is not None and latest.attempt < attempt:
+            record = describe_attempt(task, update, AttemptOutcome.KILLED, StopReason.DONE, at_ms)
+            state.jobs.attempts.add_earlier(name, record)
+        return []
     outcome = outcome_of(
         update, is_killed_by_user=task.kill is not None and instance.stopping is None
     )
     finished = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    record = describe_attempt(task, update, outcome, instance.stopping, at_ms)
     if attempt != instance.attempt or not instance.is_running:
-        return _finish_replaced_attempt(state, job, number, instance, finished)
+        return _finish_replaced_attempt(state, job, instance, record, at_ms)
     if finished.outcome is AttemptOutcome.INVALID and job.info.is_service and not job.is_updating:
         job = replace(job, held=update.message or "its task is invalid")
     step = next_step(job.info, number, instance, finished)
-    message = _describe_termination(instance, update)
+    if outcome not in NEVER_STARTED:
+        state.jobs.attempts.add(name, record)
+    elif not instance.is_prefetched:
+        state.jobs.attempts.add_earlier(name, record)
     if isinstance(step, Instance) and not instance.is_prefetched:
-        step = replace(step, restart_reason=message[:MESSAGE_CHARS_MAX])
+        step = replace(step, restart_reason=record.message)
     if step is Result.DONE:
-        success = Success(number, attempt, task.agent_id)
-        successes = (*job.successes, success)[-RESULTS_MAX:]
-        job = replace(job, done=job.done + 1, successes=successes)
+        job = replace(job, done=job.done + 1)
     elif step is Result.FAILED and _keeps_failure(job, number, instance):
-        failure = Failure(number, attempt, task.agent_id, at_ms, message, _exit_code(update))
-        job = fail(job, failure, is_invalid=finished.outcome is AttemptOutcome.INVALID)
+        job = fail(job, record, is_invalid=finished.outcome is AttemptOutcome.INVALID)
     elif instance.stopping is StopReason.WITHDRAWN:
         job = job.withdrawing(number)
     elif job.cancelled or number >= job.info.count or step is Result.FAILED:
         job = job.without_result(number)
     elif job.info.is_service and step.failures > instance.failures:
-        step = replace(step, last_failure=message[:MESSAGE_CHARS_MAX])
+        step = replace(step, last_failure=record.message)
     is_wanted = not (job.cancelled or job.withdrawn >> number & 1) and number < job.info.count
     waiting = step if isinstance(step, Instance) and is_wanted else None
     state.jobs.set_instance(name, number, waiting)
@@ -174,41 +169,28 @@ def _keeps_failure(job: JobRecord, number: int, instance: Instance) -> bool:
     return job.info.is_at_most_once or not (is_cancelled or number >= job.info.count)
 
 
-def _describe_termination(instance: Instance, update: StatusUpdate) -> str:
-    """Return why an attempt has terminated. The agent does not know who ordered a kill."""
-    if instance.stopping is not None:
-        return _STOP_MESSAGES[instance.stopping]
-    message = update.message or str(update.state)
-    return f"a user killed it: {message}" if update.state is TaskState.KILLED else message
-
-
 def _finish_replaced_attempt(
-    state: RegistryState, job: JobRecord, number: int, instance: Instance, finished: FinishedAttempt
+    state: RegistryState, job: JobRecord, instance: Instance, record: Attempt, at_ms: int
 ) -> list[TaskRecord]:
     """Handle an attempt that was replaced while its agent was unreachable.
 
     If it succeeded after all, the instance is done and the replacement is stopped.
     """
-    if finished.outcome is not AttemptOutcome.SUCCEEDED or job.info.is_service or job.info.is_gang:
+    if not record.is_success or job.info.is_service or job.info.is_gang:
         return []
-    replacement = task_id_of(job.info.name, number, instance.attempt)
+    replacement = task_id_of(job.info.name, record.number, instance.attempt)
     stopped = [stop_task(state, replacement)] if instance.is_running else []
-    state.jobs.set_instance(job.info.name, number, None)
-    state.jobs.put(replace(job, done=job.done + 1), finished.at_ms)
+    state.jobs.attempts.add(job.info.name, record)
+    state.jobs.set_instance(job.info.name, record.number, None)
+    state.jobs.put(replace(job, done=job.done + 1), at_ms)
     return stopped
 
 
-def _exit_code(update: StatusUpdate) -> int:
-    if update.signal is not None:
-        return 128 + update.signal
-    return update.exit_code if update.exit_code is not None else 1
-
-
-def fail(job: JobRecord, failure: Failure, *, is_invalid: bool) -> JobRecord:
+def fail(job: JobRecord, failure: Attempt, *, is_invalid: bool) -> JobRecord:
     job = replace(
         job,
         failed=job.failed | 1 << failure.number,
-        failures=(*job.failures, failure)[-RESULTS_MAX:],
+        failures=(*job.failures, failure)[-FAILURES_MAX:],
     )
     if job.cancelled:
         return job
@@ -303,15 +285,19 @@ def _replace_lost(
     lost = FinishedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     step = next_step(job.info, number, instance, lost)
     state.jobs.set_instance(job.info.name, number, None)
+    message = "it was killed, and its agent was lost" if was_killed else "its agent was lost"
+    record = Attempt(
+        number, instance.attempt, task.agent_id, EndReason.LOST, at_ms, max(0, lost.ran_ms)
+    )
+    record = replace(record, message=message)
+    state.jobs.attempts.add(job.info.name, record)
     if step is Result.FAILED and _keeps_failure(job, number, instance):
-        reason = "it was killed, and its agent was lost" if was_killed else "its agent was lost"
-        failure = Failure(number, instance.attempt, task.agent_id, at_ms, reason)
-        return fail(job, failure, is_invalid=False)
+        return fail(job, record, is_invalid=False)
     if instance.stopping is StopReason.WITHDRAWN:
         return job.withdrawing(number)
     if number >= job.info.count or job.cancelled:
         return job.without_result(number)
     assert isinstance(step, Instance)
-    step = replace(step, restart_reason=_STOP_MESSAGES[StopReason.LOST])
+    step = replace(step, restart_reason="its agent was lost")
     state.jobs.set_instance(job.info.name, number, step)
     return job

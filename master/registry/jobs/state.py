@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from master.registry.collections import add, add_to, drop_key
+from master.registry.jobs.attempts import ROWS_PER_PAGE, AttemptTable
 from master.registry.jobs.records import Instance, JobRecord, JobState, size_of
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import InstanceId
@@ -37,6 +38,7 @@ class JobsState:
         sizes: The memory of each job in `records`, in bytes; see `records.py`.
         bytes_of: The sum of `sizes` for each owner.
         open_of: The number of unfinished jobs of each owner.
+        attempts: The finished attempts of the jobs in `records`, and of small ones in `past`.
     """
 
     records: dict[JobName, JobRecord] = field(default_factory=dict)
@@ -52,6 +54,7 @@ class JobsState:
     sizes: dict[JobName, int] = field(default_factory=dict)
     bytes_of: Counter[str] = field(default_factory=Counter)
     open_of: Counter[str] = field(default_factory=Counter)
+    attempts: AttemptTable = field(default_factory=AttemptTable)
 
     def find(self, job: JobName) -> JobRecord | None:
         """Return a job, or what is left of it in `past`."""
@@ -123,6 +126,7 @@ class JobsState:
         self._account(job, None)
         record = self.records.pop(job)
         self.finished.pop(job, None)
+        self.attempts.forget(job)
         for each in record.info.after:
             drop_key(self.dependents, each.job, job)
         if self.state_of(record) is not JobState.DONE:
@@ -133,10 +137,14 @@ class JobsState:
                 self.records[name] = replace(dependent, met=(*dependent.met, job))
 
     def retire(self, job: JobName) -> None:
-        """Keep only the result of a job."""
+        """Keep only the result of a job and, if it is small, its latest attempts."""
         record = self.records[job]
+        numbers = range(record.next if record.next <= ROWS_PER_PAGE else 0)
+        latest = [self.attempts.latest(job, number) for number in numbers]
         self.forget(job)
         if not record.is_run:
+            for attempt in filter(None, latest):
+                self.attempts.add(job, attempt)
             self.put_past(record.result)
             if len(self.past) > PAST_JOBS_MAX:
                 self._forget_past(self._first_past_to_forget())
@@ -151,6 +159,7 @@ class JobsState:
         record = self.past.pop(job, None)
         if record is not None:
             drop_key(self.past_of, record.owner, job)
+            self.attempts.forget(job)
 
     def _first_past_to_forget(self) -> JobName:
         # Ties are broken by name, because a snapshot does not keep the order of `past_of`.

@@ -143,12 +143,15 @@ class ControlJob(JobCommand):
     Attributes:
         reason: The reason, which is shown to the job's users.
         is_for_dependency: The leader cancels the job because a dependency has not succeeded.
+        lost: For a retry, the number and deciding attempt of instances that are done, but whose
+            results are gone. They run again, unless another attempt has decided them meanwhile.
     """
 
     job: JobName
     action: JobAction
     reason: str = ""
     is_for_dependency: bool = False
+    lost: tuple[tuple[int, int], ...] = ()
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
@@ -160,7 +163,8 @@ class ControlJob(JobCommand):
             return refused(RefusalReason.NOTHING_TO_DO, "its dependency was retried meanwhile")
         changed = _apply_action(state.jobs, job, self, commit.index)
         is_futile_retry = self.action is JobAction.RETRY and job.failed and not changed.unstarted
-        if job.info.is_at_most_once and (self.action is JobAction.RESTART or is_futile_retry):
+        is_repetition = self.action is JobAction.RESTART or is_futile_retry or self.lost
+        if job.info.is_at_most_once and is_repetition:
             return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
         if (job.held or job.cancelled) and not (changed.held or changed.cancelled):
             changed = _without_missed_runs(changed, commit.at_ms)
@@ -202,6 +206,19 @@ def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
     return replace(job, schedule=replace(job.schedule, last_due_ms=last_due_ms))
 
 
+def _select_done(jobs: JobsState, job: JobRecord, attempts: tuple[tuple[int, int], ...]) -> int:
+    """Return a bit set of the instances that are done by exactly these attempts."""
+    if not attempts:
+        return 0
+    name, bits = job.info.name, bytearray(job.next // 8 + 1)
+    records = jobs.attempts.of(name)
+    for number, attempt in attempts:
+        latest = records.latest(number)
+        if latest is not None and latest.attempt == attempt and not jobs.instance(name, number):
+            bits[number // 8] |= 1 << number % 8
+    return int.from_bytes(bits, "little") & ~(job.failed | job.again | job.withdrawn)
+
+
 def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: int) -> JobRecord:
     match command.action:
         case JobAction.HOLD:
@@ -217,8 +234,10 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
             )
             return replace(job, cancelled=reason, is_cancelled_by_dependency=is_for_dependency)
         case JobAction.RETRY:
-            if not (job.failed or job.cancelled or job.withdrawn):
+            lost = _select_done(jobs, job, command.lost)
+            if not (job.failed or job.cancelled or job.withdrawn or lost):
                 return job
+            job = replace(job, again=job.again | lost, done=job.done - lost.bit_count())
             if job.info.is_gang:
                 job = reset_gang(jobs, job)
             if not job.info.is_at_most_once:

@@ -47,10 +47,13 @@ def test_the_newest_attempt_of_each_instance_is_sent(tmp_path: Path) -> None:
     (sandbox(boxes, 0, 1) / "stdout").write_text("new\n")
     sandbox(boxes, 1, 0)
     (sandbox(boxes, 5, 0, job="job2") / "stdout").write_text("another job\n")
-    head = b'{"number": 0, "attempt": 1, "fence": 1, "path": "stdout", "bytes": 4, "dropped": 0}\n'
-    assert answer(boxes, "/jobs/job/files?pattern=stdout") == (200, head + b"new\n")
-    empty = b'{"number": 1, "attempt": 0, "fence": 10, "path": "", "bytes": 0, "dropped": 0}\n'
-    assert answer(boxes, "/jobs/job/files?pattern=stdout&list=1") == (200, head + empty)
+    head = b'{"number": 0, "attempt": 1, "fence": 1, "path": "stdout", "size": 4, "dropped": 0}\n'
+    end = b'{"number": 0, "attempt": 1, "fence": 1, "error": ""}\n'
+    empty = b'{"number": 1, "attempt": 0, "fence": 10, "error": ""}\n'
+    assert answer(boxes, "/jobs/job/files?pattern=stdout") == (200, head + b"new\n" + end + empty)
+    assert answer(boxes, "/jobs/job/files?pattern=stdout&list=1") == (200, head + end + empty)
+    assert b"}\nold\n{" in answer(boxes, "/jobs/job/files?numbers=0&attempt=0")[1]
+    assert answer(boxes, "/jobs/job/files?numbers=1&attempt=1") == (200, b"")
     assert answer(boxes, "/jobs/none/files") == (200, b"")
 
 
@@ -72,25 +75,25 @@ def test_temporary_files_are_sent_only_if_they_are_named(tmp_path: Path) -> None
     directory = sandbox(boxes, 0, 0) / ".tmp"
     directory.mkdir()
     (directory / "a").touch()
-    assert answer(boxes, "/jobs/job/files?pattern=*") == (200, b"")
+    assert b"path" not in answer(boxes, "/jobs/job/files?pattern=*")[1]
     assert b'"path": ".tmp/a"' in answer(boxes, "/jobs/job/files?pattern=.tmp/*")[1]
 
 
 def test_only_regular_files_are_read(tmp_path: Path) -> None:
     boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
-    (tmp_path / "secret").write_text("secret")
+    (tmp_path / "secret").write_text("password")
     (sandbox(boxes, 0, 0) / "stdout").symlink_to(tmp_path / "secret")
     os.mkfifo(sandbox(boxes, 1, 0) / "stdout")
     (sandbox(boxes, 2, 0) / "directory").symlink_to(tmp_path)
     for pattern in ("stdout", "*", "../../secret", "directory/secret", str(tmp_path / "secret")):
-        assert answer(boxes, f"/jobs/job/files?pattern={pattern}") == (200, b"")
+        assert b'"size"' not in answer(boxes, f"/jobs/job/files?pattern={pattern}")[1]
 
 
 def test_a_later_job_with_the_same_name_has_only_its_own_files(tmp_path: Path) -> None:
     boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
     (sandbox(boxes, 0, 7) / "stdout").write_text("old")
     (sandbox(boxes, 1, 0) / "stdout").write_text("new")
-    assert answer(boxes, "/jobs/job/files?since=8")[1].endswith(b"}\nnew")
+    assert b"}\nnew" in answer(boxes, "/jobs/job/files?since=8")[1]
     assert b"old" not in answer(boxes, "/jobs/job/files?since=8")[1]
     assert answer(boxes, "/jobs/job/files?since=-1")[0] == 400
 

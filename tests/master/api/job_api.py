@@ -21,9 +21,10 @@ class JobEdge:
         has_quorum: whether others still follow this leader.
     """
 
-    def __init__(self) -> None:
-        self.cluster = JobCluster()
-        self.cluster.connect("a1")
+    def __init__(self, cluster: JobCluster | None = None) -> None:
+        self.cluster = cluster or JobCluster()
+        if cluster is None:
+            self.cluster.connect("a1")
         self.leader: Any = self.cluster.leader
         self.has_quorum = True
         self.waits = JobWaiters(self.cluster.registry)

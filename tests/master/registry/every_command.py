@@ -171,6 +171,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     UpdateInstanceStatuses((a_report(TaskState.RUNNING, 1, fence=1, framework_id=JOBS),)),
     StopInstances(JOB, (1, 2), StopReason.LOST),
     ControlJob(JOB, JobAction.CANCEL, "why"),
+    ControlJob(JOB, JobAction.RETRY, lost=((1, 2),)),
     FinishUpdate(JOB, 3, "why"),
     RunCronJob(JOB, 60_000),
     AdoptRules(2),

@@ -14,9 +14,10 @@ from master.registry.command import Command, Entry
 from master.registry.commands import COMMANDS
 from master.registry.epochs import BeginEpoch
 from master.registry.frameworks import AdmitFramework, RemoveFramework
+from master.registry.jobs.attempts import Attempt, EndReason
 from master.registry.jobs.cron import RunCronJob
 from master.registry.jobs.limits import JobBudget
-from master.registry.jobs.records import Failure, JobRecord, StopReason
+from master.registry.jobs.records import JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from master.registry.jobs.starts import AgentAssignment, StartInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
@@ -254,7 +255,7 @@ def a_full_registry() -> RegistryState:
     distrusted = replace(state.agents[AgentId("a1")], agent_id=AgentId("S7"), claimed=SMALL)
     state.agents[distrusted.agent_id] = distrusted
     state.index_task(TaskRecord(FRAMEWORK, a_task(TaskId("t9")), 99, 1_099, role="eng/ml"))
-    failure = Failure(70, 1, AGENT, 2, "why", 3)
+    failure = Attempt(70, 1, AGENT, EndReason.EXITED, 2, exit_code=3, message="why")
     failed = JobRecord(replace(jobs[0], name=JobName("past")), 4, 5, failed=1 << 70)
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))
     state.access.revoked_users["carl"] = 7

@@ -58,6 +58,7 @@ class _Master(BaseHTTPRequestHandler):
         shown = details(job, successes=[an_instance(**instance)])
         documents = {"/v1/jobs": {"items": [job], "next": None}, "/v1/jobs/web": shown}
         documents["/health"] = {"id": "m1"}
+        documents["/jobs/web/files"] = {"fence": 1, "path": "stdout"}
         self._answer(documents.get(self.path.partition("?")[0]))
 
     def do_POST(self) -> None:

@@ -1,120 +1,257 @@
-"""Files of a job are read from all agents; the newest attempt of each instance counts."""
+"""Every reader returns exactly the deciding attempts, or fails and names what is missing."""
 
-import asyncio
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+import json
+import os
+import random
+import warnings
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
-from aiohttp import web
+from click.testing import CliRunner, Result
 
-from agent.sandbox.job_files import add_job_files_route
-from agent.sandbox.sandboxes import Sandboxes
-from tests.agent.sandbox.test_job_files import sandbox
-from tests.trimast.jobs.fake_jobs import a_job
-from trimast.auth.principal import ANYBODY, Principal, acting_for
-from trimast.jobs.errors import JobFailed
-from trimast.jobs.outputs import collect_outputs, fetch_files, list_files
+from master.registry.agents import RemoveAgent
+from master.registry.jobs.submission import JobAction
+from tests.trimast.jobs.served_cluster import ServedCluster
+from trimast.auth.principal import Principal
+from trimast.cli.errors import Failed, cli_errors
+from trimast.cli.job.commands import job as job_commands
+from trimast.jobs import ClusterError, Job, JobFailed, PartialResults, ResultsMissing
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
-from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import HttpServer
+from trimast.model.ids import AgentId, JobName
+from trimast.model.task_lifecycle import TaskState
 
-JOB = a_job("job", done=2)
-NOWHERE = HttpPeer("127.0.0.1:1")
-
-
-@contextmanager
-def an_agent(
-    directory: Path, files: dict[tuple[int, int], dict[str, str]], client: Principal = ANYBODY
-) -> Iterator[HttpPeer]:
-    """
-    Args:
-        files: contents by path, by number and attempt.
-        client: sends all requests.
-    """
-
-    @web.middleware
-    async def identify(request: web.Request, handler: Any) -> web.StreamResponse:
-        with acting_for(client):
-            answer: web.StreamResponse = await handler(request)
-            return answer
-
-    boxes = Sandboxes(directory, kept_max=9, age_max_ms=10**9)
-    for (number, attempt), contents in files.items():
-        place = sandbox(boxes, number, attempt)
-        for path, text in contents.items():
-            (place / path).write_text(text)
-    app = web.Application(middlewares=[identify])
-    add_job_files_route(app, boxes, threading.Lock())
-    loop = asyncio.new_event_loop()
-    thread = threading.Thread(target=loop.run_forever)
-    thread.start()
-    server = HttpServer(app, host="127.0.0.1", port=0)
-    asyncio.run_coroutine_threadsafe(server.start(), loop).result()
-    yield HttpPeer(server.address)
-    asyncio.run_coroutine_threadsafe(server.stop(), loop).result()
-    loop.call_soon_threadsafe(loop.stop)
-    thread.join()
-    loop.close()
+JOB, NAME = Job("job"), JobName("job")
+A1, A2 = AgentId("a1"), AgentId("a2")
+SEEDS = range(int(os.environ.get("SEEDS", "2")))
 
 
-@pytest.fixture(name="agents")
-def _agents(tmp_path: Path) -> Iterator[list[HttpPeer]]:
-    first = {(0, 0): {"stdout": "old", "a.npy": "old"}, (1, 0): {"stdout": "one", "a.npy": "1"}}
-    with (
-        an_agent(tmp_path / "a1", first) as a1,
-        an_agent(tmp_path / "a2", {(0, 1): {"stdout": "new"}}) as a2,
-    ):
-        yield [a2, a1]
+def run(*arguments: str | Path) -> Result:
+    """Run `trimast job ...`. An expected error is its message on stderr."""
+    result = CliRunner().invoke(job_commands, list(map(str, arguments)))
+    if isinstance(result.exception, JobFailed | ClusterError):
+        with pytest.raises(Failed) as converted, cli_errors():
+            raise result.exception
+        result.stderr_bytes += str(converted.value).encode()
+    return result
 
 
-def test_the_newest_attempt_of_each_instance_counts(agents: list[HttpPeer]) -> None:
-    found = collect_outputs(agents, JOB)
-    assert found.by_number == {0: b"new", 1: b"one"}
-    assert found.missing == {}
-    assert collect_outputs(agents, JOB, numbers={1}).by_number == {1: b"one"}
-    assert collect_outputs(agents, JOB, "a.npy").by_number == {1: b"1"}
-    assert list_files(agents, JOB, "*.npy").numbers == {0, 1}
+def spread(served: ServedCluster, count: int = 4, **fields: object) -> dict[int, AgentId]:
+    """Run a job to its end, and return the agent of each instance."""
+    served.core.submit(count=count, strategy="spread", **fields)
+    agents = {number: served.agent_of(f"job.{number}.0") for number in range(count)}
+    for number in agents:
+        served.finish(f"job.{number}.0", a=str(number))
+    return agents
 
 
-def test_agents_that_do_not_answer_are_named(agents: list[HttpPeer]) -> None:
-    found = collect_outputs([*agents, NOWHERE], JOB)
-    assert found.by_number == {0: b"new", 1: b"one"}
-    assert "refused" in found.missing["127.0.0.1:1"]
-
-
-def test_the_files_of_others_are_refused_with_the_reason(tmp_path: Path) -> None:
-    """Also if no instance has ended, so that none is missing."""
-    eve = Principal(IdentityKind.USER, "eve", Grant(Level.DEVELOPER))
-    with an_agent(tmp_path / "a1", {(0, 0): {"stdout": "x"}}, eve) as agent:
-        found = collect_outputs([agent], JOB)
-        assert (found.missing, "only for its own work" in found.refused) == ({}, True)
-        with pytest.raises(JobFailed, match="eve has the permission logs only for its own work"):
-            fetch_files([agent], a_job("job"), "*", tmp_path / "to")
-
-
-def test_files_are_copied_to_a_directory_for_each_instance(
-    agents: list[HttpPeer], tmp_path: Path
+def test_the_output_of_a_failed_attempt_is_never_the_result(
+    served: ServedCluster, tmp_path: Path
 ) -> None:
-    fetched = fetch_files([*agents, NOWHERE], JOB, "*", tmp_path / "to")
-    assert {str(path.relative_to(tmp_path / "to")): path.read_text() for path in fetched} == {
-        "0/stdout": "new",
-        "1/a.npy": "1",
-        "1/stdout": "one",
-    }
-    with pytest.raises(JobFailed, match=r"127\.0\.0\.1:1"):
-        fetch_files([NOWHERE], JOB, "*", tmp_path / "to")
-    with pytest.raises(JobFailed, match="sandboxes of only 2"):
-        fetch_files(agents, a_job("job", done=3), "*", tmp_path / "to")
+    served.core.submit(retries=1)
+    served.finish("job.0.0", TaskState.FAILED, a="partial")
+    served.core.wait(2_000)
+    second = served.agent_of("job.0.1")
+    served.finish("job.0.1", a="result")
+    assert (JOB.outputs(), JOB.files("a")) == ({0: b"job.0.1\n"}, {0: b"result"})
+    assert [(e.attempt, e.is_deciding) for e in JOB.attempts] == [(0, False), (1, True)]
+    served.lose(second)
+    expected = f"instance 0: agent {second} at .* is unreachable"
+    readers: list[Callable[[], object]] = [
+        JOB.outputs,
+        lambda: JOB.files("a"),
+        lambda: JOB.fetch(tmp_path / "to"),
+        lambda: JOB[0].logs,
+    ]
+    for read in readers:
+        with pytest.raises(ResultsMissing, match=expected):
+            read()
+    for command in (["logs", "job"], ["logs", "-f", "job"], ["fetch", "job", tmp_path / "to"]):
+        result = run(*command)
+        assert (result.exit_code, result.stdout) == (1, "")
+        assert "trimast job retry --lost job" in result.stderr
 
 
-def test_an_earlier_job_with_the_same_name_does_not_count(tmp_path: Path) -> None:
-    """The attempts of a new job begin at 0 again, so the old one may have higher ones."""
-    earlier = {(0, 1): {"stdout": "old"}, (1, 0): {"stdout": "old"}}
-    later = {(2, 0): {"stdout": "new"}}  # Its fence is 20: see `sandbox`.
-    with an_agent(tmp_path / "a1", earlier) as a1, an_agent(tmp_path / "a2", later) as a2:
-        assert collect_outputs([a1, a2], a_job("job", index=15)).by_number == {2: b"new"}
-        assert collect_outputs([a1], a_job("job", index=15)).numbers == frozenset()
+def test_partial_output_is_returned_only_on_request(served: ServedCluster) -> None:
+    agents = spread(served)
+    served.lose(A2)
+    kept = [number for number, agent_id in agents.items() if agent_id == A1]
+    with pytest.raises(ResultsMissing) as raised:
+        JOB.outputs()
+    assert sorted(raised.value.missing) == sorted(set(agents) - set(kept))
+    with pytest.warns(PartialResults, match="is unreachable"):
+        assert list(JOB.outputs(partial=True)) == kept
+    result = run("logs", "--partial", "job")
+    assert (result.exit_code, result.stdout.split()) == (0, [f"job.{n}.0" for n in kept])
+    assert "agent a2" in result.stderr
+
+
+def test_lost_results_are_computed_again(served: ServedCluster) -> None:
+    agents = spread(served)
+    assert "add --lost" in run("retry", "job").stderr
+    assert "has lost no results; nothing is retried" in run("retry", "--lost", "job").stderr
+    served.down.add(A2)
+    assert "cannot tell which results" in run("retry", "--lost", "job").stderr
+    served.lose(A2)
+    served.core.decide(RemoveAgent(A2))
+    assert "agent a2 was removed" in run("logs", "job").stderr
+    assert JOB.retry(lost=True)
+    for task_id in served.core.all_running:
+        served.finish(task_id)
+    expected = {n: f"job.{n}.{int(agent == A2)}\n".encode() for n, agent in agents.items()}
+    assert (JOB.state, JOB.outputs()) == ("done", expected)
+
+
+def test_a_job_that_runs_at_most_once_is_not_computed_again(served: ServedCluster) -> None:
+    spread(served, at_most_once=True)
+    served.lose(A2)
+    with pytest.raises(ClusterError, match="at_most_once"):
+        JOB.retry(lost=True)
+
+
+def test_a_collected_sandbox_is_an_error(served: ServedCluster) -> None:
+    served.core.submit()
+    agent_id = served.agent_of("job.0.0")
+    served.collect_garbage(agent_id, served.finish("job.0.0"))
+    result = run("logs", "job")
+    assert (result.exit_code, "no longer has its sandbox" in result.stderr) == (1, True)
+
+
+def test_an_unfinished_job_has_logs_but_no_results(served: ServedCluster, tmp_path: Path) -> None:
+    served.core.submit(name="huge", cpus=99)
+    waiting = run("logs", "huge")
+    assert (waiting.exit_code, "huge has not started yet" in waiting.stderr) == (0, True)
+    served.core.submit(count=9)
+    served.finish("job.0.0")
+    served.write("job.1.0", stdout="so far\n")
+    result = run("logs", "job")
+    assert (result.exit_code, result.stdout) == (0, "job.0.0\nso far\n")
+    assert "instances 1-4: still running\n  instances 5-8: waiting" in result.stderr
+    with pytest.raises(ResultsMissing, match="still running"):
+        JOB.outputs()
+    assert run("fetch", "job", tmp_path / "to").exit_code == 1
+    served.core.order(NAME, JobAction.CANCEL)
+    for task_id in served.core.all_running:
+        served.write(task_id)
+        served.core.end(task_id, state=TaskState.KILLED)
+    result = run("logs", "job")
+    assert (result.exit_code, result.stdout) == (1, "job.0.0\nso far\n")
+    assert "instances 1-8: cancelled" in result.stderr
+
+
+def test_an_earlier_job_with_the_same_name_does_not_count(served: ServedCluster) -> None:
+    spread(served, 2)
+    JOB.forget()
+    served.core.submit()
+    served.core.end("job.0.0")
+    with pytest.raises(ResultsMissing, match="no longer has"):
+        JOB.outputs()
+
+
+def test_the_files_of_others_are_refused_with_the_reason(served: ServedCluster) -> None:
+    spread(served)
+    served.user = Principal(IdentityKind.USER, "eve", Grant(Level.DEVELOPER))
+    with pytest.raises(ResultsMissing, match="eve has the permission logs only for its own work"):
+        JOB.outputs()
+    with pytest.raises(ClusterError, match="cannot tell"):
+        JOB.retry(lost=True)
+
+
+def test_fetch_keeps_links_and_the_executable_bit(served: ServedCluster, tmp_path: Path) -> None:
+    served.core.submit()
+    sandbox = served.finish("job.0.0", tool="x")
+    (sandbox / "tool").chmod(0o755)
+    (sandbox / "d").mkdir()
+    (sandbox / "d" / "link").symlink_to("../tool")
+    (sandbox / "all").symlink_to("d")
+    for _ in range(2):
+        assert run("fetch", "job", tmp_path / "to").exit_code == 0
+    assert os.access(tmp_path / "to/0/tool", os.X_OK)
+    assert (tmp_path / "to/0/all/link").read_text() == "x"
+    with pytest.raises(ResultsMissing, match="is a symbolic link"):
+        JOB.files("d/link")
+    assert "has written a file like *.npy" in run("fetch", "job", "--file", "*.npy").stderr
+
+
+def test_attempts_are_listed_in_pages_and_by_the_command(served: ServedCluster) -> None:
+    agents = spread(served)
+    for reverse in (False, True):
+        rows = served.client.api.list("/v1/jobs/job/attempts", limit=1, reverse=reverse)
+        assert [row["number"] for row in rows] == sorted(agents, reverse=reverse)
+    [row] = json.loads(run("attempts", "job.2", "--json").stdout)
+    assert (row["task_id"], row["agent_id"], row["reason"]) == ("job.2.0", agents[2], "exited")
+    assert len(run("attempts", "job").stdout.splitlines()) == 5
+    assert served.client.api.get("/v1/agents/a1")["results"] == {"job": 2}
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_reader_succeeds_with_wrong_or_partial_data(
+    served: ServedCluster, tmp_path: Path, seed: int
+) -> None:
+    """Attempts fail, are lost and come back, while agents fail and sandboxes are collected."""
+    draw, core = random.Random(seed), served.core
+    core.submit(count=5, retries=1, lost_after="1s", strategy="spread")
+    finished: dict[Path, AgentId] = {}
+    succeeded: set[str] = set()
+    complete_reads = 0
+    for step in range(80):
+        action = draw.choice(["succeed"] * 6 + ["fail", "agent", "collect", "retry", "wait"])
+        if step >= 60:  # The faults stop, and the user repairs the job.
+            action = ("agent", "retry", "wait", "succeed")[step % 4]
+        reachable = [each for each in core.all_running if served.agent_of(each) not in served.down]
+        if action in ("succeed", "fail"):
+            for task_id in reachable if step >= 60 else draw.sample(reachable, bool(reachable)):
+                is_success = action == "succeed" and task_id not in core.killed
+                state = TaskState.KILLED if task_id in core.killed else TaskState.FAILED
+                agent_id, state = (
+                    served.agent_of(task_id),
+                    TaskState.FINISHED if is_success else state,
+                )
+                finished[served.finish(task_id, state, a=task_id)] = agent_id
+                succeeded.update([task_id] * is_success)
+        elif action == "agent" and served.down:
+            served.connect(next(iter(served.down)))
+        elif action == "agent" and step < 60:
+            served.lose(draw.choice([A1, A2]))
+        elif action == "collect" and finished:
+            sandbox = draw.choice(sorted(finished))
+            served.collect_garbage(finished.pop(sandbox), sandbox)
+        elif action == "retry":
+            JOB.retry(lost=True)
+        elif action == "wait":
+            core.wait(3_000)
+        complete_reads += check_readers(served, succeeded, tmp_path / str(step))
+    assert complete_reads
+    assert JOB.state == "done"
+
+
+def check_readers(served: ServedCluster, succeeded: set[str], directory: Path) -> bool:
+    """Check all readers against what the tasks did, and return whether the results are complete."""
+    job = served.core.job()
+
+    def check(contents: dict[int, bytes]) -> None:
+        for number, data in contents.items():
+            task_id = data.decode().strip()
+            assert task_id.startswith(f"job.{number}.")
+            failures = [f"job.{each.number}.{each.attempt}" for each in job.failures]
+            assert task_id in (failures if job.failed >> number & 1 else succeeded)
+
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        partial = JOB.files("a", partial=True)
+    check(partial)
+    is_complete = len(partial) == job.info.count
+    assert is_complete is not any(each.category is PartialResults for each in caught)
+    try:
+        check(JOB.outputs())
+    except ResultsMissing as error:
+        assert set(error.missing).isdisjoint(partial)  # noqa: PT017
+        assert not is_complete
+    else:
+        assert is_complete
+    if job.ended_at_ms is not None:
+        logs, fetch = run("logs", "job"), run("fetch", "job", directory)
+        assert (logs.exit_code, fetch.exit_code) == (int(not is_complete),) * 2
+        assert logs.stdout.split() == [each.decode() for each in partial.values() if is_complete]
+        assert {int(p.parent.name): p.read_bytes() for p in directory.glob("*/a")} == partial
+    return is_complete

@@ -87,6 +87,20 @@ def drain(
             counts = (each["agent"]["tasks"] for each in api.watch(_path(agent_id)))
             for tasks, _ in groupby(takewhile(bool, counts)):
                 click.echo(f"tasks remaining: {tasks}", err=True)
+            _warn_about_results(agent_id, api.get(_path(agent_id))["results"])
+
+
+def _warn_about_results(agent_id: str, results: dict[str, int]) -> None:
+    if results:
+        total, names = sum(results.values()), sorted(results, key=lambda name: -results[name])
+        jobs = ", ".join(f"{name}: {results[name]}" for name in names[:5]) + ", ..." * bool(
+            names[5:]
+        )
+        click.echo(
+            f"{total} result{'s' * (total != 1)} cannot be read while {agent_id} is down ({jobs}); "
+            "to keep them: trimast job fetch NAME",
+            err=True,
+        )
 
 
 @click.command()

@@ -11,8 +11,9 @@ from typing import Any, Final
 import click
 
 from trimast.cli.errors import Failed
+from trimast.jobs.agent_files import read_from_agent
 from trimast.jobs.api import JobApi, has_finished
-from trimast.jobs.outputs import JobRow, list_files, read_files
+from trimast.jobs.locations import JobRow
 from trimast.net.errors import ClusterError, NotFound
 from trimast.net.http_peer import HttpPeer
 
@@ -230,13 +231,14 @@ class Canary:
 
 def _read(agent: HttpPeer, job: JobRow) -> Sequence[tuple[int, Record]]:
     """Read the records of one agent, since a listing of all agents would hide duplicates."""
-    listing = list_files([agent], job, RECORD_FILE)
-    for error in listing.missing.values():
-        raise ConnectionError(f"the agent at {agent}: {error}")
-    return [
-        (file.number, Record(tuple(b"".join(data).decode().split()), file.size, file.attempt))
-        for file, data in read_files(listing.files, job)
-    ]
+    try:
+        return [
+            (file.number, Record(tuple(b"".join(data).decode().split()), file.size, file.attempt))
+            for file, data in read_from_agent(agent, job, RECORD_FILE)
+            if file.path
+        ]
+    except ConnectionError as error:
+        raise ConnectionError(f"the agent at {agent}: {error}") from None
 
 
 def _merge(found: Iterable[tuple[int, Record]]) -> Records:

@@ -33,6 +33,7 @@ names_argument = click.argument(
             "submit": ("job.submit:submit", "Submit a job, like `trimast submit`."),
             "logs": ("job.logs:logs", "Print or follow the output of a job."),
             "fetch": ("job.logs:fetch", "Copy the files that instances have written."),
+            "attempts": ("job.attempts:attempts", "List the finished attempts of a job."),
             "explain": ("job.explain:explain_job", "Explain why a job is waiting."),
             "forward": ("job.forward:forward", "Forward a local port to a service."),
         }
@@ -125,17 +126,35 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
         directory: Path | None,
         timeout_s: float,
         reason: str = "",
+        lost: bool = False,
     ) -> None:
         if action == "move" and any(parse_instance(name)[1] is None for name in names):
             raise InvalidUsage("name the instance to move, as in: trimast job move web.3")
         if action not in ("cancel", "move"):
             names = tuple(_require_job(name, action) for name in names)
         with open_jobs(master, directory, timeout_s) as client:
+            if lost:
+                sys.exit(_retry_lost(client, names))
             sys.exit(_apply(client, names, action, reason, (if_unchanged, confirmation)))
 
     if action in ("cancel", "hold"):
         text = "The reason, which is shown with the job."
         command.params.insert(1, click.Option(["--reason"], default="", help=text))
+    if action == "retry":
+        text = "Also run the instances that are done, but whose results are gone or unreachable."
+        command.params.insert(1, click.Option(["--lost"], is_flag=True, help=text))
+
+
+def _retry_lost(client: JobApi, names: Sequence[str]) -> int:
+    from trimast.jobs.locations import format_instances
+    from trimast.jobs.outputs import retry_lost
+
+    for name in names:
+        lost, is_changed = retry_lost(client, name)
+        found = f"has lost {format_instances(lost)}" if lost else "has lost no results"
+        outcome = "it is being retried" if is_changed else "nothing is retried"
+        click.echo(f"{name} {found}; {outcome}", err=True)
+    return 0
 
 
 def _apply(
@@ -172,7 +191,7 @@ _add_action(
     "retry",
     "Retry failed and cancelled instances.",
     "is being retried",
-    "has no failed or cancelled instances, so nothing is retried",
+    "has no failed or cancelled instances, so nothing is retried; for lost results, add --lost",
 )
 _add_action(
     "restart",
@@ -210,3 +229,5 @@ def _print(shown: Row) -> None:
         print(f"  {task}  {each['state']}{reason}  {each['agent_id']}{ports}{gpus}")
     for each in shown["failures"]:
         print(f"  {each['task_id']}  failed on {each['agent_id']}: {printable(each['message'])}")
+        if each["last_error_line"]:
+            print(f"    stderr: {printable(each['last_error_line'])}")

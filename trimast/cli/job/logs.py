@@ -1,9 +1,9 @@
 """`trimast logs` and `trimast job fetch`: read what the instances of a job have written."""
 
 import sys
-from collections.abc import Collection, Sequence
+from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -16,24 +16,24 @@ from trimast.cli.job.commands import parse_instance
 from trimast.cli.output import Row
 from trimast.cli.task.agent_http import AgentConnection
 from trimast.cli.task.output import TaskOutput
-from trimast.jobs.api import JobApi, has_finished, is_over
-from trimast.jobs.errors import JobFailed
-from trimast.jobs.outputs import (
-    JobFile,
-    Listing,
-    collect_outputs,
-    fetch_files,
-    list_files,
-    validate_complete,
-    validate_untruncated,
-)
+from trimast.jobs import outputs
+from trimast.jobs.agent_files import JobFile
+from trimast.jobs.api import JobApi, is_over
+from trimast.jobs.errors import ResultsMissing
+from trimast.jobs.locations import Gaps, JobLocations, Location, locate
 from trimast.model.ids import JOBS
-from trimast.model.strings import printable
-from trimast.net.http_peer import HttpPeer
+from trimast.model.strings import printable_lines
 
 FOLLOW_INTERVAL_S: Final = 0.25
 LINE_BYTES_MAX: Final = 64 * 1024
 """A longer line may be interrupted by the lines of other instances."""
+
+partial_option = click.option(
+    "--partial",
+    "is_partial",
+    is_flag=True,
+    help="Accept incomplete output, and list what is missing.",
+)
 
 
 @click.command()
@@ -45,17 +45,23 @@ LINE_BYTES_MAX: Final = 64 * 1024
     type=click.Path(path_type=Path, file_okay=False),
     help="Write the output to files in this directory.",
 )
+@partial_option
 @masters_options
 def logs(
     names: tuple[str, ...],
     follow: bool,
     is_stderr: bool,
     out: Path | None,
+    is_partial: bool,
     master: str | None,
     directory: Path | None,
     timeout_s: float,
 ) -> None:
-    """Print the output of a job so far, ordered by instance number.
+    """Print the output of a job, ordered by instance number.
+
+    For an instance that is done or has failed, this is the output of the attempt that decided it.
+    For any other, it is what the latest attempt has written so far. If output is lost or cannot be
+    reached, nothing is printed, and the command fails.
 
     NAME can be `last`, and NAME.3 selects one instance. The error output goes to stderr. For a job
     array, it is that of the failed instances, unless you pass --follow.
@@ -66,53 +72,61 @@ def logs(
         for name, number in map(parse_instance, names):
             if follow:
                 with closing(_Follower(client, number, is_stderr=is_stderr)) as follower:
-                    follower.follow(name)
+                    _report(*follower.follow(name), is_partial=is_partial)
             else:
-                _print_outputs(client, name, number, out, is_stderr=is_stderr)
+                found = locate(client, name, number)
+                _print_outputs(client, found, out, is_stderr=is_stderr, is_partial=is_partial)
 
 
 def _print_outputs(
-    client: JobApi, name: str, number: int | None, out: Path | None, *, is_stderr: bool
+    client: JobApi, found: JobLocations, out: Path | None, *, is_stderr: bool, is_partial: bool
 ) -> None:
-    shown = client.show(name, number)
-    job, numbers = shown["job"], None if number is None else {number}
-    is_single = number is not None or job["count"] == 1
-    agents = client.agents_of(shown) if is_single else client.agents()
-    outputs = collect_outputs(agents, job, "stderr" if is_stderr else "stdout", numbers)
-    if outputs.refused and not outputs.numbers:
-        raise Failed(outputs.refused)
-    for address, reason in outputs.missing.items():
-        _print_message(f"cannot get output from the agent at {address}: {reason}")
-    for at, data in outputs.by_number.items():
+    job, errors = found.job, dict[int, bytes]()
+    contents, gaps = outputs.collect(found, "stderr" if is_stderr else "stdout")
+    if not is_stderr and out is None:
+        is_single = sum(len(each.numbers) for each in found.locations) == 1
+        wanted = (found if is_single else found.in_states("failed")).only(contents)
+        errors, more = outputs.collect(wanted, "stderr")
+        gaps.merge(more)
+    outputs.confirm_job(client, found)
+    # The end of a long output is what the reader of a service or of a running job expects.
+    undecided = found.undecided
+    if gaps.truncated.issuperset(gaps.by_number) and gaps.truncated <= undecided.by_number.keys():
+        undecided.merge(gaps)
+        gaps = Gaps()
+    if not is_partial:
+        _report(found, gaps, is_partial=False)
+    try:
+        for number, data in contents.items():
+            if out is None:
+                sys.stdout.buffer.write(data)
+            else:
+                out.mkdir(parents=True, exist_ok=True)
+                (out / f"{job['name']}.{number}").write_bytes(data)
+    except OSError as error:
         if out is None:
-            sys.stdout.buffer.write(data)
-            continue
-        try:
-            out.mkdir(parents=True, exist_ok=True)
-            (out / f"{job['name']}.{at}").write_bytes(data)
-        except OSError as error:
-            raise Failed(f"{error.filename}: {error.strerror}") from None
+            raise
+        raise Failed(f"{error.filename}: {error.strerror}") from None
     sys.stdout.flush()
-    wanted = {*outputs.numbers} if is_single else {row["number"] for row in shown["failures"]}
-    if wanted and not is_stderr and out is None:
-        sys.stderr.buffer.writelines(
-            collect_outputs(agents, job, "stderr", wanted).by_number.values()
-        )
-    if outputs.missing:
-        raise Failed("the output is incomplete")
-    done = job["done"] if number is None else len(shown["successes"])
-    if problem := validate_complete(outputs, done) or validate_untruncated(name, outputs.dropped):
-        raise Failed(problem)
-    if not outputs.numbers:
-        _report_no_output(shown, number)
+    sys.stderr.buffer.writelines(errors.values())
+    sys.stderr.flush()
+    if found.in_states("cancelled").locations and not job["is_service"]:
+        gaps.merge(undecided)
+    elif not any(each.attempt is not None for each in found.locations):
+        _print_message(f"{job['name']} has not started yet; see: trimast explain {job['name']}")
+    elif undecided.truncated or (undecided and not job["is_service"]):
+        _print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
+    _report(found, gaps, is_partial=is_partial)
 
 
-def _report_no_output(shown: Row, number: int | None) -> None:
-    name = shown["job"]["name"]
-    what = name if number is None else f"{name}.{number}"
-    if is_over(shown, number):
-        raise Failed(f"no agent has output of {what}; see: trimast job show {what}")
-    _print_message(f"{what} has not started yet; see: trimast explain {name}")
+def _report(found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
+    """Fail if there are gaps, or with `is_partial` only list them."""
+    try:
+        gaps.report(found.job, is_partial=False, option="" if is_partial else "add --partial")
+    except ResultsMissing as error:
+        if not is_partial:
+            raise
+        _print_message(str(error))
 
 
 @dataclass(slots=True)
@@ -125,6 +139,7 @@ class _Tail:
     """
 
     file: JobFile
+    agent_id: str
     output: TaskOutput
     partial: bytes = b""
     error: str = ""
@@ -147,69 +162,73 @@ class _Follower:
         for connection in self._connections.values():
             connection.close()
 
-    def follow(self, name: str) -> None:
-        """Return when the job has finished. Raise Failed if some output could not be read."""
-        numbers = None if self._number is None else {self._number}
-        is_first = True
+    def follow(self, name: str) -> tuple[JobLocations, Gaps]:
+        """Return when the job has finished, with the instances whose output is incomplete."""
+        is_first, complete = True, set[int]()
         for shown in self._client.follow(name, self._number, FOLLOW_INTERVAL_S):
-            job = shown["job"]
-            self._is_single = numbers is not None or job["count"] == 1
-            listing = list_files(self._agents(shown), job, "std???", numbers)
-            if listing.refused and not listing.numbers:
-                raise Failed(listing.refused)
-            if is_first and job["state"] == "waiting" and not listing.numbers:
+            found = locate(self._client, shown["job"]["name"], self._number)
+            job = found.job
+            self._is_single = self._number is not None or job["count"] == 1
+            if is_first and all(each.attempt is None for each in found.locations):
                 _print_message(f"{job['name']} is waiting; see: trimast explain {job['name']}")
-            is_first = False
-            for file in sorted(listing.files, key=lambda each: each.path != "stdout"):
-                if file.path in self._targets:
-                    self._update(job["name"], file)
-            if is_over(shown, self._number):
-                self._finish(shown, listing)
+            is_first, is_last = False, is_over(shown, self._number)
+            # An unreachable agent would delay the output of the others.
+            asked = [
+                replace(each, numbers=[n for n in each.numbers if n not in complete])
+                for each in found.locations
+                if each.attempt is not None and (is_last or each.agent_state == "active")
+            ]
+            gaps = self._print_new(JobLocations(job, [each for each in asked if each.numbers]))
+            if gaps.is_refused:
+                return found, gaps
+            decided = {n for each in asked if each.is_decided for n in each.numbers}
+            complete |= decided - gaps.by_number.keys()
+            if is_last:
+                self._finish(shown)
+                return found, gaps
+        raise AssertionError("`follow` ends only after the job")
 
-    def _finish(self, shown: Row, listing: Listing) -> None:
-        job = shown["job"]
-        name = job["name"]
+    def _print_new(self, found: JobLocations) -> Gaps:
+        files: list[tuple[Location, JobFile]] = []
+
+        def consume(location: Location, file: JobFile, _contents: Iterator[bytes]) -> None:
+            files.extend([(location, file)] if file.path in self._targets else ())
+
+        gaps = outputs.read_files(found, "std???", consume, is_listing=True)
+        gaps.by_reason.pop(outputs.TRUNCATED, None)  # What counts is what the tails have missed.
+        for location, file in sorted(files, key=lambda e: (e[1].path != "stdout", e[1].number)):
+            tail = self._update(found.job["name"], location, file)
+            gaps.add([file.number] if tail.error else [], tail.error)
+            gaps.add([file.number] if tail.output.missed_bytes else [], outputs.TRUNCATED)
+        return gaps
+
+    def _finish(self, shown: Row) -> None:
+        name = shown["job"]["name"]
         for tail in self._tails.values():
             self._write(tail, b"", is_last=True)
-        errors = [*listing.missing.values(), *(tail.error for tail in self._tails.values())]
-        if error := next(filter(None, errors), ""):
-            raise Failed(f"the output is incomplete: {error}")
-        done = job["done"] if self._number is None else len(shown["successes"])
-        missed = {n: t.output.missed_bytes for (n, _), t in self._tails.items()}
-        dropped = {number: count for number, count in missed.items() if count}
-        if problem := validate_complete(listing, done) or validate_untruncated(name, dropped):
-            raise Failed(problem)
         for row in shown["failures"][-3:]:
             _print_message(f"{name}.{row['number']} failed: {row['message']}")
-        if job["state"] == "cancelled":
+        if shown["job"]["state"] == "cancelled":
             _print_message(f"{name} was cancelled")
 
-    def _agents(self, shown: Row) -> Collection[HttpPeer]:
-        """Return the agents to ask. An unreachable one would delay the next attempt's output."""
-        job = shown["job"]
-        rows: Sequence[Row] = shown["instances"]
-        is_new = not (job["running"] or job["done"] or job["failed"] or job["cancelled"])
-        if is_new and not any(row["task_id"] for row in rows) and not has_finished(job):
-            return ()
-        if self._is_single and not job["unreachable"]:
-            return self._client.agents_of(shown)
-        return self._client.agents()
-
-    def _update(self, name: str, file: JobFile) -> None:
+    def _update(self, name: str, location: Location, file: JobFile) -> _Tail:
         tail = self._tails.get((file.number, file.path))
-        if tail is None or tail.file.fence < file.fence:
+        if tail is None or tail.file.fence != file.fence:
             if tail is not None:
-                if tail.file.agent.address in {each.address for each in self._client.agents()}:
+                agents = self._client.api.list("/v1/agents", name=tail.agent_id)
+                if any(row["state"] != "unreachable" for row in agents):
                     self._copy(tail)
                 self._write(tail, b"", is_last=True)
                 if file.path == next(iter(self._targets)):
                     _print_message(f"{name}.{file.number} was restarted")
-            agent = self._connections.setdefault(file.agent.address, AgentConnection(file.agent))
+            assert location.agent is not None
+            address = location.agent.address
+            agent = self._connections.setdefault(address, AgentConnection(location.agent))
             task_id = f"{name}.{file.number}.{file.attempt}"
-            tail = _Tail(file, TaskOutput(agent, JOBS, task_id, file.path, fence=file.fence))
-            self._tails[file.number, file.path] = tail
-        if tail.file.fence == file.fence:
-            self._copy(tail, file.dropped + file.size)
+            output = TaskOutput(agent, JOBS, task_id, file.path, fence=file.fence)
+            tail = self._tails[file.number, file.path] = _Tail(file, location.agent_id, output)
+        self._copy(tail, file.dropped + file.size)
+        return tail
 
     def _copy(self, tail: _Tail, end: float = float("inf")) -> None:
         """Print up to a position, so that a fast writer does not starve the other instances."""
@@ -232,7 +251,7 @@ class _Follower:
 
 
 def _print_message(text: str) -> None:
-    click.echo(f"trimast: {printable(text)}", err=True)
+    click.echo(f"trimast: {printable_lines(text)}", err=True)
 
 
 @click.command()
@@ -245,25 +264,35 @@ def _print_message(text: str) -> None:
     metavar="PATTERN",
     help="Copy only matching files, such as '*.npy'.",
 )
+@partial_option
 @masters_options
 def fetch(
     name: str,
     target: Path | None,
     pattern: str,
+    is_partial: bool,
     master: str | None,
     directory: Path | None,
     timeout_s: float,
 ) -> None:
-    """Copy the files that instances have written to DIR/NUMBER/.
+    """Copy the files that the deciding attempts have written to DIR/NUMBER/.
 
-    DIR is the name of the job by default.
+    DIR is the name of the job by default, and NAME.3 selects one instance. With --partial, and for
+    a service, unfinished instances contribute what their latest attempt has written so far.
     """
     with open_jobs(master, directory, timeout_s) as client:
-        job, agents = client.show(name)["job"], client.agents()
-    try:
-        fetched = fetch_files(agents, job, pattern, target or Path(job["name"]))
-    except JobFailed as error:
-        raise Failed(str(error)) from None
-    except OSError as error:
-        raise Failed(f"{error.filename}: {error.strerror}") from None
-    click.echo(f"copied {len(fetched)} files to {target or job['name']}", err=True)
+        found = locate(client, *parse_instance(name))
+        undecided = Gaps() if found.job["is_service"] else found.undecided
+        if not is_partial:
+            _report(found, undecided, is_partial=False)
+        target = target or Path(found.job["name"])
+        try:
+            fetched, gaps = outputs.fetch(found, pattern, target)
+        except OSError as error:
+            raise Failed(f"{error.filename or target}: {error.strerror}") from None
+        outputs.confirm_job(client, found)
+        gaps.merge(undecided)
+        _report(found, gaps, is_partial=is_partial)
+    if not (fetched or is_partial):
+        raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")
+    click.echo(f"copied {len(fetched)} file{'s' * (len(fetched) != 1)} to {target}", err=True)

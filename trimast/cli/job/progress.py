@@ -1,6 +1,7 @@
 """Waits for a job, and shows its output or its progress meanwhile."""
 
 import re
+import sys
 import time
 from typing import Final
 
@@ -12,7 +13,7 @@ from trimast.cli.job.task_input import TaskInput
 from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.cli.output import Row
 from trimast.jobs.api import JobApi
-from trimast.jobs.errors import COMMAND_NOT_FOUND, find_remedy
+from trimast.jobs.errors import COMMAND_NOT_FOUND, ResultsMissing, find_remedy
 from trimast.model.strings import printable, printable_lines
 
 EXPLAIN_AFTER_S: Final = 3.0
@@ -55,6 +56,7 @@ class JobWatch:
         self._streams: TaskStreams | None = None
         """Those of the attempt that is running."""
         self._followed: set[str] = set()
+        self._shown_tasks: set[str] = set()
         self._printed: set[str] = set()
         self._is_incomplete = False
         self._is_unreachable = False
@@ -117,13 +119,18 @@ class JobWatch:
         if row is not None and is_placed and current not in self._followed:
             self._followed.add(current)
             agent = self._masters.agent_at(row["agent_http"])
-            self._streams = TaskStreams(agent, current, shows_output=not self._is_quiet)
+            self._streams = TaskStreams(
+                agent, current, job["index"], shows_output=not self._is_quiet
+            )
             if not has_ended:
                 self._streams.start(self._input)
-        if self._streams is None:
-            return
         if has_ended:
-            self._finish_attempt(is_last=True)
+            if self._streams is not None:
+                self._finish_attempt(is_last=True)
+            is_shown = self._is_quiet or (row is not None and row["task_id"] in self._shown_tasks)
+            if job["state"] == "done" and not is_shown:
+                self._print_stored_output()
+        if self._streams is None:
             return
         self._streams.check()
         if self._streams.connection_error:
@@ -143,9 +150,30 @@ class JobWatch:
         streams, self._streams = self._streams, None
         if self._is_unreachable and not is_last:
             streams.stop()  # Do not make the next attempt wait for a timeout.
-        elif error := streams.finish():
+            return
+        error = streams.finish()
+        if streams.has_found_output:
+            self._shown_tasks.add(streams.task_id)
+        if error and (streams.has_found_output or not is_last):
             _print_message(error)
             self._is_incomplete = is_last
+
+    def _print_stored_output(self) -> None:
+        """Print the output of a successful attempt that could not be followed."""
+        from trimast.jobs.locations import locate
+        from trimast.jobs.outputs import collect
+
+        found = locate(self._client, self._name)
+        for name, stream in (("stdout", sys.stdout), ("stderr", sys.stderr)):
+            contents, gaps = collect(found, name)
+            stream.buffer.writelines(contents.values())
+            stream.flush()
+            try:
+                gaps.report(found.job, is_partial=False, option="")
+            except ResultsMissing as error:
+                _print_message(str(error))
+                self._is_incomplete = True
+                return
 
     def _report_result(self, shown: Row) -> None:
         """Print why the job has failed, unless its only command has simply exited."""

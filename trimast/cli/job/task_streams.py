@@ -32,29 +32,36 @@ class InputFailed(Exception):
 class TaskStreams:
     """Prints the output of a task as it is written, and forwards its input, in two threads.
 
+    Args:
+        job_index: Tells this job's task from one of an earlier job with the same name.
+
     Attributes:
         connection_error: why the agent cannot be reached, once that has lasted for a while.
     """
 
-    def __init__(self, agent: HttpPeer, task_id: str, *, shows_output: bool) -> None:
+    def __init__(
+        self, agent: HttpPeer, task_id: str, job_index: int, *, shows_output: bool
+    ) -> None:
         self.task_id = task_id
         self.connection_error = ""
         self._agent = agent
         self._task_path = f"{quote(JOBS, safe='')}/{quote(task_id, safe='')}"
         self._connection = AgentConnection(agent)
-        files = {1: "stdout", 2: "stderr"} if shows_output else {}
-        self._outputs = {
-            file: TaskOutput(self._connection, JOBS, task_id, name, holds=True)
-            for file, name in files.items()
-        }
+        self._job_index = job_index
+        self._shows_output = shows_output
+        self._outputs: dict[int, TaskOutput] = {}
         self._input: TaskInput | None = None
         self._copying = Lock()
         self._stop = Event()
         self._error: Exception | None = None
 
+    @property
+    def has_found_output(self) -> bool:
+        return bool(self._outputs)
+
     def start(self, task_input: TaskInput | None) -> None:
         self._input = task_input
-        if self._outputs:
+        if self._shows_output:
             self._start_thread(self._follow)
         if task_input is not None:
             self._start_thread(self._forward)
@@ -79,10 +86,9 @@ class TaskStreams:
                     raise self._error
                 while self._copy_once():
                     pass
-        except AgentUnreachable as error:
-            return f"the output may be incomplete: {error}"
-        except Failed:
-            pass  # The task never had a sandbox.
+        except Failed as error:
+            if self._outputs or isinstance(error, AgentUnreachable):
+                return f"the output may be incomplete: {error}"
         finally:
             self.stop()
         if missed := sum(output.missed_bytes for output in self._outputs.values()):
@@ -141,12 +147,29 @@ class TaskStreams:
 
     def _copy_once(self) -> bool:
         """Print the next chunk of each stream. Return whether there was one."""
+        if self._shows_output and not self._outputs:
+            self._find_output()
         has_copied = False
         for file, output in self._outputs.items():
             if data := output.read():
                 _write_all(file, data)
                 has_copied = True
         return has_copied
+
+    def _find_output(self) -> None:
+        """Find the launch of this attempt, or raise Failed if it has no output yet."""
+        name, number, attempt = self.task_id.rsplit(".", 2)
+        query = {"numbers": number, "attempt": attempt, "since": str(self._job_index), "list": "1"}
+        path = f"/jobs/{quote(name, safe='')}/files"
+        lines = self._connection.fetch(path, pattern="stdout", **query).body.splitlines()
+        file = json.loads(lines[0]) if lines else {}
+        if "path" not in file:
+            raise Failed(f"{self.task_id} has no output")
+        fence = file["fence"]
+        self._outputs = {
+            file: TaskOutput(self._connection, JOBS, self.task_id, name, fence=fence, holds=True)
+            for file, name in {1: "stdout", 2: "stderr"}.items()
+        }
 
 
 def _write_all(file: int, data: bytes) -> None:

@@ -8,8 +8,7 @@ import click
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, cli_errors
 from trimast.cli.output import Row
-from trimast.jobs.api import newest_task
-from trimast.jobs.outputs import list_files
+from trimast.jobs.locations import locate
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
@@ -59,10 +58,7 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Row,
             f"Choose another with --framework: {format_framework_ids(launches[1:])}",
             err=True,
         )
-    agents = _list(masters, "/v1/agents", name=row["agent_id"])
-    if not agents or not agents[0]["http"]:
-        raise Failed(f"the agent of {task_id}, {row['agent_id']!r}, is no longer registered")
-    return row, masters.agent_at(agents[0]["http"])
+    return row, _agent_of(masters, task_id, row["agent_id"])
 
 
 def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None:
@@ -74,40 +70,32 @@ def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None
     parsed = _INSTANCE.fullmatch(text)
     if parsed is None or int(parsed[2]) >= COUNT_MAX:
         return None
-    number, attempt = int(parsed[2]), parsed[3]
-    shown = _show_instance(masters, parsed[1], number)
-    newest = newest_task(shown)
-    if newest is not None and (attempt is None or newest["task_id"].endswith(f".{attempt}")):
-        return _row(newest["task_id"]), masters.agent_at(newest["agent_http"])
-    waiting = NotStarted(shown["job"]["name"], number)
-    if any(not row["task_id"] for row in shown["instances"]):
-        raise waiting
-    # The masters know only the newest tasks of each job, but agents keep the files of all.
-    registered = _list(masters, "/v1/agents")
-    agents = [masters.agent_at(row["http"]) for row in registered if row["http"]]
-    for file in list_files(agents, shown["job"], "stdout", {number}).files:
-        if attempt in {None, str(file.attempt)}:
-            task_id = task_id_of(JobName(shown["job"]["name"]), number, file.attempt)
-            return _row(task_id, file.fence), file.agent
-    if shown["instances"]:
-        raise waiting
-    return None
-
-
-def _row(task_id: str, fence: int = 0) -> Row:
-    """Return the row of a job's task. Fence 0 selects the latest launch with this id."""
-    return {"id": task_id, "framework_id": JOBS, "fence": fence}
-
-
-def _show_instance(masters: Masters, name: str, number: int) -> Row:
-    """Show an instance, or return only the job's name if the masters have removed the job."""
+    number = int(parsed[2])
     with cli_errors(), masters.jobs() as client:
         try:
-            shown: Row = client.show(name, number)
+            found = locate(client, parsed[1], number)
         except NotFound:
-            shown = {"job": {"name": name, "index": 0}}
-            return {**shown, "instances": [], "failures": [], "successes": []}
-    return shown
+            return None
+        name, latest = JobName(found.job["name"]), next(iter(found.locations), None)
+        agents = {} if latest is None else {latest.attempt: latest.agent_id}
+        attempt = int(parsed[3]) if parsed[3] else next(iter(agents), None)
+        if attempt not in agents:
+            agents = {row["attempt"]: row["agent_id"] for row in client.attempts(name, number)}
+    if attempt is None or attempt not in agents:
+        if latest is not None and latest.state == "waiting":
+            raise NotStarted(name, number)
+        return None
+    task_id = task_id_of(name, number, attempt)
+    # Fence 0 selects the latest launch with this id.
+    row = {"id": task_id, "framework_id": JOBS, "fence": 0}
+    return row, _agent_of(masters, task_id, agents[attempt])
+
+
+def _agent_of(masters: Masters, task_id: str, agent_id: str) -> HttpPeer:
+    agents = _list(masters, "/v1/agents", name=agent_id)
+    if not agents or not agents[0]["http"]:
+        raise Failed(f"the agent of {task_id}, {agent_id!r}, is no longer registered")
+    return masters.agent_at(agents[0]["http"])
 
 
 def wait_for_start(masters: Masters, instance: NotStarted) -> None:

@@ -8,13 +8,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from trimast.jobs.agent_files import JobFile, escape_pattern
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.calls.payload import START, chunks_of, pack_calls, result_of, unpack_outcomes
 from trimast.jobs.calls.worker import Outcome
 from trimast.jobs.connections import connect
 from trimast.jobs.description import BadDescription, check_description, new_name
 from trimast.jobs.errors import JobFailed, warn_about
-from trimast.jobs.outputs import JobFile, JobRow, collect_outputs, list_files, read_files
+from trimast.jobs.locations import Gaps, JobLocations, Location, locate
+from trimast.jobs.outputs import collect, read_files
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
 
 POLL_FIRST_S: Final = 0.05
@@ -22,7 +24,9 @@ POLL_MAX_S: Final = 0.5
 POLL_PER_AGENT_S: Final = 0.005
 """The minimum polling interval per agent, which limits the request rate in large clusters."""
 UNREACHABLE_TIMEOUT_S: Final = 600.0
-"""How long the cluster, or an agent with outcomes, may be unreachable."""
+"""How long the masters may be unreachable."""
+AGENT_TIMEOUT_S: Final = 45.0
+"""How long an agent with results may not respond. The masters usually give up on it earlier."""
 STDERR_CHARS: Final = 2_000
 RESULTS: Final = "results."
 LAST: Final = ".last"
@@ -67,52 +71,64 @@ class Receiver:
         """Yield each call as soon as it has finished, until all processes have exited.
 
         Raises:
-            ClusterError: results were unreachable for longer than UNREACHABLE_TIMEOUT_S.
+            ResultsMissing: outcomes are lost, or on an agent that stays unreachable.
+            ClusterError: the masters were unreachable for longer than UNREACHABLE_TIMEOUT_S.
         """
-        poll_s, reached_s = POLL_FIRST_S, time.monotonic()
+        poll_s = POLL_FIRST_S
+        reached_s = complete_s = time.monotonic()
         while self._received:
-            found: list[Call] = []
+            calls: list[Call] = []
             try:
-                problem = self._poll(found)
-            except (NoLeader, OutcomeUnknown, ConnectionError) as error:
-                problem = str(error)
-            yield from found
-            if problem is None:
-                reached_s = time.monotonic()
-            elif time.monotonic() - reached_s > UNREACHABLE_TIMEOUT_S:
-                raise ClusterError(f"the results of {self._job} cannot be read: {problem}")
+                start = min(self._received)
+                found = locate(self._cluster, self._job, start=start).only(self._received)
+            except (NoLeader, OutcomeUnknown) as error:
+                if time.monotonic() - reached_s > UNREACHABLE_TIMEOUT_S:
+                    raise ClusterError(f"cannot read the results of {self._job}: {error}") from None
+            else:
+                gaps, reached_s = self._poll(found, calls), time.monotonic()
+                yield from calls
+                complete_s = complete_s if gaps else time.monotonic()
+                if gaps.lost or not gaps.is_transient or reached_s - complete_s > AGENT_TIMEOUT_S:
+                    gaps.report(found.job, is_partial=False, option="")
             if self._received:
                 time.sleep(max(poll_s, POLL_PER_AGENT_S * self._agents))
                 poll_s = min(POLL_MAX_S, poll_s * 1.2)
 
-    def _poll(self, found: list[Call]) -> str | None:
-        """Append new calls to `found`. Return an error if some cannot be read, or else None."""
-        # Read the job's state first: if it has finished, all outcomes have been written.
-        shown = self._cluster.show(self._job)
-        agents = self._cluster.agents()
-        self._agents = len(agents)
-        listing = list_files(agents, shown["job"], f"{RESULTS}*")
-        new = [file for file in listing.files if file.number in self._received]
-        new = sorted((file for file in new if file not in self._read), key=_first_position)
-        for file, data in read_files(new, shown["job"]):
-            found += self._calls_in(file, b"".join(data))
-            self._read.add(file)
-        for row in shown["failures"]:
-            if row["number"] in self._received:
-                self._fail(shown["job"], row["number"], row["message"], found)
-        if not has_finished(shown["job"]):
-            return None
-        unreachable = self._cluster.agents(unreachable=True)
-        if self._received and (listing.missing or unreachable):
-            return str(listing.missing or [agent.address for agent in unreachable])
-        for number in list(self._received):
-            self._fail(
-                shown["job"], number, shown["job"]["reason"] or "its results are gone", found
-            )
-        return None
+    def _poll(self, found: JobLocations, calls: list[Call]) -> Gaps:
+        """Append new calls, and return the processes that are done but cannot be read."""
+        listed: dict[str, set[int]] = {}
+        files: list[tuple[JobFile, bytes]] = []
+
+        def note(_location: Location, file: JobFile, _data: Iterator[bytes]) -> None:
+            if file not in self._read:
+                listed.setdefault(file.path, set()).add(file.number)
+
+        def keep(_location: Location, file: JobFile, data: Iterator[bytes]) -> None:
+            files.append((file, b"".join(data)))
+
+        # A running process on an unreachable agent will be replaced.
+        asked = [e for e in found.locations if e.is_decided or e.agent_state == "active"]
+        self._agents = len(asked)
+        problems = read_files(JobLocations(found.job, asked), f"{RESULTS}*", note, is_listing=True)
+        for path, numbers in listed.items():
+            problems.merge(read_files(found.only(numbers), escape_pattern(path), keep))
+        for file, data in sorted(files, key=lambda each: _first_position(each[0])):
+            calls += self._calls_in(file, data)
+        left, reasons = found.only(self._received), problems.by_number
+        gaps = Gaps(is_transient=problems.is_transient)
+        for number in (n for each in left.in_states("done").locations for n in each.numbers):
+            reason = reasons.get(number, "it has exited without the results of all its calls")
+            gaps.add([number], reason, is_lost=number in problems.lost)
+        ended = ("failed", "cancelled") if has_finished(found.job) else ("failed",)
+        for number in (n for each in left.in_states(*ended).locations for n in each.numbers):
+            calls.append(self._fail(found.only({number}), number))
+        return gaps
 
     def _calls_in(self, file: JobFile, data: bytes) -> Iterator[Call]:
         number, begin = file.number, _first_position(file)
+        if begin > self._received.get(number, -1):
+            return  # The file before it was created while the directory was being read.
+        self._read.add(file)
         # A restarted process has repeated some calls.
         for outcome in unpack_outcomes(data)[self._received[number] - begin :]:
             yield Call(number, self._received[number], outcome)
@@ -120,14 +136,13 @@ class Receiver:
         if file.path.endswith(LAST):
             del self._received[number]
 
-    def _fail(self, job: JobRow, number: int, reason: str, found: list[Call]) -> None:
-        """Record the failure of a process that exited without the outcomes of its last calls."""
-        shown = self._cluster.show(self._job, number)
-        agents = self._cluster.agents_of(shown)
-        written = collect_outputs(agents, job, "stderr", {number}).by_number.get(number, b"")
+    def _fail(self, found: JobLocations, number: int) -> Call:
+        """Return the failure of a process that exited without the outcomes of its last calls."""
+        reason = self._cluster.instance(self._job, number)["message"] or found.job["reason"]
+        written = collect(found, "stderr")[0].get(number, b"")
         end = written.decode(errors="replace")[-STDERR_CHARS:].strip()
-        error = JobFailed("\n".join(filter(None, (f"{self._job}.{number}: {reason}", end))))
-        found.append(Call(number, self._received.pop(number), error))
+        lines = (f"{self._job}.{number}: {reason or 'it was cancelled'}", end)
+        return Call(number, self._received.pop(number), JobFailed("\n".join(filter(None, lines))))
 
 
 def _first_position(file: JobFile) -> int:
@@ -263,12 +278,14 @@ def results(name: str, *, masters: str | Sequence[str] = ()) -> list[Any]:
 
     Args:
         name: the name of the job, as shown in its progress bar.
+
+    Raises:
+        ResultsMissing: the results of some processes are lost, or cannot be reached.
     """
     cluster = connect(masters)
-    count = cluster.show(name)["job"]["count"]
-    calls = sorted(
-        Receiver(cluster, name, count).calls(), key=lambda call: (call.position, call.number)
-    )
+    [job] = cluster.wait([name])
+    receiver = Receiver(cluster, job["name"], job["count"])
+    calls = sorted(receiver.calls(), key=lambda call: (call.position, call.number))
     return [call.result() for call in calls]
 
 

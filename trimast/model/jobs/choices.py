@@ -7,6 +7,8 @@ from enum import StrEnum
 from typing import Final
 
 COUNT_MAX: Final = 1_000_000
+LOST_MAX: Final = 2_000
+"""The most lost results in one request to retry a job."""
 PORTS_MAX: Final = 20
 
 

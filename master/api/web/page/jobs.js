@@ -33,8 +33,8 @@ export function job(state, acts) {
     panel("Open instances", { wide: true, aside: instances.length > 0 && instances.length < row.running + row.unreachable + row.waiting && "those with the lowest numbers" },
       instanceTable("open instances", instances, "No instance is running or waiting for a retry.")),
     failures.length > 0 && panel("Failures", { wide: true }, instanceTable("failures", failures.toReversed(), "")),
-    successes.length > 0 && panel("Done", { wide: true, aside: successes.length < row.done && "the newest ones" },
-      instanceTable("done", successes.toReversed(), "")),
+    successes.length > 0 && panel("Done", { wide: true, aside: successes.length < row.done && "those with the lowest numbers" },
+      instanceTable("done", successes, "")),
   ];
 }
 
@@ -60,7 +60,7 @@ function instanceTable(label, rows, empty) {
     ["State", (row) => badge(row.state)],
     ["Agent", (row) => row.agent_id && link(short(row.agent_id), "agent", row.agent_id)],
     ["Exit code", (row) => row.exit_code ?? "", true],
-    ["Message", (row) => row.message],
+    ["Message", (row) => [row.message, row.last_error_line && h("code", {}, ` ${row.last_error_line}`)]],
   ], rows, { key: (row) => row.task_id, empty, label });
 }
 

@@ -17,15 +17,6 @@ def call(leader: FakeMaster, command: str, responses: dict[str, Any]) -> Result:
 
 
 @told
-def test_missing_output_is_explained(api: ApiClient, leader: FakeMaster) -> None:
-    ended = call(leader, "logs web.9", {"GET /v1/jobs/web": details(a_job())})
-    assert ended.exit_code == 1
-    assert ended.stderr == "trimast: no agent has output of web.9; see: trimast job show web.9\n"
-    waiting = call(leader, "logs web", {"GET /v1/jobs/web": details(a_job(state="waiting"))})
-    assert (waiting.exit_code, "web has not started yet" in waiting.stderr) == (0, True)
-
-
-@told
 def test_unreachable_instances_are_listed_apart(api: ApiClient, leader: FakeMaster) -> None:
     job = a_job(count=5, running=3, unreachable=2)
     table = call(leader, "jobs --state RUNNING -u ann", {"GET /v1/jobs": [job]})

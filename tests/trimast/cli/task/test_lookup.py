@@ -1,41 +1,44 @@
 """Tasks are found without asking for all tasks, jobs and sandboxes."""
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import closing, nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from master.views.rows import AgentRow, TaskRow
 from tests.trimast.framework.fake_master import FakeMaster, a_row, run
-from tests.trimast.jobs.fake_jobs import a_job, an_instance, details
+from tests.trimast.jobs.served_cluster import ServedCluster
 from trimast.cli.connection import Masters
 from trimast.cli.task.lookup import NotStarted, has_ended, locate_task, wait_for_start
+from trimast.model.task_lifecycle import TaskState
+from trimast.net.http_peer import HttpPeer
 
-NEW = an_instance(number=3, state="waiting")
-RUNNING = an_instance(number=3, state="running", task_id="job.3.0", agent_http="a:1")
+
+@pytest.fixture(name="served")
+def _served(tmp_path: Path) -> Iterator[ServedCluster]:
+    with closing(ServedCluster(tmp_path)) as cluster:
+        yield cluster
 
 
-def test_a_waiting_instance_costs_one_question_at_a_time() -> None:
-    async def story() -> None:
-        master = FakeMaster()
-        rows = [NEW, NEW, NEW, RUNNING, RUNNING]
-        master.api.responses["GET /v1/jobs/job"] = lambda _: details(
-            a_job("job"), instances=[rows.pop(0)]
-        )
-        async with master:
-            masters = Masters((master.address,), timeout_s=10)
-            with pytest.raises(NotStarted, match=r"job\.3 has not started") as waiting:
-                await asyncio.to_thread(locate_task, masters, "job.3", "")
-            await asyncio.to_thread(wait_for_start, masters, waiting.value)
-            row, agent = await asyncio.to_thread(locate_task, masters, "job.3", "")
-        assert (row["id"], agent.address, rows) == ("job.3.0", "a:1", [])
-        # Once before and once after the wait; never all tasks, and no agents.
-        assert [
-            each.query.get("task_id")
-            for each in master.api.received
-            if "instance" not in each.query
-        ] == ["job.3", "job.3"]
-
-    run(story())
+def test_an_instance_is_found_by_its_records(served: ServedCluster) -> None:
+    masters: Any = SimpleNamespace(
+        jobs=lambda: nullcontext(served.client),
+        api=lambda: nullcontext(served.client.api),
+        agent_at=HttpPeer,
+    )
+    served.core.submit(count=5, retries=1)
+    with pytest.raises(NotStarted, match=r"job\.4 has not started") as waiting:
+        locate_task(masters, "job.4", "")
+    served.finish("job.0.0", TaskState.FAILED)
+    wait_for_start(masters, waiting.value)
+    served.finish("job.4.0")
+    served.core.wait(70_000)
+    found = [locate_task(masters, each, "")[0]["id"] for each in ("job.4", "job.0", "job.0.0")]
+    assert found == ["job.4.0", "job.0.1", "job.0.0"]
 
 
 def test_a_task_and_its_agent_are_asked_for_by_their_ids() -> None:

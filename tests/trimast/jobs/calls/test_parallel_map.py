@@ -1,79 +1,65 @@
-"""Outcomes of calls are read while connections break."""
+"""Outcomes of calls are read from the attempts that the masters name."""
 
 import pickle
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.trimast.jobs.fake_jobs import a_job, details
-from tests.trimast.jobs.test_outputs import an_agent
-from trimast.jobs.api import JobApi
+from tests.trimast.jobs.served_cluster import ServedCluster
 from trimast.jobs.calls import parallel_map
 from trimast.jobs.calls.parallel_map import Receiver
-from trimast.jobs.errors import JobFailed
-from trimast.net.errors import ClusterError, NoLeader
-from trimast.net.http_peer import HttpPeer
-
-ENDED = details(a_job("job", "done"))
-RUNNING = details(a_job("job"))
+from trimast.jobs.errors import JobFailed, ResultsMissing
+from trimast.model.task_lifecycle import TaskState
+from trimast.net.errors import NoLeader
 
 
-class Cluster(JobApi):
-    """
-    Args:
-        answers: one for each request; an exception is raised.
-    """
-
-    def __init__(self, *answers: Any) -> None:
-        self._answers: Iterator[Any] = iter(answers)
-
-    def _respond(self, *_: Any, **__: Any) -> Any:
-        answer = next(self._answers)
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
-
-    show = agents = agents_of = _respond
+def files(**results: tuple[Any, ...]) -> dict[str, Any]:
+    """Return result files as text. `r2_last=(5,)` is the file results.2.last."""
+    return {
+        f"results.{name[1:].replace('_', '.')}": pickle.dumps(
+            [(True, pickle.dumps(each, 0), "") for each in values], 0
+        ).decode()
+        for name, values in results.items()
+    }
 
 
-def outcomes(*results: Any) -> str:
-    """As text, which the agent of the tests writes."""
-    return pickle.dumps([(True, pickle.dumps(each, 0), "") for each in results], 0).decode()
+def test_a_failover_costs_nothing(served: ServedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    served.core.submit()
+    served.finish("job.0.0", **files(r0=(1, 2), r2_last=(3,)))
+
+    def fail_once(*_: object) -> None:
+        monkeypatch.delattr(served.client, "locations")
+        raise NoLeader("no master leads")
+
+    monkeypatch.setattr(served.client, "locations", fail_once)
+    assert parallel_map.results("job") == [1, 2, 3]
 
 
-def results(receiver: Receiver) -> list[Any]:
-    return [call.result() for call in receiver.calls()]
+def test_a_process_that_was_started_again_repeats_no_results(served: ServedCluster) -> None:
+    served.core.submit(retries=1)
+    served.write("job.0.0", **files(r0=(1, 2)))
+    calls = Receiver(served.client, "job", 1).calls()
+    assert [next(calls).result(), next(calls).result()] == [1, 2]
+    served.finish("job.0.0", TaskState.FAILED)
+    served.core.wait(2_000)
+    served.finish("job.0.1", **files(r0=(1,), r1_last=(2, 3)))
+    assert [call.result() for call in calls] == [3]
 
 
-def test_a_lost_connection_costs_nothing(tmp_path: Path) -> None:
-    files = {"results.0": outcomes(1, 2), "results.2.last": outcomes(3)}
-    lost = NoLeader("no master leads")
-    with an_agent(tmp_path, {(0, 0): files}) as agent:
-        nowhere = HttpPeer("127.0.0.1:1")
-        cluster = Cluster(lost, RUNNING, lost, RUNNING, [nowhere], RUNNING, [agent])
-        assert results(Receiver(cluster, "job", 1)) == [1, 2, 3]
+def test_results_on_an_unreachable_agent_are_an_error_at_once(served: ServedCluster) -> None:
+    served.core.submit()
+    agent_id = served.agent_of("job.0.0")
+    served.finish("job.0.0", **files(r0_last=(1,)))
+    served.lose(agent_id)
+    with pytest.raises(ResultsMissing, match=f"instance 0: agent {agent_id} .* is unreachable"):
+        parallel_map.results("job")
 
 
-def test_a_process_that_was_started_again_repeats_no_results(tmp_path: Path) -> None:
-    first = {(0, 0): {"results.0": outcomes(1, 2)}}
-    second = {(0, 1): {"results.0": outcomes(1), "results.1.last": outcomes(2, 3)}}
-    with an_agent(tmp_path / "a", first) as a1, an_agent(tmp_path / "b", second) as a2:
-        assert results(Receiver(Cluster(RUNNING, [a1], RUNNING, [a1, a2]), "job", 1)) == [1, 2, 3]
-
-
-def test_results_on_agents_that_are_away_are_awaited(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with an_agent(tmp_path, {(0, 0): {"results.0.last": outcomes(1)}}) as agent:
-        cluster = Cluster(ENDED, [], [agent], ENDED, [agent], [])
-        assert results(Receiver(cluster, "job", 1)) == [1]
-        monkeypatch.setattr(parallel_map, "UNREACHABLE_TIMEOUT_S", 0)
-        with pytest.raises(ClusterError, match="cannot be read"):
-            results(Receiver(Cluster(ENDED, [], [agent]), "job", 1))
-    with pytest.raises(JobFailed, match="its results are gone"):
-        results(Receiver(Cluster(ENDED, [], [], ENDED, []), "job", 1))
+def test_a_failed_process_is_reported_with_its_stderr(served: ServedCluster) -> None:
+    served.core.submit()
+    served.finish("job.0.0", TaskState.FAILED, stderr="no module", **files(r0=(1,)))
+    with pytest.raises(JobFailed, match=r"(?s)job\.0: .*no module"):
+        parallel_map.results("job")
 
 
 @pytest.mark.parametrize(("field", "value"), [("uris", "/a"), ("cpus", 0), ("cpus", "2")])

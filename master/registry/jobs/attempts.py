@@ -1,0 +1,249 @@
+"""The records of finished attempts: where and when each one ran, and why it ended.
+
+The latest attempt of an instance is the one that decides it, once the instance is done or has
+failed. It is a fixed-size row in a page of bytes, so that a million instances need less than 40 MB.
+Only the most recent of the attempts before it are kept. See docs/decisions/0057-attempt-records.md.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from struct import Struct
+from typing import Final
+
+from master.registry.collections import add_to
+from trimast.model.ids import AgentId, JobName
+from trimast.model.value import Value
+
+ROWS_PER_PAGE: Final = 64
+BYTES_PER_INSTANCE: Final = 40
+"""What the records of a job count against its owner's budget."""
+EARLIER_MAX: Final = 250
+TEXTS_MAX: Final = 1_000
+"""The most distinct messages and error lines of one job. Rows with further ones have none."""
+
+
+class EndReason(StrEnum):
+    """Why an attempt ended. Rows store the position of a member, so add new ones at the end."""
+
+    EXITED = "exited"
+    SIGNALLED = "signalled"
+    OUT_OF_MEMORY = "out_of_memory"
+    OUT_OF_DISK = "out_of_disk"
+    TIME_LIMIT = "time_limit"
+    HEALTH_CHECK = "health_check"
+    UPLOAD_FAILED = "upload_failed"
+    NEVER_STARTED = "never_started"
+    LOST = "lost"
+    KILLED = "killed"
+    """A user killed the task."""
+    CANCELLED = "cancelled"
+    PREEMPTED = "preempted"
+    DRAINED = "drained"
+    MOVED = "moved"
+    RESTARTED = "restarted"
+    UPDATED = "updated"
+    GANG = "gang"
+    """Another instance of its gang had to restart."""
+    SUPERSEDED = "superseded"
+    """An earlier attempt, on an agent that had been unreachable, succeeded first."""
+
+
+class Attempt(Value):
+    """A finished attempt. A measurement that the agent could not make is 0.
+
+    Attributes:
+        exit_code, signal: How its process ended, if it did; at most one of them.
+        last_error_line: The last line of its stderr, unless it has succeeded.
+        is_stored: Whether its results are in the job's result store.
+    """
+
+    number: int
+    attempt: int
+    agent_id: AgentId
+    reason: EndReason
+    ended_at_ms: int
+    run_ms: int = 0
+    exit_code: int | None = None
+    signal: int | None = None
+    peak_memory_bytes: int = 0
+    cpu_ms: int = 0
+    message: str = ""
+    last_error_line: str = ""
+    is_stored: bool = False
+
+    @property
+    def is_success(self) -> bool:
+        return self.reason is EndReason.EXITED and self.exit_code == 0
+
+    @property
+    def shell_status(self) -> int:
+        """The exit code as in a shell: 128 + the signal number, and never 0 after a failure."""
+        if self.signal is not None:
+            return 128 + self.signal
+        return self.exit_code or int(not self.is_success)
+
+
+_ROW: Final = Struct("<BIIIHfffBBHH")
+"""Reason (0 if the row is empty), attempt, agent, end in s and ms, run time, peak memory, CPU time,
+flags, exit code or signal, message and error line. A float has seven significant digits."""
+_HEAD: Final = Struct("<BII18xB5x")
+_REASONS: Final = tuple(EndReason)
+_CODES: Final = {reason: code for code, reason in enumerate(_REASONS, 1)}
+_HAS_EXITED, _IS_SIGNALLED, _IS_STORED = 1, 2, 4
+
+
+class JobAttempts(Value):
+    """A copy of the records of one job that later commands do not change.
+
+    Attributes:
+        pages: The rows of the instances from `ROWS_PER_PAGE` times the key on.
+        agents, texts: The strings that rows refer to by position, the texts counted from 1.
+        earlier: Attempts that are not the latest of their instance, oldest first.
+        unstored: How many successes have their results only on each agent.
+    """
+
+    job: JobName
+    agents: Sequence[AgentId]
+    texts: Sequence[str]
+    earlier: tuple[Attempt, ...]
+    unstored: Sequence[tuple[AgentId, int]]
+    pages: dict[int, bytes]
+
+    def latest(self, number: int) -> Attempt | None:
+        page, position = divmod(number, ROWS_PER_PAGE)
+        row = self.pages.get(page, b"")[position * _ROW.size : (position + 1) * _ROW.size]
+        return _unpack(number, row, self.agents, self.texts) if row and row[0] else None
+
+    def locations(self, start: int, end: int) -> Iterator[tuple[int, int, AgentId, bool]]:
+        """Yield the number, attempt, agent and `is_stored` of the latest attempts in a range."""
+        for page in range(start // ROWS_PER_PAGE, -(-end // ROWS_PER_PAGE)):
+            rows = enumerate(_HEAD.iter_unpack(self.pages.get(page, b"")), page * ROWS_PER_PAGE)
+            for number, (reason, attempt, agent, flags) in rows:
+                if reason and start <= number < end:
+                    yield number, attempt, self.agents[agent], bool(flags & _IS_STORED)
+
+
+@dataclass(slots=True)
+class AttemptTable:
+    """The records of all jobs. Each attribute maps a job's name to that part of `JobAttempts`."""
+
+    pages: dict[JobName, dict[int, bytes]] = field(default_factory=dict)
+    agents: dict[JobName, dict[AgentId, int]] = field(default_factory=dict)
+    texts: dict[JobName, dict[str, int]] = field(default_factory=dict)
+    earlier: dict[JobName, tuple[Attempt, ...]] = field(default_factory=dict)
+    unstored: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
+
+    @property
+    def jobs(self) -> list[JobName]:
+        return sorted({*self.pages, *self.earlier})
+
+    def of(self, job: JobName) -> JobAttempts:
+        return JobAttempts(
+            job,
+            list(self.agents.get(job, ())),
+            list(self.texts.get(job, ())),
+            self.earlier.get(job, ()),
+            list(self.unstored[job].items()) if job in self.unstored else [],
+            dict(self.pages.get(job, ())),
+        )
+
+    def latest(self, job: JobName, number: int) -> Attempt | None:
+        page, position = divmod(number, ROWS_PER_PAGE)
+        row = self.pages.get(job, {}).get(page, b"")[position * _ROW.size :][: _ROW.size]
+        if not (row and row[0]):
+            return None
+        return _unpack(number, row, list(self.agents[job]), list(self.texts.get(job, ())))
+
+    def add(self, job: JobName, attempt: Attempt) -> None:
+        """Make this the latest attempt of its instance."""
+        before = self.latest(job, attempt.number)
+        if before is not None:
+            self._count(job, before, -1)
+            if before.attempt != attempt.attempt:
+                self.add_earlier(job, before)
+            if before.attempt > attempt.attempt:  # It was given up as lost, and has succeeded.
+                key = attempt.number, attempt.attempt
+                kept = (each for each in self.earlier[job] if (each.number, each.attempt) != key)
+                self.earlier[job] = tuple(kept)
+        self._count(job, attempt, 1)
+        pages = self.pages.setdefault(job, {})
+        page, position = divmod(attempt.number, ROWS_PER_PAGE)
+        data, begin = pages.get(page, b""), position * _ROW.size
+        row = self._pack(job, attempt)
+        pages[page] = data[:begin].ljust(begin, b"\0") + row + data[begin + _ROW.size :]
+
+    def add_earlier(self, job: JobName, attempt: Attempt) -> None:
+        """Record an attempt that decides nothing and has no output worth reading."""
+        self.earlier[job] = (*self.earlier.get(job, ()), attempt)[-EARLIER_MAX:]
+
+    def forget(self, job: JobName) -> None:
+        for part in (self.pages, self.agents, self.texts, self.earlier, self.unstored):
+            part.pop(job, None)
+
+    def restore(self, records: JobAttempts) -> None:
+        """Add records from a snapshot. Their pages follow separately, since they may be many."""
+        job = records.job
+        for position, agent_id in enumerate(records.agents):
+            self.agents.setdefault(job, {})[agent_id] = position
+        for position, text in enumerate(records.texts, 1):
+            self.texts.setdefault(job, {})[text] = position
+        if records.earlier:
+            self.earlier[job] = records.earlier
+        for agent_id, count in records.unstored:
+            add_to(self.unstored, job, agent_id, count)
+
+    def _count(self, job: JobName, attempt: Attempt, by: int) -> None:
+        if attempt.is_success and not attempt.is_stored:
+            add_to(self.unstored, job, attempt.agent_id, by)
+
+    def _pack(self, job: JobName, attempt: Attempt) -> bytes:
+        agents = self.agents.setdefault(job, {})
+        flags, status = _IS_STORED * attempt.is_stored, 0
+        if attempt.signal is not None:
+            flags, status = flags | _IS_SIGNALLED, attempt.signal
+        elif attempt.exit_code is not None:
+            flags, status = flags | _HAS_EXITED, attempt.exit_code
+        return _ROW.pack(
+            _CODES[attempt.reason],
+            attempt.attempt,
+            agents.setdefault(attempt.agent_id, len(agents)),
+            *divmod(attempt.ended_at_ms, 1000),
+            attempt.run_ms,
+            attempt.peak_memory_bytes,
+            attempt.cpu_ms,
+            flags,
+            status if 0 <= status <= 255 else 255,
+            self._position_of(job, attempt.message),
+            self._position_of(job, attempt.last_error_line),
+        )
+
+    def _position_of(self, job: JobName, text: str) -> int:
+        if not text:
+            return 0
+        texts = self.texts.setdefault(job, {})
+        is_full = len(texts) >= TEXTS_MAX
+        return texts.get(text, 0) if is_full else texts.setdefault(text, len(texts) + 1)
+
+
+def _unpack(number: int, row: bytes, agents: Sequence[AgentId], texts: Sequence[str]) -> Attempt:
+    reason, attempt, agent, end_s, end_ms, run_ms, peak, cpu_ms, flags, status, *strings = (
+        _ROW.unpack(row)
+    )
+    message, line = (texts[position - 1] if position else "" for position in strings)
+    return Attempt(
+        number,
+        attempt,
+        agents[agent],
+        _REASONS[reason - 1],
+        end_s * 1000 + end_ms,
+        round(run_ms),
+        status if flags & _HAS_EXITED else None,
+        status if flags & _IS_SIGNALLED else None,
+        round(peak),
+        round(cpu_ms),
+        message,
+        line,
+        bool(flags & _IS_STORED),
+    )

@@ -1,0 +1,97 @@
+"""Turns the terminal status update of a task into the record of its attempt."""
+
+from typing import Final
+
+from master.registry.jobs.attempts import Attempt, EndReason
+from master.registry.jobs.lifecycle import NEVER_STARTED, AttemptOutcome
+from master.registry.jobs.records import StopReason
+from master.registry.records import TaskRecord
+from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate, Upload
+from trimast.model.task_lifecycle import TaskState
+
+MESSAGE_CHARS_MAX: Final = 500
+LINE_CHARS_MAX: Final = 200
+_STOPS: Final = {
+    StopReason.LOST: (EndReason.LOST, "its agent was lost"),
+    StopReason.DRAINED: (EndReason.DRAINED, "its agent was drained"),
+    StopReason.MOVED: (EndReason.MOVED, "a user moved it to another agent"),
+    StopReason.PREEMPTED: (
+        EndReason.PREEMPTED,
+        "it was preempted by a job with a higher priority or a guarantee",
+    ),
+    StopReason.RESTARTED: (EndReason.RESTARTED, "a user restarted it"),
+    StopReason.CANCELLED: (EndReason.CANCELLED, "its job was cancelled"),
+    StopReason.WITHDRAWN: (EndReason.CANCELLED, "a user cancelled it"),
+    StopReason.UPDATED: (EndReason.UPDATED, "its job was updated"),
+    StopReason.GANG: (EndReason.GANG, "another instance of its gang had to restart"),
+    StopReason.DONE: (EndReason.SUPERSEDED, "an earlier attempt has succeeded"),
+}
+_FAILURES: Final = {
+    StatusReason.CONTAINER_LIMITATION_MEMORY: EndReason.OUT_OF_MEMORY,
+    StatusReason.CONTAINER_LIMITATION_DISK: EndReason.OUT_OF_DISK,
+    StatusReason.MAX_COMPLETION_TIME_REACHED: EndReason.TIME_LIMIT,
+    StatusReason.CONTAINER_LAUNCH_FAILED: EndReason.NEVER_STARTED,
+}
+_NOTHING_MEASURED: Final = RunSummary()
+
+
+def describe_attempt(
+    task: TaskRecord,
+    update: StatusUpdate,
+    outcome: AttemptOutcome,
+    stopping: StopReason | None,
+    at_ms: int,
+) -> Attempt:
+    """Return the record of an attempt.
+
+    Args:
+        stopping: Why the masters were stopping it. The agent does not know who ordered a kill.
+        at_ms: The time of the commit. It bounds the end time, which is by the agent's clock.
+    """
+    summary, is_success = update.summary or _NOTHING_MEASURED, outcome is AttemptOutcome.SUCCEEDED
+    reason, message = _find_reason(update, outcome), update.message or str(update.state)
+    if stopping is not None and not is_success:
+        stop_reason, message = _STOPS[stopping]
+        reason = reason if outcome in NEVER_STARTED else stop_reason
+    elif update.state is TaskState.KILLED:
+        message = f"a user killed it: {message}"
+    ended_at_ms = min(at_ms, max(task.launched_at_ms, update.timestamp_ms))
+    run_ms = summary.run_ms
+    if update.summary is None and reason is not EndReason.NEVER_STARTED:
+        run_ms = max(0, ended_at_ms - task.launched_at_ms)
+    return Attempt(
+        task.instance_id.number,
+        task.instance_id.attempt,
+        task.agent_id,
+        reason,
+        ended_at_ms,
+        run_ms,
+        0 if is_success else update.exit_code,
+        None if is_success else update.signal,
+        summary.peak_memory_bytes,
+        summary.cpu_ms,
+        message[:MESSAGE_CHARS_MAX],
+        summary.last_error_line[:LINE_CHARS_MAX],
+        summary.upload is Upload.STORED,
+    )
+
+
+def _find_reason(update: StatusUpdate, outcome: AttemptOutcome) -> EndReason:
+    if outcome is AttemptOutcome.SUCCEEDED:
+        return EndReason.EXITED
+    if outcome in NEVER_STARTED or outcome is AttemptOutcome.INVALID:
+        return EndReason.NEVER_STARTED
+    if outcome is not AttemptOutcome.FAILED:
+        return EndReason.KILLED if outcome is AttemptOutcome.KILLED else EndReason.LOST
+    if update.reason in _FAILURES:
+        return _FAILURES[update.reason]
+    if update.healthy is False and update.reason is not StatusReason.COMMAND_EXECUTOR_FAILED:
+        return EndReason.HEALTH_CHECK
+    if update.exit_code:
+        return EndReason.EXITED
+    if update.signal is not None:
+        return EndReason.SIGNALLED
+    has_upload_failed = update.summary is not None and update.summary.upload is Upload.FAILED
+    if has_upload_failed:
+        return EndReason.UPLOAD_FAILED
+    return EndReason.LOST if update.exit_code is None else EndReason.SIGNALLED

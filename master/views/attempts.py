@@ -1,0 +1,204 @@
+"""Views of the attempts of a job: their records, and where their output is."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from master.registry.jobs.attempts import Attempt, EndReason
+from master.registry.jobs.records import JobRecord
+from master.registry.records import AgentState
+from master.registry.state import RegistryState
+from trimast.model.ids import AgentId, TaskId
+from trimast.model.jobs.info import task_id_of
+
+INSTANCES_SHOWN: Final = 100
+LOCATED_MAX: Final = 5_000
+"""The most instances in one response with locations."""
+_Group = tuple[str, int | None, AgentId, bool]
+
+
+@dataclass(frozen=True, slots=True)
+class AttemptRow:
+    """A finished attempt to run an instance.
+
+    Attributes:
+        number: The number of the instance, from 0.
+        attempt: The number of the attempt. It increases with each start, but may have gaps.
+        task_id: The id of its task.
+        is_deciding: Whether this attempt is the result of its instance, which is done or failed.
+        reason: Why it ended.
+        agent_id: The agent on which it ran.
+        started_at_ms: The time at which it started, in milliseconds since the Unix epoch.
+        ended_at_ms: The time at which it ended.
+        exit_code: The exit code of its process, or null if that did not exit by itself.
+        signal: The signal that terminated its process, or null.
+        peak_memory_bytes: The most memory that its processes used, or null if it is not known.
+        cpu_ms: The CPU time of its processes, or null if it is not known.
+        message: A description of its end. It may be "" in a job with 1,000 different ones.
+        last_error_line: The last line of its stderr, unless it has succeeded.
+        is_stored: Whether its results are in the job's result store.
+    """
+
+    number: int
+    attempt: int
+    task_id: TaskId
+    is_deciding: bool
+    reason: EndReason
+    agent_id: AgentId
+    started_at_ms: int
+    ended_at_ms: int
+    exit_code: int | None
+    signal: int | None
+    peak_memory_bytes: int | None
+    cpu_ms: int | None
+    message: str
+    last_error_line: str
+    is_stored: bool
+
+
+@dataclass(frozen=True, slots=True)
+class OutputLocation:
+    """Instances in the same state whose output is that of the same attempt number on one agent.
+
+    Attributes:
+        state: done or failed if the attempt has decided the instances. Otherwise running, waiting
+            or cancelled, and the attempt is the latest that has started.
+        attempt: The number of the attempt, or null if none has started.
+        agent_id: The agent of the attempt, or "".
+        agent_state: active, unreachable or removed; "" without an attempt.
+        agent_http: The agent's `host:port`, or "" if it was removed or has no HTTP server.
+        is_stored: Whether the results are in the job's result store.
+        numbers: The numbers of the instances, in ascending order.
+    """
+
+    state: str
+    attempt: int | None
+    agent_id: AgentId
+    agent_state: str
+    agent_http: str
+    is_stored: bool
+    numbers: list[int]
+
+
+class InstanceStates:
+    """The states of a range of instances, at the time of its creation."""
+
+    def __init__(self, registry: RegistryState, job: JobRecord, start: int, end: int) -> None:
+        self._job, self._start = job, start
+        self._open = frozenset(registry.jobs.instances.get(job.info.name, ()))
+        # Strings, since testing one bit of a large integer copies all of it.
+        self._failed, self._again, self._withdrawn = (
+            f"{bits >> start & (1 << end - start) - 1:0{end - start}b}"[::-1]
+            for bits in (job.failed, job.again, job.withdrawn)
+        )
+
+    def of(self, number: int) -> str:
+        """Return done, failed or cancelled; or waiting, which includes running instances."""
+        at = number - self._start
+        if self._failed[at] == "1":
+            return "failed"
+        if self._withdrawn[at] == "1":
+            return "cancelled"
+        if number >= self._job.next or self._again[at] == "1" or number in self._open:
+            return "cancelled" if self._job.cancelled else "waiting"
+        return "done"
+
+    def is_decided(self, number: int) -> bool:
+        return self.of(number) in ("done", "failed")
+
+
+def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Iterator[AttemptRow]:
+    """Return the attempts of these instances, in the range's order. Later commands do not show."""
+    records = registry.jobs.attempts.of(job.info.name)
+    ends = (numbers[0], numbers[-1]) if numbers else (0, 0)
+    states = InstanceStates(registry, job, min(ends), max(ends) + 1)
+    earlier: dict[int, list[AttemptRow]] = {}
+    for each in records.earlier:
+        earlier.setdefault(each.number, []).append(attempt_row(job, each, is_deciding=False))
+
+    def iterate() -> Iterator[AttemptRow]:
+        for number in numbers:
+            rows, latest = earlier.get(number, []), records.latest(number)
+            if latest is not None:
+                rows.append(attempt_row(job, latest, is_deciding=states.is_decided(number)))
+            yield from sorted(rows, key=lambda row: row.attempt * numbers.step)
+
+    return iterate()
+
+
+def deciding_attempt(registry: RegistryState, job: JobRecord, number: int) -> Attempt | None:
+    is_decided = InstanceStates(registry, job, number, number + 1).is_decided(number)
+    return registry.jobs.attempts.latest(job.info.name, number) if is_decided else None
+
+
+def first_successes(registry: RegistryState, job: JobRecord) -> list[Attempt]:
+    """Return the deciding attempts of those of the first `INSTANCES_SHOWN` that are done."""
+    end = min(job.next, INSTANCES_SHOWN)
+    if not job.done:
+        return []
+    records, states = (
+        registry.jobs.attempts.of(job.info.name),
+        InstanceStates(registry, job, 0, end),
+    )
+    found = (records.latest(number) for number in range(end) if states.of(number) == "done")
+    return [each for each in found if each is not None]
+
+
+def attempt_row(job: JobRecord, each: Attempt, *, is_deciding: bool) -> AttemptRow:
+    return AttemptRow(
+        each.number,
+        each.attempt,
+        task_id_of(job.info.name, each.number, each.attempt),
+        is_deciding,
+        each.reason,
+        each.agent_id,
+        each.ended_at_ms - each.run_ms,
+        each.ended_at_ms,
+        each.exit_code,
+        each.signal,
+        each.peak_memory_bytes or None,
+        each.cpu_ms if each.cpu_ms or each.peak_memory_bytes else None,
+        each.message,
+        each.last_error_line,
+        each.is_stored,
+    )
+
+
+def locate_outputs(
+    registry: RegistryState, job: JobRecord, start: int, end: int
+) -> list[OutputLocation]:
+    """Return where the output of each instance in a range is."""
+    name, states = job.info.name, InstanceStates(registry, job, start, end)
+    latest = {each[0]: each[1:] for each in registry.jobs.attempts.of(name).locations(start, end)}
+    instances = registry.jobs.instances.get(name, {})
+    groups: dict[_Group, list[int]] = {}
+    for number in range(start, end):
+        instance, state = instances.get(number), states.of(number)
+        if instance is not None and instance.is_running and not instance.is_prefetched:
+            agent_id = registry.task_of_instance(name, number).agent_id
+            key: _Group = ("running", instance.attempt, agent_id, False)
+        elif number < job.info.count or states.is_decided(number):
+            attempt, agent_id, is_stored = latest.get(number) or (None, AgentId(""), False)
+            key = (state, attempt, agent_id, is_stored)
+        else:
+            continue
+        groups.setdefault(key, []).append(number)
+    return [_location(registry, key, numbers) for key, numbers in groups.items()]
+
+
+def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> OutputLocation:
+    state, attempt, agent_id, is_stored = group
+    agent = registry.agents.get(agent_id)
+    if agent is None:
+        agent_state, http = "removed" if agent_id else "", ""
+    else:
+        agent_state = "active" if agent.state is AgentState.ACTIVE else "unreachable"
+        http = agent.info.http_address if agent.info.http_port else ""
+    return OutputLocation(state, attempt, agent_id, agent_state, http, is_stored, numbers)
+
+
+def count_unstored(registry: RegistryState, agent_id: AgentId) -> dict[str, int]:
+    """Return how many results of each job only this agent has, unless it has deleted them."""
+    jobs = registry.jobs
+    found = ((jobs.find(name), on[agent_id]) for name, on in jobs.attempts.unstored.items())
+    return {job.info.name: n for job, n in found if n and job and not job.info.is_service}

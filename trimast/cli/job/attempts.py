@@ -1,0 +1,58 @@
+"""`trimast job attempts`: lists the finished attempts of a job."""
+
+import json
+from pathlib import Path
+from typing import Final
+
+import click
+
+from trimast.cli.completion import complete_job
+from trimast.cli.connection import masters_options, open_jobs
+from trimast.cli.job.commands import parse_instance
+from trimast.cli.output import Row, format_duration, json_option, print_rows
+
+COLUMNS: Final = ("task", "decides", "reason", "exit", "agent", "took", "cpu", "memory", "error")
+
+
+@click.command()
+@click.argument("name", shell_complete=complete_job)
+@json_option
+@masters_options
+def attempts(
+    name: str, as_json: bool, master: str | None, directory: Path | None, timeout_s: float
+) -> None:
+    """List where and how long each attempt ran, what it used, and why it ended.
+
+    NAME.3 selects one instance. The attempt that decides an instance is its result.
+    """
+    with open_jobs(master, directory, timeout_s) as client:
+        found = client.attempts(*parse_instance(name))
+    if as_json:
+        print(json.dumps(found, indent=2))
+        return
+    print_rows(
+        [_row(each) for each in found],
+        COLUMNS,
+        as_json=False,
+        empty_message=f"no attempt has finished yet; see: trimast job show {name}",
+        optional_columns=("error",),
+    )
+
+
+def _row(attempt: Row) -> Row:
+    peak, cpu_ms, signal = attempt["peak_memory_bytes"], attempt["cpu_ms"], attempt["signal"]
+    return {
+        "task": attempt["task_id"],
+        "decides": attempt["is_deciding"],
+        "reason": attempt["reason"],
+        "exit": attempt["exit_code"] if signal is None else f"signal {signal}",
+        "agent": attempt["agent_id"],
+        "took": _format_time(attempt["ended_at_ms"] - attempt["started_at_ms"]),
+        "cpu": None if cpu_ms is None else _format_time(cpu_ms),
+        "memory": None if peak is None else f"{peak / 2**20:.1f} MiB",
+        "error": attempt["last_error_line"],
+    }
+
+
+def _format_time(time_ms: int) -> str:
+    return f"{time_ms / 1000:.2f}s" if time_ms < 120_000 else format_duration(time_ms)

@@ -1,0 +1,174 @@
+"""Asks the masters which attempt of each instance counts, and keeps track of what is missing."""
+
+import warnings
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import groupby
+from typing import Any, Final
+
+from trimast.jobs.api import JobApi
+from trimast.jobs.errors import PartialResults, ResultsMissing
+from trimast.model.identity import IdentityKind
+from trimast.net.http_peer import HttpPeer
+
+JobRow = Mapping[str, Any]
+"""A job as the HTTP API lists it."""
+RANGES_SHOWN: Final = 10
+REASONS_SHOWN: Final = 10
+_UNDECIDED: Final = {
+    "running": "still running",
+    "waiting": "waiting to start",
+    "cancelled": "cancelled",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Location:
+    """Instances whose output is in one place; see `OutputLocation` in the HTTP API.
+
+    Attributes:
+        agent: None if the agent was removed, or has no HTTP server.
+    """
+
+    state: str
+    numbers: Sequence[int]
+    attempt: int | None = None
+    agent_id: str = ""
+    agent_state: str = ""
+    agent: HttpPeer | None = None
+    is_stored: bool = False
+
+    @property
+    def is_decided(self) -> bool:
+        return self.state in ("done", "failed")
+
+
+@dataclass(frozen=True, slots=True)
+class JobLocations:
+    """A job, and the locations of some or all of its instances."""
+
+    job: JobRow
+    locations: Sequence[Location]
+
+    def in_states(self, *states: str) -> "JobLocations":
+        return replace(self, locations=[each for each in self.locations if each.state in states])
+
+    def only(self, numbers: Collection[int]) -> "JobLocations":
+        parts = ((each, [n for n in each.numbers if n in numbers]) for each in self.locations)
+        return replace(self, locations=[replace(e, numbers=kept) for e, kept in parts if kept])
+
+    @property
+    def undecided(self) -> "Gaps":
+        """The instances that have no deciding attempt."""
+        gaps = Gaps()
+        for each in self.locations:
+            if not each.is_decided:
+                gaps.add(each.numbers, _UNDECIDED[each.state])
+        return gaps
+
+
+def locate(client: JobApi, name: str, number: int | None = None, start: int = 0) -> JobLocations:
+    """Return the locations of one instance, or of all from `start` on.
+
+    Raises:
+        ResultsMissing: The job was replaced by another of the same name meanwhile.
+    """
+    page = client.locations(name, start, number)
+    job, rows = page["job"], page["locations"]
+    while page["next"] is not None:
+        page = client.locations(job["name"], page["next"], None)
+        require_same_job(job, page["job"])
+        rows += page["locations"]
+    locations = [
+        Location(
+            row["state"],
+            row["numbers"],
+            row["attempt"],
+            row["agent_id"],
+            row["agent_state"],
+            client.api.peer(row["agent_http"], IdentityKind.AGENT) if row["agent_http"] else None,
+            row["is_stored"],
+        )
+        for row in rows
+    ]
+    if number is None and page["end"] < job["count"]:
+        state = "waiting" if job["ended_at_ms"] is None else "cancelled"
+        locations.append(Location(state, range(page["end"], job["count"])))
+    return JobLocations(job, locations)
+
+
+def require_same_job(before: JobRow, after: JobRow) -> None:
+    if before["index"] != after["index"]:
+        raise ResultsMissing(f"{before['name']} was submitted anew while it was read")
+
+
+@dataclass(slots=True)
+class Gaps:
+    """The instances whose output is incomplete.
+
+    Attributes:
+        by_reason: The numbers of the instances for each reason.
+        lost: The instances whose output only another attempt can bring back.
+        truncated: The instances whose output was read, but lacks what log rotation has deleted.
+        is_transient: Whether an agent that the masters can reach did not respond.
+        is_refused: Whether an agent has denied this user access.
+    """
+
+    by_reason: dict[str, list[int]] = field(default_factory=dict)
+    lost: set[int] = field(default_factory=set)
+    truncated: set[int] = field(default_factory=set)
+    is_transient: bool = False
+    is_refused: bool = False
+
+    def __bool__(self) -> bool:
+        return bool(self.by_reason)
+
+    def add(self, numbers: Collection[int], reason: str, *, is_lost: bool = False) -> None:
+        if numbers:
+            self.by_reason.setdefault(reason, []).extend(numbers)
+            self.lost.update(numbers if is_lost else ())
+
+    def merge(self, other: "Gaps") -> None:
+        for reason, numbers in other.by_reason.items():
+            self.add(numbers, reason)
+        self.lost |= other.lost
+        self.truncated |= other.truncated
+        self.is_transient |= other.is_transient
+        self.is_refused |= other.is_refused
+
+    @property
+    def by_number(self) -> dict[int, str]:
+        return {n: reason for reason, numbers in self.by_reason.items() for n in numbers}
+
+    def describe(self) -> list[str]:
+        """Return a line for each reason, such as "instances 2, 4-7: cancelled"."""
+        reasons = sorted(self.by_reason.items(), key=lambda each: min(each[1]))
+        lines = [f"{format_instances(numbers)}: {reason}" for reason, numbers in reasons]
+        more = [f"and {len(lines) - REASONS_SHOWN} more reasons"] * (len(lines) > REASONS_SHOWN)
+        return lines[:REASONS_SHOWN] + more
+
+    def report(self, job: JobRow, *, is_partial: bool, option: str = "partial=True") -> None:
+        """Raise ResultsMissing if there are gaps, or with `is_partial` warn with PartialResults.
+
+        Args:
+            option: How the caller accepts partial output, or "" if it cannot.
+        """
+        if not self:
+            return
+        lines = [f"the output of {job['name']} is incomplete:", *self.describe()]
+        if self.lost and not job["is_service"]:
+            lines.append(f"to compute lost results again: trimast job retry --lost {job['name']}")
+        if is_partial:
+            warnings.warn("\n  ".join(lines), PartialResults, stacklevel=4)
+            return
+        lines += [f"to read what is there: {option}"] if option else []
+        raise ResultsMissing("\n  ".join(lines), self.by_number)
+
+
+def format_instances(numbers: Iterable[int]) -> str:
+    """Return a phrase such as "instance 3" or "instances 2, 4-7"."""
+    ordered = sorted(set(numbers))
+    runs = [[n for _, n in run] for _, run in groupby(enumerate(ordered), lambda e: e[1] - e[0])]
+    ranges = [f"{run[0]}-{run[-1]}" if run[1:] else str(run[0]) for run in runs[:RANGES_SHOWN]]
+    more = f", ... ({len(ordered):,} in all)" if runs[RANGES_SHOWN:] else ""
+    return f"instance{'s' * (len(ordered) > 1)} {', '.join(ranges)}{more}"
