@@ -139,9 +139,9 @@ class JobInfo(Value):
     error: str
     has_stdin: bool
     is_at_most_once: bool
-    outputs: tuple[str, ...] = ()
-    store: str = ""
-    is_default_store: bool = False
+    outputs: tuple[str, ...]
+    store: str
+    is_default_store: bool
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""
