@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -14,6 +13,7 @@ from master.leader.jobs.queue_updates import on_services_changed, update_jobs
 from master.leader.jobs.replacements import keep_room_for_replacements
 from master.leader.jobs.stops import kill_tasks, stop_if_cancelled
 from master.leader.state import LeaderState
+from master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from master.registry.jobs.reports import UpdateInstanceStatuses
 from master.registry.outcome import Applied
 from trimast.model.agent_link import LinkId, ReportsTaken
@@ -22,9 +22,6 @@ from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
-
-MESSAGE_CHARS_MAX: Final = 1_000
-"""Jobs keep the messages of a hundred failures, and a message may contain a command or a URI."""
 
 
 def on_instances_reported(

@@ -10,6 +10,7 @@ from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate, 
 from trimast.model.task_lifecycle import TaskState
 
 MESSAGE_CHARS_MAX: Final = 500
+"""Jobs keep many messages, and a message may contain a command or a URI."""
 LINE_CHARS_MAX: Final = 200
 _STOPS: Final = {
     StopReason.LOST: (EndReason.LOST, "its agent was lost"),

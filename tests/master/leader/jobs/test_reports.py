@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from master.leader.jobs.reports import MESSAGE_CHARS_MAX
+from master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from master.registry.jobs.records import JobState
 from master.registry.tasks import RequestKill
 from master.views.job_rows import explanation
