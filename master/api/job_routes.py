@@ -16,7 +16,7 @@ from master.api.job_waiters import JobWaiters
 from master.api.pages import ITEMS_MAX, Listing, PageRequest
 from master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
 from master.discovery.catalog import read_addresses
-from master.leader.jobs.replacements import find_replaceable
+from master.leader.jobs.replacements import can_move
 from master.registry.jobs.records import JobRecord, JobState, StopReason
 from master.registry.jobs.reports import StopInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
@@ -405,13 +405,13 @@ class JobRoutes:
         job = _find(call, name)
         name, index = job.info.name, _parse_number(job, number)
         instance = call.registry.jobs.instance(name, index)
-        if job.info.is_service and instance and instance.is_running and not instance.stopping:
-            found, _ = find_replaceable(call.leader.state, job, [index], 1, takes_offers=True)
-            if not found:
-                message = (
-                    f"{name}.{index} could not start again now; see: trimast explain job {name}"
-                )
-                raise ApiError(409, message)
+        is_running = instance is not None and instance.is_running and not instance.stopping
+        if is_running and not can_move(call.leader.state, job, index):
+            raise ApiError(
+                409,
+                f"no other agent can take {name}.{index} now, so it keeps running; to restart the "
+                f"job where it can run: trimast job restart {name}",
+            )
         await call.commit(StopInstances(name, (index,), StopReason.MOVED))
         return JobActionResult(
             name, instance is not None and instance.is_running, _item_of(job, index)

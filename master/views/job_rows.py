@@ -6,10 +6,13 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 
+from msgspec.structs import replace
+
 from master.leader.jobs.explanations import (
     Queue,
     explain,
     explain_cron_job,
+    explain_too_few_agents,
     explain_unschedulable,
     format_clock,
 )
@@ -304,7 +307,18 @@ def warnings_about(state: LeaderState, name: JobName) -> list[str]:
         case Obstacle.NO_AGENT:  # An agent that is away at the moment may be able to run it.
             return explain_unschedulable(job.info, _all_rooms(state, job.info))
         case _:
-            return []
+            return _warn_about_replicas(state, job.info)
+
+
+def _warn_about_replicas(state: LeaderState, job: JobInfo) -> list[str]:
+    """Explain why a service can never run all of its instances at the same time."""
+    whole = replace(job, is_gang=True)
+    obstacle = find_lasting_obstacle(Snapshot(state, whole)) if job.is_service else None
+    if obstacle is Obstacle.QUOTA_TOO_SMALL:
+        return [f"not all instances can run: {line}" for line in _explain_quotas(state, whole)]
+    if obstacle is Obstacle.NO_AGENT:
+        return list(explain_too_few_agents(job, _all_rooms(state, job)))
+    return []
 
 
 def _all_rooms(state: LeaderState, job: JobInfo) -> list[Room]:
@@ -316,12 +330,11 @@ def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
     snapshot, count = Snapshot(state, job), job.min_started
     needed = job.template.resources.amounts.times(count)
     if find_lasting_obstacle(snapshot) is Obstacle.QUOTA_TOO_SMALL:
-        limits = state.allocator.order.limits_of(job.role)
         return [
-            f"it needs {milli_text(milli)} {name} at a time, but the quota of role {job.role} "
-            f"allows only {milli_text(limits[name])}; see: trimast role list"
-            for name, milli in needed.scalars
-            if milli > limits.get(name, milli)
+            f"it needs {milli_text(needed.scalar_milli(name))} {name} at a time, but the quota of "
+            f"role {role.name} allows only {milli_text(limit)}; see: trimast role list"
+            for role, name, _, limit in state.allocator.order.limits_against(job.role, needed)
+            if needed.scalar_milli(name) > limit
         ]
     match assess_limits(snapshot, count).obstacle:
         case Obstacle.QUOTA:

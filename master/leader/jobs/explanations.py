@@ -110,6 +110,10 @@ def explain(
         yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
     else:
         yield from (f"  {limit}" for limit in queue.limits)
+        if info.is_gang or info.is_service:
+            yield from (f"  {line}" for line in explain_too_few_agents(info, rooms))
+        if job.is_updating and running:
+            yield "  waiting instances count as down, so the update may pause until they run"
         if info.is_gang:
             yield _explain_gang(info, running, rooms)
         elif retrying:
@@ -118,8 +122,6 @@ def explain(
             yield (
                 f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}"
             )
-        if info.is_gang:
-            yield from (f"  {line}" for line in _explain_gang_size(info, rooms))
         able = {room.agent_id for room in rooms if unschedulable_reason(info, room) is None}
         is_avoiding = bool(able) and able <= queue.avoided
         if is_avoiding:
@@ -139,18 +141,18 @@ def explain(
 def explain_unschedulable(job: JobInfo, rooms: list[Room]) -> list[str]:
     """Explain why no agent can ever run the job. Return [] if one can or there are none."""
     if not _are_permanent(_group_by_reason(job, rooms)):
-        return list(_explain_gang_size(job, rooms)) if job.is_gang else []
+        return list(explain_too_few_agents(job, rooms)) if job.is_gang else []
     return [line.strip() for line in _explain_agents(job, rooms)]
 
 
-def _explain_gang_size(job: JobInfo, rooms: list[Room]) -> Iterator[str]:
-    """Yield a line if the agents that can run the gang are too few for all of its instances."""
+def explain_too_few_agents(job: JobInfo, rooms: list[Room]) -> Iterator[str]:
+    """Yield a line if the agents that can run a gang or service are too few for all instances."""
     able = [room for room in rooms if not _are_permanent([unschedulable_reason(job, room)])]
     most = sum(count_fitting(job, room.total, job.max_per_agent or job.count) for room in able)
     if able and most < job.count:
         yield (
-            f"the agents can run only {most} of its {job.count} instances at a time, so it "
-            "cannot start unless more are added"
+            f"the agents can run only {most} of its {job.count} instances at a time, so "
+            f"{'it' if job.is_gang else 'the others'} cannot start unless more are added"
         )
 
 
@@ -195,7 +197,7 @@ def _explain_gang(job: JobInfo, running: int, rooms: list[Room]) -> str:
         return f"  gang scheduling: {pluralize(running, 'running instance')} must stop first"
     fitting = (count_placeable(job, room, job.count) for room in rooms)
     instances = pluralize(job.count, "instance")
-    return f"  gang scheduling: there is room for {sum(fitting)} of {instances}"
+    return f"  gang scheduling: there is room for {min(job.count, sum(fitting))} of {instances}"
 
 
 def _explain_agents(

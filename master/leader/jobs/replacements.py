@@ -11,10 +11,12 @@ from master.leader.effects import LeaderEffect, propose
 from master.leader.frameworks.offers import rescind
 from master.leader.jobs.feasibility import (
     Snapshot,
+    UnschedulableReason,
     assess,
     assess_limits,
     count_placeable,
     eligible_agents,
+    unschedulable_reason,
 )
 from master.leader.jobs.placement import Placer
 from master.leader.jobs.reserved import Purpose, Reservation
@@ -85,6 +87,24 @@ def find_replaceable(
     count = assess(snapshot, info.count if info.is_gang else len(pending) + len(chosen)).instances
     agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count)
     return chosen, Counter(agents)
+
+
+def can_move(state: LeaderState, job: JobRecord, number: int) -> bool:
+    """Return whether another agent can take a running instance: at once for a service."""
+    info, task = job.info, state.registry.task_of_instance(job.info.name, number)
+    others = [each for each in eligible_agents(state, info) if each != task.agent_id]
+    snapshot = Snapshot(state, info, others)
+    if info.is_gang or not info.is_service:
+        reasons = {unschedulable_reason(info, room) for room in snapshot.rooms.values()}
+        has_room = bool(others if info.is_gang else reasons - {UnschedulableReason.MAX_PER_AGENT})
+    else:
+        for offer in (offer for each in others for offer in state.ledger.offers_of(each)):
+            snapshot.rescind(offer)
+        snapshot.release(task)
+        has_room = bool(assess(snapshot, 1).instances)
+    if not (has_room and info.is_service):
+        return has_room
+    return bool(find_replaceable(state, job, [number], 1, takes_offers=True)[0])
 
 
 def reserve_replacements(

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from master.leader.effects import RespondToOperator
 from master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS
+from master.leader.jobs.replacements import can_move
 from master.leader.jobs.reservations import RESERVE_AFTER_MS
 from master.registry.agents import DrainAgent
 from master.registry.command import Command
@@ -401,3 +402,27 @@ def test_explain_says_that_a_retry_avoids_the_only_free_agent() -> None:
     lines = "\n".join(explanation(cluster.leader.state, cluster.job()))
     assert "retries wait for another agent until" in lines
     assert "shortly" not in lines
+
+
+@pytest.mark.parametrize("is_service", [False, True])
+def test_an_instance_moves_only_if_another_agent_can_take_it(is_service: bool) -> None:
+    cluster = two_agents()
+    cluster.submit(service=is_service, count=2, max_per_agent=1)
+    assert not can_move(cluster.leader.state, cluster.job(), 0)
+    cluster.connect("a3")
+    assert can_move(cluster.leader.state, cluster.job(), 0)
+
+
+@pytest.mark.parametrize(
+    ("fields", "warning"),
+    [
+        ({"max_per_agent": 1}, "only 2 of its 3 instances at a time, so the others cannot"),
+        ({"role": "eng/a"}, "it needs 3 cpus at a time, but the quota of role eng allows only 2"),
+    ],
+)
+def test_a_service_that_fits_only_in_part_is_warned(fields: dict[str, Any], warning: str) -> None:
+    cluster = two_agents()
+    cluster.set_role("eng", limit="cpus:2")
+    cluster.submit(service=True, count=3, **fields)
+    [line] = warnings_about(cluster.leader.state, JOB)
+    assert warning in line
