@@ -19,7 +19,7 @@ import os
 import re
 import stat
 import threading
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -36,6 +36,7 @@ from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
+from trimast.model.jobs.results import matches_output
 from trimast.net.http_server import json_error
 
 
@@ -167,7 +168,7 @@ def _response_parts(
 ) -> Iterator[bytes]:
     for number, run in found.items():
         head = f'{{"number": {number}, "attempt": {run.attempt}, "fence": {run.fence}'
-        files, error = _files(run.sandbox, pattern, rotation), ""
+        files, error = read_results(run.sandbox, pattern, rotation), ""
         while True:
             try:
                 fields, contents = next(files)
@@ -185,8 +186,13 @@ def _response_parts(
             yield f'{head}, "error": {json.dumps(error)}}}\n'.encode()
 
 
-def _files(sandbox: Path, pattern: str, rotation: threading.Lock) -> Iterator[_File]:
+def read_results(
+    sandbox: Path, pattern: str, rotation: threading.Lock, outputs: Collection[str] = ()
+) -> Generator[_File, None, None]:
     """Yield the matching files and links, without following the sandbox's untrusted symlinks.
+
+    Args:
+        outputs: If there are any, leave out all files but these, stdout and stderr.
 
     Raises:
         OSError: The sandbox, or a file that exists, cannot be read.
@@ -194,6 +200,8 @@ def _files(sandbox: Path, pattern: str, rotation: threading.Lock) -> Iterator[_F
     root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         for path in _paths(root, pattern):
+            if outputs and path not in NAMES and not any(matches_output(path, o) for o in outputs):
+                continue
             file = _open_or_read_link(root, path)
             if not isinstance(file, int):
                 yield from [({"path": path, "link": file}, ())] if file else ()
