@@ -110,7 +110,7 @@ class AgentConfig:
     kill_grace_ms: int = 3_000
     """Time between SIGTERM and SIGKILL when a task is killed, in milliseconds.
 
-    Tasks and kill requests can override it.
+    Tasks and kill requests can override it. Jobs have their own `kill_grace`.
     """
     link_timeout_ms: int = 10_000
     """How long the agent waits for a new master to register it before it tries again, in
@@ -191,6 +191,11 @@ class AgentConfig:
     """Limit each task to the CPU that it requests, even if the machine is idle.
 
     Tasks that set their own limit keep it.
+    """
+    job_memory_limit_mib: int = 0
+    """Memory limit for the tasks of jobs that name neither `memory` nor `memory_limit`, in MiB.
+
+    0: they may use what the machine has left, and are killed first when it has none.
     """
     pids_max: int = 4_096
     """Number of processes and threads that a task may have; 0: unlimited."""
@@ -386,6 +391,7 @@ class AgentConfig:
             ("executor_shutdown_grace_ms", 0),
             ("executor_idle_ms", 0),
             ("ended_max", 1),
+            ("job_memory_limit_mib", 0),
             ("pids_max", 0),
             ("sandboxes_max", 0),
             ("sandbox_age_max_ms", 0),

@@ -7,7 +7,7 @@ from agent.core.executors.shutdown import shut_down
 from agent.core.log_effects import LogRegistered
 from agent.core.records import AgentRegistered
 from agent.core.state import AgentState, IdWritten, Link, PendingStop, Stamps
-from agent.core.tasks.kill import kill_task, revoke
+from agent.core.tasks.kill import grace_of, kill_task, revoke
 from agent.core.tasks.reports import resend_all, write_everything
 from agent.core.tasks.task import Phase, Task
 from agent.core.timers import Timer, TimerKind
@@ -15,6 +15,8 @@ from agent.core.write_ahead import write
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import Welcome
+from trimast.model.jobs.choices import KILL_GRACE_S
+from trimast.model.jobs.info import JOBS
 
 
 def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx.AgentEffect]:
@@ -130,7 +132,8 @@ def begin_stopping(
     """
     if state.stopping is not None:
         return []
-    grace_ms = state.rules.kill_grace_ms
+    ending = (task for task in state.tasks.values() if end_tasks and task.is_live)
+    grace_ms = max([state.rules.kill_grace_ms, *(_stop_grace_ms(state, task) for task in ending)])
     give_up_ms = now_ms + grace_ms + state.rules.stop_flush_ms + GIVE_UP_AFTER_MS
     state.stopping = PendingStop(exit_code, reason, end_tasks, give_up_ms)
     state.timers.set(Timer(TimerKind.STOP), give_up_ms)
@@ -142,10 +145,18 @@ def begin_stopping(
         if task.metadata.executor_id is not None and task.phase is not Phase.ACCEPTED:
             continue  # The task terminates with its executor.
         if task.is_live and (end_tasks or task.metadata.ends_with_agent):
+            grace_ms = _stop_grace_ms(state, task)
             effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=False)
         elif task.is_live and task.predecessor is not None:
             effects += revoke(state, task, stamps)
     return effects
+
+
+def _stop_grace_ms(state: AgentState, task: Task) -> int:
+    """Return a task's grace period when the agent stops. No task may delay that for long."""
+    if task.key.framework_id != JOBS:
+        return state.rules.kill_grace_ms
+    return min(grace_of(state, task), max(state.rules.kill_grace_ms, KILL_GRACE_S * 1000))
 
 
 def continue_stopping(state: AgentState, now_ms: int) -> list[AgentEffect]:

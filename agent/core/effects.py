@@ -1,5 +1,7 @@
 """Effects: the actions that the agent's core requests from its I/O layer."""
 
+from signal import SIGTERM
+
 from agent.core.executor_messages import ExecutorMessage
 from agent.core.log_effects import (
     LogExecutorEvent,
@@ -81,7 +83,7 @@ class FindProcess(Value):
 
 
 class TerminateProcess(Value):
-    """Send SIGTERM to all processes of a task.
+    """Ask all processes of a task to stop, with a signal.
 
     Attributes:
         by_order: True if a framework killed the task, False if the agent is stopping.
@@ -90,6 +92,7 @@ class TerminateProcess(Value):
     key: TaskKey
     fence: int
     by_order: bool = True
+    signal: int = SIGTERM
 
 
 class KillProcess(Value):

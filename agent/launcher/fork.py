@@ -8,6 +8,7 @@ Forking copies the launcher, so the launcher must stay small and its other threa
 Tasks that need no setup are started by `vfork.py`, which is far cheaper.
 """
 
+import contextlib
 import os
 import resource
 import signal
@@ -24,6 +25,7 @@ from agent.launcher.restrictions import (
     leave_keyring,
     limit_capabilities,
     limit_resources,
+    limit_rss,
 )
 from agent.launcher.terminal import listen_for_agents, run_in_terminal
 
@@ -146,7 +148,8 @@ class Spawner:
             os._exit(_NOT_STARTED)
 
     def _set_up(self, order: StartTask) -> None:
-        reset_oom_score()
+        reset_oom_score(order.oom_score_adj)
+        limit_rss(0, order.rss_bytes)
         reset_signals()
         resource.setrlimit(resource.RLIMIT_NOFILE, self.limits)
         output = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW
@@ -202,11 +205,12 @@ def _move_fd(file: int, target: int) -> None:
         os.set_inheritable(file, True)
 
 
-def reset_oom_score() -> None:
+def reset_oom_score(adjustment: int = 0) -> None:
     """Remove any OOM killer protection that was inherited from the agent's service manager."""
-    if is_protected_from_oom():
+    if adjustment or is_protected_from_oom():
         file = os.open(OOM_SCORE_ADJ, os.O_WRONLY | os.O_TRUNC)
-        os.write(file, b"0")
+        with contextlib.suppress(PermissionError):  # The launcher's own value is higher.
+            os.write(file, b"%d" % adjustment)
         os.close(file)
 
 

@@ -10,9 +10,11 @@ There is one keeper per launcher, and the two share most of their memory.
 
 import ctypes
 import gc
+import math
 import os
 import signal
 import sys
+import time
 from typing import Any, Final
 
 from agent.launcher.__main__ import main as launch
@@ -36,6 +38,8 @@ LAUNCHER_NAME: Final = "launcher"
 _SET_CHILD_SUBREAPER: Final = 36
 _IGNORED: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
 """The signals that the keeper ignores. It exits by itself as soon as it can."""
+SHUTDOWN_S: Final = 120.0
+"""How long a shutdown may take from SIGTERM to SIGKILL. systemd allows 90 s."""
 _PF_EXITING: Final = 0x4
 _CLEAN_EXITS: Final = (0, 75)
 """The exit codes of a launcher that left no tasks behind; see `__main__.py`."""
@@ -63,6 +67,14 @@ def main(directory: str, *settings: str) -> None:
 def keep(launcher: int, directory: str) -> None:
     """Reap all children, until there are none or the launcher has exited cleanly."""
     is_dead = False
+    shutdown_until_s = -math.inf
+
+    def on_sigterm(*_: object) -> None:
+        # The keeper gets SIGTERM only together with all other processes, as in a shutdown.
+        nonlocal shutdown_until_s
+        shutdown_until_s = time.monotonic() + SHUTDOWN_S
+
+    signal.signal(signal.SIGTERM, on_sigterm)
     while True:
         try:
             # Do not reap yet: the pid must not be reused before the exit is recorded.
@@ -80,7 +92,7 @@ def keep(launcher: int, directory: str) -> None:
             is_dead = True
             _write(directory, f"{CHILDREN}-{mark_of(launcher)}", _children_except(launcher))
         if is_dead and end.si_pid != launcher:
-            _record_exit(directory, end)
+            _record_exit(directory, end, is_at_shutdown=time.monotonic() < shutdown_until_s)
         # Otherwise it is the launcher, or a daemon that a task has left.
         os.waitpid(end.si_pid, 0)
 
@@ -116,12 +128,12 @@ def _children_except(launcher: int) -> list[Orphan]:
     return children
 
 
-def _record_exit(directory: str, end: Any) -> None:
+def _record_exit(directory: str, end: Any, *, is_at_shutdown: bool) -> None:
     """Record the exit status of a task. Only a task's main process leads a session."""
     stat = stat_of(end.si_pid)
     if stat is not None and int(stat[SESSION]) == end.si_pid:
         code = end.si_status if end.si_code == os.CLD_EXITED else -end.si_status
-        _write(directory, mark_of(end.si_pid), OrphanExit(boot_id(), code))
+        _write(directory, mark_of(end.si_pid), OrphanExit(boot_id(), code, is_at_shutdown))
 
 
 def _write(directory: str, name: str, value: OrphanExit | list[Orphan]) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 
 from agent.launcher.messages import NO_TOTALS, LaunchPhase, StartTask, TaskReport, Totals
 from agent.launcher.processes import open_if_same, process_facts
-from trimast.model.ids import LaunchId
+from trimast.model.ids import JOBS, LaunchId
 from trimast.process.system_calls import pidfd_open
 
 LAUNCHER_DIED: Final = "launcher_died"
@@ -30,6 +30,7 @@ class Launch:
         launcher: The launcher that was about to start it, if no pid was recorded.
         memory: Limit, usage and peak in bytes after an OOM kill, otherwise empty.
         mark: The mark that the agent attached to its first signal.
+        in_grace: The pid and start time of the processes that may use the grace period.
         is_reported: True if the agent knows its current state. False while its start may fail.
         is_child: True if it is a child of this process, which then learns its exit status.
         handle: A pidfd that becomes readable when the process exits, or -1.
@@ -54,6 +55,7 @@ class Launch:
     totals: Totals = NO_TOTALS
     has_new_cgroup: bool = False
     started_s: float = field(default=0.0, compare=False)
+    in_grace: list[tuple[int, int]] = field(default_factory=list, compare=False)
     is_paused: bool = False
     is_reported: bool = True
     is_child: bool = False
@@ -64,6 +66,10 @@ class Launch:
     @property
     def is_live(self) -> bool:
         return self.phase is LaunchPhase.RUNNING
+
+    @property
+    def is_of_job(self) -> bool:
+        return self.name.key.framework_id == JOBS
 
 
 def launch_of_child(order: StartTask, pid: int, boot_id: str) -> Launch:

@@ -120,6 +120,8 @@ class StartTask(Value, tag=True):
         streams: None for a task that has no input, and writes only to `stdout` and `stderr`.
         is_proxy: True if the program only waits for the task's processes, as `podman run` does.
         has_used_cgroup: Set by the launcher if `cgroup` is that of the predecessor.
+        rss_bytes: The value of RLIMIT_RSS, or 0 to keep the launcher's.
+        oom_score_adj: The value to which its OOM score adjustment is raised.
     """
 
     launch: LaunchId
@@ -141,6 +143,8 @@ class StartTask(Value, tag=True):
     streams: Streams | None = None
     is_proxy: bool = False
     has_used_cgroup: bool = False
+    rss_bytes: int = 0
+    oom_score_adj: int = 0
 
 
 class CancelStart(Value, tag=True):

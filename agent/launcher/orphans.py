@@ -25,10 +25,15 @@ REAPED_WITHIN_S: Final = 5.0
 
 
 class OrphanExit(Value):
-    """The exit status of a task: its exit code, or the negative number of the signal."""
+    """The exit status of a task: its exit code, or the negative number of the signal.
+
+    Attributes:
+        is_at_shutdown: True if all processes of the machine had just got SIGTERM.
+    """
 
     boot_id: str
     code: int
+    is_at_shutdown: bool = False
 
 
 class Orphan(Value):
@@ -58,14 +63,14 @@ class Orphans:
         now_s = time.monotonic()
         return now_s - self._seen_s.setdefault(launch.name, now_s) >= REAPED_WITHIN_S
 
-    def exit_code_of(self, launch: Launch) -> int | None:
-        """Return the exit code or negated signal number, or None if it is unknown."""
+    def exit_of(self, launch: Launch) -> OrphanExit | None:
+        """Return the exit status of a task, or None if it is unknown."""
         try:
             with open(self._path(launch), "rb") as file:
                 status = _EXIT.decode(file.read())
         except (OSError, DecodeError):
             return None
-        return status.code if status.boot_id == launch.boot_id else None
+        return status if status.boot_id == launch.boot_id else None
 
     def find_child(self, launch: Launch, known: Iterable[Launch]) -> tuple[int, int] | None:
         """Find the pid and start time of a task whose launcher died before recording them.

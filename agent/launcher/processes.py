@@ -1,5 +1,6 @@
 """Inspects and signals processes. Pid, start time and boot id together identify a process."""
 
+import contextlib
 import os
 import signal
 from dataclasses import dataclass
@@ -43,6 +44,24 @@ def process_facts(pid: int) -> ProcessFacts | None:
     return ProcessFacts(
         int(stat[GROUP]), int(stat[SESSION]), int(stat[START_TICKS]), stat[STATE] in GONE
     )
+
+
+def is_running(pid: int, start_ticks: int) -> bool:
+    facts = process_facts(pid)
+    return facts is not None and facts.start_ticks == start_ticks and not facts.is_gone
+
+
+def list_tree(pid: int) -> list[int]:
+    """Return a process and its descendants, as far as the kernel lists them."""
+    found: list[int] = []
+    pending = [pid]
+    while pending:
+        found.append(parent := pending.pop())
+        with contextlib.suppress(OSError):
+            for thread in os.listdir(f"/proc/{parent}/task"):
+                with open(f"/proc/{parent}/task/{thread}/children", "rb") as file:
+                    pending += map(int, file.read().split())
+    return found
 
 
 def cpu_ticks(pid: int) -> tuple[int, int]:

@@ -3,6 +3,7 @@
 Nearly all of this happens in the new process while it is still root; see `fork.py`.
 """
 
+import contextlib
 import ctypes
 import os
 import resource
@@ -43,6 +44,14 @@ def limit_resources(restrictions: Restrictions) -> None:
     for number, *limits in restrictions.rlimits:
         soft, hard = (resource.RLIM_INFINITY if limit is None else limit for limit in limits)
         resource.setrlimit(number, (soft, hard))
+
+
+def limit_rss(pid: int, rss_bytes: int) -> None:
+    """Lower RLIMIT_RSS of a process (0 is this one). The kernel does not enforce that limit."""
+    if rss_bytes:
+        # The limit may already be lower, or the process may have exited.
+        with contextlib.suppress(OSError):
+            resource.prlimit(pid, resource.RLIMIT_RSS, (rss_bytes, rss_bytes))
 
 
 def limit_capabilities(capabilities: Iterable[int] | None) -> None:

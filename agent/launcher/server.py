@@ -79,6 +79,7 @@ class Launcher:
                 elif key.data is self._agent:
                     self._receive(mask)
             self._start_batch()
+            self._supervisor.check_running()
             self._supervisor.kill_leftovers()
             while ended := self._supervisor.read_exits():  # Repeat for failed starts.
                 self._start_successors(ended)
@@ -101,6 +102,12 @@ class Launcher:
         return self._is_detached or now_s - self._disconnected_since_s >= self._idle_s
 
     def _wait_s(self) -> float | None:
+        wait_s, check_s = self._wait_without_checks_s(), self._supervisor.next_check_s
+        if check_s is None:
+            return wait_s
+        return max(0.0, min(check_s - time.monotonic(), math.inf if wait_s is None else wait_s))
+
+    def _wait_without_checks_s(self) -> float | None:
         if self._to_start:
             return 0.0
         if self._supervisor.has_exiting or self._cgroups.has_pending_removals:

@@ -8,12 +8,13 @@ import contextlib
 import os
 import selectors
 import signal
+import time
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
-from agent.launcher.cgroups.interface import Bounds
+from agent.launcher.cgroups.interface import PROCESS, Bounds
 from agent.launcher.journal import Journal, LaunchForgotten, Record, marked_record, started_record
 from agent.launcher.launch import (
     LAUNCHER_DIED,
@@ -24,10 +25,12 @@ from agent.launcher.launch import (
 )
 from agent.launcher.log import log
 from agent.launcher.messages import LaunchPhase, StartTask, TaskReport
-from agent.launcher.orphans import NEVER_SPAWNED, Orphans
+from agent.launcher.oom_kills import OomKillCounter
+from agent.launcher.orphans import NEVER_SPAWNED, OrphanExit, Orphans
 from agent.launcher.proc_stat import boot_id
 from agent.launcher.processes import (
     has_in_environment,
+    is_running,
     kill_remaining_members,
     open_if_same,
     process_facts,
@@ -36,6 +39,8 @@ from agent.launcher.processes import (
 from agent.launcher.starter import Starter
 from agent.launcher.task_cgroups import TaskCgroups
 from trimast.model.ids import LaunchId
+
+LINGER_POLL_S: Final = 0.02
 
 
 class Supervisor:
@@ -67,6 +72,8 @@ class Supervisor:
         self._orphans = Orphans(journal.directory)
         self._exiting: list[Launch] = []
         self._exited: list[Launch] = []
+        self._lingering: list[Launch] = []
+        self._oom_kills = OomKillCounter()
         self._to_resize: dict[LaunchId, Bounds] = {}
         self.launches = journal.launches
         self.live = 0
@@ -75,6 +82,13 @@ class Supervisor:
     def has_exiting(self) -> bool:
         """Whether some task's main process is gone while its other processes remain."""
         return bool(self._exiting)
+
+    @property
+    def next_check_s(self) -> float | None:
+        """When `check_running` is due by the monotonic clock, or None if no task needs it."""
+        if self._lingering:
+            return time.monotonic() + LINGER_POLL_S
+        return self._oom_kills.due_s if self.live and self._cgroups.kind != PROCESS else None
 
     # Tasks of earlier launchers.
 
@@ -184,6 +198,10 @@ class Supervisor:
             launch.mark = mark
             self._journal.append([marked_record(launch)])
         self._cgroups.meter.sample_cpu(launch)
+        if number == signal.SIGKILL:
+            launch.in_grace = []
+        elif mark and launch.is_of_job and self._is_ours(launch):
+            launch.in_grace = self._cgroups.list_processes(launch)
         if self._is_ours(launch) and not self._cgroups.signal(launch, number):
             log("task_not_signalled", launch=name, signal=number)
 
@@ -244,6 +262,7 @@ class Supervisor:
     def kill_all(self) -> None:
         log("killing_all_tasks", tasks=self.live)
         for launch in self.launches.values():
+            launch.in_grace = []
             if launch.is_live and self._is_ours(launch):
                 self._cgroups.signal(launch, signal.SIGKILL)
 
@@ -275,12 +294,40 @@ class Supervisor:
             self._read_errors(launch)
         if file == launch.handle:
             self._selector.unregister(launch.handle)
-            if not (launch.is_child and has_succeeded(launch.pid)):
-                self._slots.give_up(launch.name)
-                # Read now: the figures are gone once the cgroup is removed.
-                launch.memory = self._cgroups.exceeded_memory(launch)
-            launch.totals = self._cgroups.meter.measure(launch, has_just_exited=True)
-            self._exiting.append(launch)
+            if launch.in_grace:
+                self._lingering.append(launch)
+            else:
+                self._begin_exit(launch)
+
+    def _begin_exit(self, launch: Launch) -> None:
+        """Read the figures of a task, which are gone once its cgroup is removed."""
+        if not (launch.is_child and has_succeeded(launch.pid)):
+            self._slots.give_up(launch.name)
+            launch.memory = launch.memory or self._cgroups.exceeded_memory(launch)
+        launch.totals = self._cgroups.meter.measure(launch, has_just_exited=True)
+        self._exiting.append(launch)
+
+    def check_running(self) -> None:
+        """Handle what no file descriptor reports: kills for memory, and the exits of children."""
+        if self.live and self._cgroups.kind != PROCESS and self._oom_kills.has_changed():
+            self._kill_partial_tasks()
+        # A shell dies of the signal at once, while the program that it has started saves its state.
+        lingering, self._lingering = self._lingering, []
+        for launch in lingering:
+            while launch.in_grace and not is_running(*launch.in_grace[-1]):
+                launch.in_grace.pop()
+            if launch.in_grace:
+                self._lingering.append(launch)
+            else:
+                self._begin_exit(launch)
+
+    def _kill_partial_tasks(self) -> None:
+        """Kill the tasks of jobs that have lost a process for lack of memory, as cgroup v2 does."""
+        for launch in self.launches.values():
+            if launch.is_live and launch.is_of_job and not launch.memory:
+                launch.memory = self._cgroups.exceeded_memory(launch, with_children=True)
+                if launch.memory:
+                    self.signal(launch.name, signal.SIGKILL, "")
 
     def _read_errors(self, launch: Launch) -> None:
         """Read the error pipe, which closes without data when the program starts."""
@@ -304,7 +351,10 @@ class Supervisor:
         ending, self._exiting = self._exiting, []
         for launch in ending:
             is_reaped = launch.is_child or self._orphans.is_reaped(launch)
-            if self._slots.keep(launch) or (is_reaped and self._cgroups.kill_remaining(launch)):
+            is_kept = self._slots.keep(launch)  # Only if it has had no kill for memory.
+            if launch.is_of_job and not is_kept and not launch.memory:
+                launch.memory = self._cgroups.exceeded_memory(launch)
+            if is_kept or (is_reaped and self._cgroups.kill_remaining(launch)):
                 self.live -= 1
                 self._exited.append(launch)
             else:
@@ -345,7 +395,7 @@ class Supervisor:
         if not launch.is_child:
             if not launch.cgroup and launch.boot_id == self._boot_id:
                 kill_remaining_members(launch.pid, launch.directory)
-            set_exit_code(launch, self._orphans.exit_code_of(launch))
+            set_orphan_exit(launch, self._orphans.exit_of(launch))
             return
         # Kill its process group first, while the group id cannot be reused.
         signal_group(launch.pid, signal.SIGKILL)
@@ -370,17 +420,21 @@ def collect_exit_status(launch: Launch) -> None:
         launch.signal = status.si_status
 
 
-def set_exit_code(launch: Launch, code: int | None) -> None:
+def set_orphan_exit(launch: Launch, status: OrphanExit | None) -> None:
     """Store the exit status that the keeper recorded, or None if the keeper was killed too."""
-    if code is None:
+    if status is None:
         launch.phase, launch.reason = LaunchPhase.VANISHED, launch.reason or LAUNCHER_DIED
         return
-    launch.phase, launch.reason = LaunchPhase.ENDED, ""
+    if status.is_at_shutdown and launch.is_of_job:
+        # Many programs exit with 0 on SIGTERM, without having finished their work.
+        launch.phase, launch.reason = LaunchPhase.VANISHED, MACHINE_RESTARTED
+        return
+    launch.phase, launch.reason, code = LaunchPhase.ENDED, "", status.code
     if code < 0:
         launch.signal = -code
     else:
         launch.exit_code = code
-    if code == 0:
+    if code == 0 and not launch.is_of_job:
         launch.memory = ()
 
 

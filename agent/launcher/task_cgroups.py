@@ -11,7 +11,7 @@ from agent.launcher.launch import Launch
 from agent.launcher.log import log
 from agent.launcher.messages import StartTask
 from agent.launcher.meter import Meter
-from agent.launcher.processes import is_stopped, signal_group
+from agent.launcher.processes import is_stopped, list_tree, process_facts, signal_group
 from trimast.process.system_calls import pidfd_send_signal
 
 _TRIAL: Final = "trial"
@@ -151,6 +151,19 @@ class TaskCgroups:
             self.pause(launch, paused=False)
         return True
 
+    def list_processes(self, launch: Launch) -> list[tuple[int, int]]:
+        """Return the pid and start time of each process that `signal` reaches."""
+        try:
+            pids = self._groups.members(launch.cgroup) if launch.cgroup else list_tree(launch.pid)
+        except OSError:
+            return []
+        found = ((pid, facts) for pid in pids if (facts := process_facts(pid)) is not None)
+        return [
+            (pid, facts.start_ticks)
+            for pid, facts in found
+            if launch.cgroup or facts.group == launch.pid
+        ]
+
     def resize(self, launch: Launch, bounds: Bounds) -> bool:
         """Change a task's limits, or return False if it uses too much memory. Raises OSError."""
         return not launch.cgroup or self._groups.resize(launch.cgroup, bounds)
@@ -170,15 +183,19 @@ class TaskCgroups:
         else:
             launch.is_paused = is_stopped(launch.pid)
 
-    def exceeded_memory(self, launch: Launch) -> tuple[int | None, ...]:
+    def exceeded_memory(
+        self, launch: Launch, *, with_children: bool = False
+    ) -> tuple[int | None, ...]:
         """Return limit, usage and peak in bytes if the task had an OOM kill, otherwise ()."""
         if not launch.cgroup:
             return ()
         try:
+            if not self._groups.count_oom_kills(launch.cgroup, with_children=with_children):
+                return ()
             memory = self._groups.memory(launch.cgroup)
         except OSError:
             return ()
-        return (memory.limit, memory.usage, memory.peak) if memory.oom_kills else ()
+        return memory.limit, memory.usage, memory.peak
 
     def usage(self, launch: Launch) -> Usage | None:
         """Return a task's resource usage, or None if it is unknown."""

@@ -17,9 +17,15 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
+from agent.launcher.fork import OOM_SCORE_ADJ
 from agent.launcher.launch import Launch, launch_of_child
 from agent.launcher.messages import Restrictions, StartTask
-from agent.launcher.restrictions import USUAL_CAPABILITIES, limit_capabilities, set_no_new_privs
+from agent.launcher.restrictions import (
+    USUAL_CAPABILITIES,
+    limit_capabilities,
+    limit_rss,
+    set_no_new_privs,
+)
 from agent.launcher.shared_memory import PrivateShm
 from trimast.model.ids import LaunchId
 from trimast.process.system_calls import spawn_session
@@ -100,6 +106,8 @@ class Vforker:
         self._on_start, self._on_started = on_start, on_started
         self._own_limits = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._devnull = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+        self._oom_score = os.open(OOM_SCORE_ADJ, os.O_RDWR | os.O_CLOEXEC)
+        self._own_oom_score = int(os.read(self._oom_score, 16))
         self._threads: dict[_Privileges, WorkerThread] = {}
 
     def start_all(self, orders: list[StartTask]) -> tuple[list[Launch], dict[LaunchId, str]]:
@@ -167,12 +175,16 @@ class Vforker:
         finally:
             for file in outputs:
                 os.close(file)
+        limit_rss(pid, order.rss_bytes)
         return launch_of_child(order, pid, self._boot_id)
 
     def _spawn(self, order: StartTask, files: list[int]) -> int:
         error: OSError | None = None
         resource.setrlimit(resource.RLIMIT_NOFILE, self._limits)
+        is_adjusted = order.oom_score_adj > max(0, self._own_oom_score)
         try:
+            if is_adjusted:
+                os.write(self._oom_score, b"%d" % order.oom_score_adj)  # The child inherits it.
             for path in _existing(_paths_of(order.program, order.environment)):
                 try:
                     return spawn_session(
@@ -186,6 +198,8 @@ class Vforker:
                     error = error or not_found
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, self._own_limits)
+            if is_adjusted:
+                os.write(self._oom_score, b"%d" % self._own_oom_score)
         assert error is not None
         raise error
 
@@ -204,6 +218,9 @@ def can_vfork(order: StartTask) -> bool:
         and order.streams is None
         and order.bridge is None
         and not wanted.rlimits
+        # With vfork, RLIMIT_RSS is set a moment after the start. That is good enough only for
+        # prefetched tasks, which are short.
+        and (not order.rss_bytes or order.predecessor is not None)
         and not wanted.namespaces
         and (wanted.capabilities is None or _is_usual(wanted) or os.geteuid() != 0)
         and (pids_max is None or pids_max >= VFORK_PIDS_MIN)

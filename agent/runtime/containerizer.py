@@ -1,5 +1,6 @@
 """The interface between the agent's core and what runs its tasks."""
 
+from signal import SIGTERM
 from typing import Protocol
 
 from agent.core import events as ev
@@ -42,8 +43,8 @@ class Containerizer(Protocol):
     def end_unknown(self) -> None:
         """Kill all tasks that were neither started nor recovered. Called after `find`."""
 
-    def terminate(self, key: TaskKey, fence: int, *, by_order: bool) -> None:
-        """Send SIGTERM to all processes of the task, if it is running.
+    def terminate(self, key: TaskKey, fence: int, *, by_order: bool, number: int = SIGTERM) -> None:
+        """Send a signal to all processes of the task, if it is running.
 
         Args:
             by_order: Recorded with the process; see `ProcessStarted`.

@@ -42,6 +42,7 @@ class IsolationSettings:
         image_uids: None if images run with their user's uid.
         bridge_subnet: The subnet for tasks with their own IP address.
         share_gpu_devices: Whether tasks can open the GPUs of other tasks.
+        job_memory_limit_mib: The limit of jobs that name no memory, or 0 for none.
     """
 
     mode: Isolation
@@ -55,6 +56,7 @@ class IsolationSettings:
     bridge_subnet: str = BRIDGE_SUBNET
     gpus: MachineGpus = field(default_factory=MachineGpus)
     share_gpu_devices: bool = False
+    job_memory_limit_mib: int = 0
 
     def root_for(self, directory: Path) -> str:
         """Return the cgroup path of the launcher in this directory, or "" if cgroups are off."""
@@ -96,6 +98,7 @@ def isolation_settings(config: AgentConfig, directory: Path) -> IsolationSetting
         config.bridge_subnet,
         machine_gpus(),
         config.share_gpu_devices,
+        config.job_memory_limit_mib,
     )
 
 

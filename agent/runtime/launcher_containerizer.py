@@ -199,10 +199,12 @@ class LauncherContainerizer:
         self.link.send(msg.ListTasks())
         self._containers.end_unknown()
 
-    def terminate(self, key: TaskKey, fence: int, *, by_order: bool) -> None:
+    def terminate(
+        self, key: TaskKey, fence: int, *, by_order: bool, number: int = signal.SIGTERM
+    ) -> None:
         stop_reason = StopReason.BY_ORDER if by_order else StopReason.AGENT_STOPS
-        self._signal(LaunchId(key, fence), signal.SIGTERM, stop_reason)
-        self._containers.terminate(LaunchId(key, fence))
+        self._signal(LaunchId(key, fence), signal.Signals(number), stop_reason)
+        self._containers.terminate(LaunchId(key, fence), signal.Signals(number))
 
     def kill(self, key: TaskKey, fence: int) -> None:
         self._signal(LaunchId(key, fence), signal.SIGKILL, None)

@@ -27,13 +27,14 @@ from agent.runtime.command_line import (
     user_of,
 )
 from agent.runtime.isolation import IsolationSettings, cgroup_name
+from agent.runtime.job_size import NO_SIZE, size_of
 from agent.runtime.podman.records import ContainerRecord
 from agent.runtime.terminals import Terminals
 from agent.sandbox.sandboxes import OPEN, PRIVATE, TMP, Sandboxes, open_to_container
 from agent.sandbox.volumes import Volumes
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
-from trimast.model.jobs.info import ERROR, OUTPUT, PEERS, STDIN
+from trimast.model.jobs.info import ERROR, JOBS, OUTPUT, PEERS, STDIN
 from trimast.model.resource_kind import volumes_in
 from trimast.model.value import Value
 
@@ -107,6 +108,11 @@ class LaunchPreparer:
 
         Raises CannotStart, VolumeMissing, OSError, ValueError.
         """
+        job_size = NO_SIZE
+        if order.key.framework_id == JOBS:
+            default_mib = self._isolation.job_memory_limit_mib
+            job_size = size_of(order.task.resources, order.task.limits, default_mib)
+            order = replace(order, task=job_size.apply(order.task))
         has_allocated_uid = order.user.startswith(CLIENT) and not order.task.command.user
         container = order.task.container
         has_image = container is not None and container.image is not None
@@ -157,6 +163,8 @@ class LaunchPreparer:
             own_shm=not self._isolation.share_dev_shm,
             predecessor=order.predecessor,
             streams=None if size else self._streams(launch, variables, has_image=has_image),
+            rss_bytes=job_size.rss_bytes,
+            oom_score_adj=job_size.oom_score_adj,
         )
         if container is None or container.image is None:
             if has_allocated_uid and user is not None:

@@ -118,7 +118,9 @@ class EffectPerformer:
                 self._containerizer.find(effect)
             case fx.TerminateProcess():
                 log.info("task_terminating", **_log_fields(effect), by_order=effect.by_order)
-                self._containerizer.terminate(effect.key, effect.fence, by_order=effect.by_order)
+                self._containerizer.terminate(
+                    effect.key, effect.fence, by_order=effect.by_order, number=effect.signal
+                )
             case fx.KillProcess():
                 log.info("task_killed", **_log_fields(effect))
                 self._containerizer.kill(effect.key, effect.fence)

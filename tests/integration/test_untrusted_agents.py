@@ -86,6 +86,6 @@ def test_a_job_cannot_fill_the_disk_of_an_agent(cluster: JoinedCluster) -> None:
     cluster.restart(machine, "agent")
     flood = ("--", "sh", "-c", "head -c 30000000 /dev/zero > f; sleep 600")
     told = cluster.run("run", *flood, code=137)
-    assert "exceeds quota (9.5MB): request more, as in --resources disk:20000" in told
+    assert "exceeds quota (9.5MB); request more, as in --resources disk:256" in told
     settings.write_text(before)
     cluster.restart(machine, "agent")

@@ -40,13 +40,9 @@ def warn_about(submission: Mapping[str, Any]) -> None:
 
 
 def find_remedy(message: str, exit_code: int) -> str | None:
-    """Return the remedy for a failed task, or None if none is known."""
-    if message.startswith("Disk usage"):
-        return "request more disk space, as in --resources disk:20000"
-    if message.startswith("Memory limit exceeded"):
-        return "request more memory, as in --memory 2G"
-    if "exceeded its maximum run time" in message:
-        return "it has reached its time limit; allow more time, as in --time-limit 2h"
+    """Return the remedy for a failed task, unless its message has one or none is known."""
+    if message.startswith("its health check has failed"):
+        return "check the path in --health, or allow more time with the job's field `health`"
     if "output file" in message:
         return "the task's user must be allowed to write the file on the agent"
     if exit_code != COMMAND_NOT_FOUND and "No such file or directory" not in message:

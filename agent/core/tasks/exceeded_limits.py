@@ -1,10 +1,15 @@
-"""Kills tasks that exceed their disk limit, and describes exceeded limits as Mesos does."""
+"""Kills tasks that exceed their disk limit, and describes exceeded limits.
+
+Frameworks get the messages of Mesos. The messages for jobs also name the option to change.
+"""
 
 from agent.core.effects import AgentEffect, KillProcess
 from agent.core.events import DiskExceeded, MemoryExceeded
 from agent.core.state import AgentState
-from agent.core.tasks.task import OverDisk, Phase
+from agent.core.tasks.task import OverDisk, Phase, TaskMonitoring
 from trimast.model.resources import Resources
+from trimast.model.task import Limits
+from trimast.model.units import duration_text
 
 
 def on_disk_exceeded(state: AgentState, event: DiskExceeded) -> list[AgentEffect]:
@@ -39,6 +44,44 @@ def memory_message(memory: MemoryExceeded) -> str:
         f"Memory limit exceeded: Requested: {limit} Maximum Used: {_mib(memory.peak)}"
         f" Used at the end: {_mib(memory.usage)}"
     )
+
+
+def job_memory_message(memory: MemoryExceeded, limits: Limits) -> str:
+    """Describe a kill for memory, at the task's own limit or because the machine was full."""
+    peak = f"its peak was {_whole_mib(memory.peak)} MiB" if memory.peak else "its peak is unknown"
+    more = _suggest_mib(memory.peak)
+    if memory.limit is None or memory.peak < memory.limit * 0.9:
+        limit = "no limit" if memory.limit is None else f"a limit of {_whole_mib(memory.limit)} MiB"
+        return (
+            f"Out of memory: the machine had none left and killed the task; {peak}, with {limit};"
+            f" reserve what it needs, as in --memory {more}"
+        )
+    named = dict(limits)
+    option = "--memory-limit" if named.get("mem") else "--memory"
+    whose = "the agent's default limit" if named.get("mem", 0) is None else "its limit"
+    return (
+        f"Memory limit exceeded: the task needs more than {whose} of {_whole_mib(memory.limit)} MiB"
+        f" ({peak}); allow more, as in {option} {more}"
+    )
+
+
+def disk_remedy(over: OverDisk) -> str:
+    return f"; request more, as in --resources disk:{_suggest_mib(over.used_bytes)}"
+
+
+def time_remedy(watch: TaskMonitoring | None) -> str:
+    limit_ms = 0 if watch is None else watch.max_completion_ms or 0
+    more = duration_text(max(1_000, 2 * limit_ms))
+    return f" of {duration_text(limit_ms)}; raise its time limit, as in --time-limit {more}"
+
+
+def _suggest_mib(used_bytes: int) -> int:
+    """Return a power of two that is about twice the usage or more."""
+    return max(256, 1 << (_whole_mib(used_bytes) * 3 // 2).bit_length())
+
+
+def _whole_mib(amount_bytes: int) -> int:
+    return round(amount_bytes / (1024 * 1024))
 
 
 def _mib(amount_bytes: int) -> str:

@@ -9,11 +9,15 @@ from agent.core.state import AgentState, Stamps
 from agent.core.tasks.exceeded_limits import (
     disk_limitation,
     disk_message,
+    disk_remedy,
+    job_memory_message,
     memory_limitation,
     memory_message,
+    time_remedy,
 )
 from agent.core.tasks.reports import finish_task, make_report, report_terminal
 from agent.core.tasks.task import Kill, Phase
+from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
@@ -22,17 +26,23 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase is Phase.RUNNING
-    task_state, reason = _terminal_state(task.kill, event)
-    message = _describe_exit(event)
+    is_job = task.key.framework_id == JOBS
+    task_state, reason = _terminal_state(task.kill, event, is_job=is_job)
+    message = _describe_main_exit(event)
+    if event.memory is not None and not is_job:
+        message = f"{memory_message(event.memory)}; {message}"
+    elif event.memory is not None and task.kill is None:
+        message = job_memory_message(event.memory, task.metadata.limits)
     limitation = None
     if reason is StatusReason.CONTAINER_LIMITATION_MEMORY and event.memory is not None:
         limitation = memory_limitation(event.memory)
     if task.kill is None and task.over_disk is not None:
         task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LIMITATION_DISK
-        message = disk_message(task.over_disk)
+        message = disk_message(task.over_disk) + (disk_remedy(task.over_disk) if is_job else "")
         limitation = disk_limitation(task.over_disk)
     if task.kill is not None and task.kill.failure_reason is not None:
         message += ", killed because it exceeded its maximum run time"
+        message += time_remedy(task.metadata.watch) if is_job else ""
     elif task.kill is not None and not task.kill.by_order:
         message += " because the agent was stopped"
     report = make_report(
@@ -102,7 +112,7 @@ _VANISH_MESSAGES: Final = {
 
 
 def _terminal_state(
-    kill: Kill | None, event: ProcessExited
+    kill: Kill | None, event: ProcessExited, *, is_job: bool
 ) -> tuple[TaskState, StatusReason | None]:
     if kill is not None:
         # This applies even with exit code 0, because the task may not have completed its work.
@@ -111,21 +121,16 @@ def _terminal_state(
         if kill.failure_reason is not None:
             return TaskState.FAILED, kill.failure_reason
         return TaskState.LOST, StatusReason.AGENT_RESTARTED
-    if event.exit_code == 0:
+    # A program may not notice that one of its processes was killed. Mesos trusts its exit code.
+    if event.exit_code == 0 and not (is_job and event.memory is not None):
         return TaskState.FINISHED, None
     if event.memory is not None:
         return TaskState.FAILED, StatusReason.CONTAINER_LIMITATION_MEMORY
     return TaskState.FAILED, StatusReason.COMMAND_EXECUTOR_FAILED
 
 
-def _describe_exit(event: ProcessExited) -> str:
-    """Describe an exit with the same messages as Mesos."""
-    if event.memory is not None:
-        return f"{memory_message(event.memory)}; {_describe_main_exit(event)}"
-    return _describe_main_exit(event)
-
-
 def _describe_main_exit(event: ProcessExited) -> str:
+    """Describe an exit with the same messages as Mesos."""
     if event.signal is None:
         return f"Command exited with status {event.exit_code}"
     return f"Command terminated with signal {strsignal(event.signal)}"

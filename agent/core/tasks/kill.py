@@ -93,7 +93,7 @@ def force_when_due(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentE
 
 
 def _terminate(task: Task, kill: Kill) -> fx.AgentEffect:
-    return fx.TerminateProcess(task.key, task.fence, kill.by_order)
+    return fx.TerminateProcess(task.key, task.fence, kill.by_order, task.metadata.kill_signal)
 
 
 def _kill_unstarted(

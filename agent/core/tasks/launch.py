@@ -4,6 +4,7 @@ A task and fence are started at most once, even if the order is repeated or the 
 """
 
 from functools import lru_cache
+from signal import Signals
 
 from msgspec.structs import replace
 
@@ -23,7 +24,8 @@ from trimast.model.agent_link import RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.ids import LaunchId, TaskKey
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.choices import KILL_SIGNALS
+from trimast.model.jobs.info import JOBS, KILL_SIGNAL
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
@@ -185,6 +187,7 @@ def _is_custom(run: RunTask) -> bool:
 
 def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMetadata:
     info, is_custom = run.task, _is_custom(run)
+    is_job = run.framework_id == JOBS
     return TaskMetadata(
         state.info.boot_id,
         info.kill_grace_ms,
@@ -194,12 +197,18 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         info.executor.executor_id if info.executor is not None and is_custom else None,
         None if is_custom else _monitoring(state, run, gpus),
         None if info.executor is None or is_custom else info.executor.executor_id,
-        info.limits if is_custom else (),
+        info.limits if is_custom or is_job else (),
         network_of(info) is not Network.HOST,
         run.group_size if is_custom else 0,
         gpus,
         results=run.results,
+        kill_signal=int(_find_kill_signal(info) if is_job else Signals.SIGTERM),
     )
+
+
+def _find_kill_signal(info: TaskInfo) -> Signals:
+    name = dict(info.command.environment).get(KILL_SIGNAL, "")
+    return Signals[name] if name in KILL_SIGNALS else Signals.SIGTERM
 
 
 @lru_cache(64)

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 from enum import StrEnum
+from signal import SIGTERM
 from typing import Final
 
 from msgspec.structs import replace
@@ -154,11 +155,12 @@ class TaskMetadata(Value):
         executor_id: the custom executor that runs the task; None if it has its own process.
         watch: the task's checks and time limit; None if it has neither.
         group: the executor id of its task group, in which each task has its own process.
-        limits: the task's resource limits, recorded only if an executor runs it.
+        limits: the task's resource limits, recorded only for a job, or if an executor runs it.
         has_own_network: True if the task does not use the host's network.
         group_size: the number of tasks that its executor must receive together; 0 for one task.
         gpus: the numbers of the GPUs that are assigned to the task.
         results: the outputs and result store of a job's task; None if it has neither.
+        kill_signal: the signal that asks the task to stop.
     """
 
     boot_id: str = ""
@@ -174,6 +176,7 @@ class TaskMetadata(Value):
     group_size: int = 0
     gpus: tuple[str, ...] = ()
     results: ResultPlan | None = None
+    kill_signal: int = int(SIGTERM)
 
 
 NO_METADATA: Final = TaskMetadata()

@@ -227,6 +227,9 @@ class NoGroups:
     def usage(self, name: str) -> Usage:
         self._refuse()
 
+    def count_oom_kills(self, name: str, *, with_children: bool) -> int:
+        return 0
+
     def open_peak(self, name: str) -> int:
         return -1
 

@@ -145,6 +145,13 @@ class Groups(Protocol):
 
     def memory(self, name: str) -> Memory: ...
 
+    def count_oom_kills(self, name: str, *, with_children: bool) -> int:
+        """Return how many processes the kernel has killed for lack of memory.
+
+        Args:
+            with_children: False if the cgroups below it may be left out, which is cheaper.
+        """
+
     def usage(self, name: str) -> Usage: ...
 
     def open_peak(self, name: str) -> int:

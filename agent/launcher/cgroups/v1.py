@@ -261,15 +261,18 @@ class V1Groups:
     def memory(self, name: str) -> Memory:
         directory, cgroup = self._directories["memory"], f"{name}/memory"
         limit = int(read(directory, f"{cgroup}.limit_in_bytes"))
-        kills = read_counters(directory, f"{cgroup}.oom_control").get("oom_kill")
-        if kills is None:  # Before Linux 4.13.
-            kills = int(read(directory, f"{cgroup}.failcnt"))
         return Memory(
             limit if limit < UNLIMITED_BYTES else None,
             int(read(directory, f"{cgroup}.usage_in_bytes")),
             int(read(directory, f"{cgroup}.max_usage_in_bytes")),
-            kills,
+            self.count_oom_kills(name, with_children=False),
         )
+
+    def count_oom_kills(self, name: str, *, with_children: bool) -> int:
+        memory = self._directories["memory"]
+        cgroups = directories_below(memory, name) if with_children else [name]
+        counters = (read_counters(memory, f"{each}/memory.oom_control") for each in cgroups)
+        return sum(each.get("oom_kill", 0) for each in counters)
 
     def usage(self, name: str) -> Usage:
         memory = self.memory(name)

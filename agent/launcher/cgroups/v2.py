@@ -198,12 +198,16 @@ class V2Groups:
             return Memory(None, 0, 0, 0)
         limit = read(self._root, f"{name}/memory.max").strip()
         usage = int(read(self._root, f"{name}/memory.current"))
+        events = read_counters(self._root, f"{name}/memory.events")
         try:
             peak = int(read(self._root, f"{name}/memory.peak"))
         except FileNotFoundError:  # Before Linux 5.19.
-            peak = usage
-        kills = read_counters(self._root, f"{name}/memory.events").get("oom_kill", 0)
+            peak = int(limit) if events.get("oom") and limit != b"max" else usage
+        kills = events.get("oom_kill", 0)
         return Memory(None if limit == b"max" else int(limit), usage, peak, kills)
+
+    def count_oom_kills(self, name: str, *, with_children: bool) -> int:
+        return read_counters(self._root, f"{name}/memory.events").get("oom_kill", 0)
 
     def usage(self, name: str) -> Usage:
         memory = self.memory(name)

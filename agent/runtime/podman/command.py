@@ -64,11 +64,14 @@ def run_arguments(
     bounds: Bounds,
     rules: PodmanRules,
     new_privileges: bool,
+    rss_bytes: int = 0,
+    oom_score_adj: int = 0,
 ) -> list[str]:
     """Return the arguments of `podman run`, without the program's name.
 
     Args:
         shared: The task group's directory, mounted at the same path in the container.
+        rss_bytes, oom_score_adj: See `StartTask`.
 
     Raises CannotStart, OSError.
     """
@@ -96,6 +99,8 @@ def run_arguments(
         ),
         *_cgroup(layout),
         *_limits(bounds),
+        *([f"--ulimit=rss={rss_bytes}:{rss_bytes}"] if rss_bytes else []),
+        *([f"--oom-score-adj={oom_score_adj}"] if oom_score_adj else []),
         *_restrictions(container, new_privileges=new_privileges),
         *_capabilities(container, user_of(order)),
         *_user(order, rules),

@@ -144,15 +144,16 @@ class Containers:
         if container.event_handler is None:
             container.event_handler = self._spawn(self._handle_events(run, container))
 
-    def terminate(self, run: LaunchId) -> None:
-        """Resume and signal the container if `podman run` cannot forward the launcher's SIGTERM."""
+    def terminate(self, run: LaunchId, number: signal.Signals) -> None:
+        """Resume and signal the container if `podman run` cannot forward the launcher's signal."""
         container = self._containers.get(run)
         if container is None:
             return
         if container.is_paused and self.is_paused_by_podman(run):
             self.pause(run, paused=False)
         if container.record.is_split:
-            self._spawn(self._signal(run, self._podman.signal(container.record.name, "TERM")))
+            name = number.name.removeprefix("SIG")
+            self._spawn(self._signal(run, self._podman.signal(container.record.name, name)))
 
     def is_paused_by_podman(self, run: LaunchId) -> bool:
         """Return whether podman must pause the task, because it is in no cgroup of the launcher."""
@@ -440,13 +441,13 @@ def events_after_exit(
             if not has_started and unreported is not None:
                 reason = last_error or f"it exited with status {event.exit_code}"
                 return [ev.StartFailed(event.key, event.fence, (NOT_RUN + reason)[:1000])]
-            exited = replace(event, memory=_memory(state, mem_bytes))
+            exited = replace(event, memory=_memory(state, mem_bytes, event.memory))
             return [exited] if unreported is None else [unreported, exited]
         case ev.ProcessVanished(reason=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(
             state, has_started
         ):
             assert state is not None
-            memory = _memory(state, mem_bytes)
+            memory = _memory(state, mem_bytes, None)
             exited = ev.ProcessExited(event.key, event.fence, state.exit_code, None, memory)
             return [exited] if unreported is None else [unreported, exited]
         case _:
@@ -458,8 +459,13 @@ def _has_exit_code(state: ContainerState | None, has_started: bool) -> bool:
     return state is not None and state.has_run and state.exit_code is not None and has_started
 
 
-def _memory(state: ContainerState | None, mem_bytes: int | None) -> ev.MemoryExceeded | None:
-    if state is None or not state.is_oom or mem_bytes is None:
+def _memory(
+    state: ContainerState | None, mem_bytes: int | None, seen: ev.MemoryExceeded | None
+) -> ev.MemoryExceeded | None:
+    """Return the figures of a kill for memory that podman or the launcher has `seen`."""
+    if seen is None and (state is None or not state.is_oom):
         return None
+    if mem_bytes is None:
+        return seen or ev.MemoryExceeded(None, 0, 0)
     # podman does not report the usage. At the moment of the kill it equals the limit.
     return ev.MemoryExceeded(mem_bytes, mem_bytes, mem_bytes)

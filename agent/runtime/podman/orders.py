@@ -80,6 +80,8 @@ class PodmanOrders:
             bounds=bounds,
             rules=self._rules,
             new_privileges=self._new_privileges,
+            rss_bytes=start.rss_bytes,
+            oom_score_adj=start.oom_score_adj,
         )
         record = ContainerRecord(
             name,
@@ -99,6 +101,8 @@ class PodmanOrders:
             environment={**environment(), "MESOS_SANDBOX": start.directory},
             user=None,
             is_proxy=True,
+            rss_bytes=0,
+            oom_score_adj=0,
             restrictions=UNRESTRICTED,
             own_shm=False,  # The container has its own.
             # The limits apply to the container. podman itself needs more memory than many tasks.

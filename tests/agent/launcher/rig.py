@@ -20,7 +20,7 @@ from agent.launcher.journal_format import read_frames
 from agent.launcher.json_codec import encode
 from agent.launcher.processes import process_facts
 from agent.launcher.wire import LENGTH_BYTES, REPORTS, SOCKET_NAME, FrameReader
-from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
+from trimast.model.ids import JOBS, FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.modules import isolated_module_command
 
 BOUNDS = {"cpu_shares": 102, "mem_bytes": 32 << 20, "mem_soft_bytes": 32 << 20, "pids_max": 100}
@@ -30,7 +30,8 @@ Plain = dict[str, Any]
 
 
 def launch_id(name: str) -> LaunchId:
-    return LaunchId(TaskKey(FrameworkId("f"), TaskId(name)), 1)
+    framework_id = JOBS if name.startswith("job") else FrameworkId("f")
+    return LaunchId(TaskKey(framework_id, TaskId(name)), 1)
 
 
 def order_frame(order: Plain) -> bytes:

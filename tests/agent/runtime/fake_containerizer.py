@@ -51,7 +51,7 @@ class FakeContainerizer:
     def end_unknown(self) -> None:
         self._orders.append(self._end_unknown)
 
-    def terminate(self, key: TaskKey, fence: int, *, by_order: bool) -> None:
+    def terminate(self, key: TaskKey, fence: int, *, by_order: bool, number: int = 15) -> None:
         run = LaunchId(key, fence)
         self._machine.asked.setdefault(
             run, ev.StopReason.BY_ORDER if by_order else ev.StopReason.AGENT_STOPS

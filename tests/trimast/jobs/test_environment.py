@@ -54,3 +54,8 @@ def test_tasks_get_the_environment_but_nothing_of_the_terminal(
 
 def test_a_service_does_not_change_with_the_environment() -> None:
     assert inherit_environment({"command": "run", "service": True})["env"] == {"PATH": "/my/bin"}
+
+
+def test_the_number_of_threads_is_not_inherited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OMP_NUM_THREADS", "64")
+    assert "OMP_NUM_THREADS" not in inherit_environment({"command": "run"})["env"]

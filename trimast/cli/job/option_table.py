@@ -95,7 +95,16 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--memory",
         "memory",
-        "Memory of each instance, in MiB. Example: '2G'.  [default: 32]",
+        "Memory that is reserved for each instance, in MiB. Example: '2G'.  [default: 128, and "
+        "more while the machine has room]",
+        kind="integer or string",
+        metavar="SIZE",
+    ),
+    JobOption(
+        "--memory-limit",
+        "memory_limit",
+        "Memory beyond which an instance is killed, in MiB. Example: '8G'.  [default: memory if"
+        " that is given, otherwise the agent's default]",
         kind="integer or string",
         metavar="SIZE",
     ),
@@ -173,9 +182,16 @@ JOB_OPTIONS: Final = (
         metavar="DURATION",
     ),
     JobOption(
+        "--kill-signal",
+        "kill_signal",
+        "Signal that asks an instance to stop: SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, "
+        "SIGUSR2.  [default: SIGTERM]",
+        metavar="SIGNAL",
+    ),
+    JobOption(
         "--kill-grace",
         "kill_grace",
-        "Time between SIGTERM and SIGKILL.  [default: the agent's setting]",
+        "Time between kill_signal and SIGKILL.  [default: 30s]",
         metavar="DURATION",
     ),
     JobOption(

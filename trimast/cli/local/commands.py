@@ -155,7 +155,7 @@ def up(
     default=GRACE_S,
     show_default=True,
     metavar="SECONDS",
-    help="Time from SIGTERM to SIGKILL.",
+    help="Time after which agents, their tasks and masters that have not stopped are killed.",
 )
 @click.option("--delete", is_flag=True, help="Also delete its data and logs.")
 def down(directory: Path, grace_s: float, delete: bool) -> None:

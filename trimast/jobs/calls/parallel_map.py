@@ -206,7 +206,7 @@ def completed(
     items: Sequence[Any],
     *,
     cpus: float = 1,
-    memory: float | str = 512,
+    memory: float | str | None = None,
     retries: int = 0,
     chunk: int | None = None,
     progress: bool = True,

@@ -10,6 +10,10 @@ COUNT_MAX: Final = 1_000_000
 LOST_MAX: Final = 2_000
 """The most lost results in one request to retry a job."""
 PORTS_MAX: Final = 20
+MEMORY_MIB: Final = 128
+"""The memory request of a job that names none."""
+KILL_GRACE_S: Final = 30
+KILL_SIGNALS: Final = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
 
 
 class Network(StrEnum):

@@ -29,6 +29,8 @@ PEERS: Final = "TRIMAST_PEERS"
 """The variable with the addresses of all instances of a gang."""
 STDIN: Final = "TRIMAST_STDIN"
 """The variable that tells the agent to keep the stdin of a task open."""
+KILL_SIGNAL: Final = "TRIMAST_KILL_SIGNAL"
+"""The variable that tells the agent to stop a task with another signal than SIGTERM."""
 OUTPUT: Final = "TRIMAST_OUTPUT"
 ERROR: Final = "TRIMAST_ERROR"
 """The variables that tell the agent to which files it copies the output of a task."""
@@ -111,6 +113,7 @@ class JobInfo(Value):
         outputs: patterns of the files that are results; () for all files that a task writes.
         store: the URL of the result store, or "".
         is_default_store: the store was the cluster's default when the job was submitted.
+        kill_signal: the name of the signal that asks a task to stop.
     """
 
     name: JobName
@@ -142,6 +145,7 @@ class JobInfo(Value):
     outputs: tuple[str, ...]
     store: str
     is_default_store: bool
+    kill_signal: str
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""
@@ -161,7 +165,7 @@ class JobInfo(Value):
 
 
 def _task_fields(job: JobInfo) -> dict[str, Any]:
-    names = ("template", "items", "is_filled_in", "ports", "health_port")
+    names = ("template", "items", "is_filled_in", "ports", "health_port", "kill_signal")
     of_process = ("cwd", "output", "error", "has_stdin", "outputs", "store", "is_default_store")
     return {name: getattr(job, name) for name in (*names, *of_process)}
 
@@ -250,6 +254,8 @@ def _command_of(
         command = _in_directory(job, command, _fill_in(job, number, job.cwd))
     if job.has_stdin:
         own.append((STDIN, "1"))
+    if job.kill_signal != "SIGTERM":
+        own.append((KILL_SIGNAL, job.kill_signal))
     for name, path in ((OUTPUT, job.output), (ERROR, job.error)):
         if path:
             own.append((name, output_path(job, number, path)))

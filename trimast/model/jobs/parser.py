@@ -8,7 +8,7 @@ from trimast.model.command import CommandInfo, Uri
 from trimast.model.container import ContainerInfo, ImageInfo, Network
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.arrays import parse_array
-from trimast.model.jobs.choices import COUNT_MAX
+from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB
 from trimast.model.jobs.cron import Cron, check_cron
 from trimast.model.jobs.info import Constraint, Dependency, JobInfo, UpdatePace
 from trimast.model.jobs.names import ANY_END
@@ -21,6 +21,7 @@ from trimast.model.jobs.spec import (
     JobSpec,
     UriSpec,
     parse_duration_or_never,
+    parse_signal,
     parse_terminal_size,
 )
 from trimast.model.jobs.validation import check_job
@@ -28,7 +29,7 @@ from trimast.model.ports import variable_of
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import Resources
 from trimast.model.specs import field_errors, load_spec
-from trimast.model.task import TaskInfo
+from trimast.model.task import Limits, TaskInfo
 from trimast.model.units import duration_ms, parse_size_mib
 
 _OWN_PORT: Final = 1
@@ -93,6 +94,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         outputs=outputs,
         store=store,
         is_default_store=bool(store) and store == default_store,
+        kill_signal=parse_signal(spec.kill_signal),
     )
     check_job(job)
     return job
@@ -119,11 +121,13 @@ def _build_template(spec: JobSpec, health: HealthCheck | None) -> TaskInfo:
     program = spec.command if isinstance(spec.command, str) else spec.command[0]
     if not program:
         raise ValueError("command: the program must not be empty")
+    resources, limits = _build_resources(spec)
     return TaskInfo(
         task_id=_TEMPLATE,
         name="",
         agent_id=AgentId(""),
-        resources=_build_resources(spec),
+        resources=resources,
+        limits=limits,
         command=CommandInfo(
             program,
             shell=not arguments,
@@ -132,7 +136,7 @@ def _build_template(spec: JobSpec, health: HealthCheck | None) -> TaskInfo:
             user=spec.user or "",
             uris=tuple(map(_build_uri, spec.uris)),
         ),
-        kill_grace_ms=None if spec.kill_grace is None else duration_ms(spec.kill_grace),
+        kill_grace_ms=duration_ms(spec.kill_grace),
         labels=tuple(spec.labels.items()),
         container=_build_container(spec),
         health_check=health,
@@ -140,18 +144,33 @@ def _build_template(spec: JobSpec, health: HealthCheck | None) -> TaskInfo:
     )
 
 
-def _build_resources(spec: JobSpec) -> Resources:
+def _build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
     def scalars(amounts: Mapping[str, float]) -> Resources:
         return Resources.of({name: round(amount * 1000) for name, amount in amounts.items()})
 
-    memory = parse_size_mib(spec.memory) if isinstance(spec.memory, str) else spec.memory
+    memory, limit = (
+        parse_size_mib(size) if isinstance(size, str) else size
+        for size in (spec.memory, spec.memory_limit)
+    )
     with field_errors("resources"):
         given = spec.resources
         other = resources_from_text(given) if isinstance(given, str) else scalars(given)
     if spec.gpus and other.amounts.scalar_milli("gpus"):
         raise ValueError("gpus: is also given in `resources`; remove one of them")
     gpus = {"gpus": spec.gpus} if spec.gpus else {}
-    return scalars({"cpus": spec.cpus, "mem": memory, **gpus}) + other
+    is_requested = memory is not None or bool(other.amounts.scalar_milli("mem"))
+    if not is_requested:
+        memory = min(MEMORY_MIB, limit or MEMORY_MIB)
+    resources = scalars({"cpus": spec.cpus, **({"mem": memory} if memory else {}), **gpus}) + other
+    if limit is None:
+        return resources, () if is_requested else (("mem", None),)
+    request_milli, limit_milli = resources.amounts.scalar_milli("mem"), round(limit * 1000)
+    if limit_milli < request_milli:
+        raise ValueError(
+            f"memory_limit: must be at least `memory` ({request_milli / 1000:.10g} MiB),"
+            f" not {limit:.10g} MiB"
+        )
+    return resources, (("mem", limit_milli),)
 
 
 def _build_container(spec: JobSpec) -> ContainerInfo | None:

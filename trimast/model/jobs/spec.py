@@ -16,7 +16,16 @@ from msgspec import Meta
 from trimast.model.command import SCHEMES, URIS_MAX
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.jobs.arrays import ARRAY_PATTERN, parse_array
-from trimast.model.jobs.choices import COUNT_MAX, PORTS_MAX, Network, Overlap, Strategy
+from trimast.model.jobs.choices import (
+    COUNT_MAX,
+    KILL_GRACE_S,
+    KILL_SIGNALS,
+    MEMORY_MIB,
+    PORTS_MAX,
+    Network,
+    Overlap,
+    Strategy,
+)
 from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
 from trimast.model.jobs.results import OUTPUTS_MAX
 from trimast.model.jobs.validation import AFTER_MAX, GANG_MAX, SERVICE_COUNT_MAX
@@ -60,6 +69,16 @@ def parse_terminal_size(text: str) -> tuple[int, int]:
     return int(found[2]), int(found[1])
 
 
+def parse_signal(text: str) -> str:
+    """Return the full name of a signal such as `USR1`. Raises ValueError."""
+    name = f"SIG{text.removeprefix('SIG')}"
+    if name not in KILL_SIGNALS:
+        raise ValueError(f"must be one of {', '.join(KILL_SIGNALS)}, not {text[:40]!r}")
+    return name
+
+
+_SIGNAL_PATTERN: Final = f"^(SIG)?({'|'.join(name.removeprefix('SIG') for name in KILL_SIGNALS)})$"
+Signal = Annotated[str, string_format(_SIGNAL_PATTERN, parse_signal, "SIGUSR1")]
 TerminalSize = Annotated[str, string_format(f"^{_TERMINAL_PATTERN}$", parse_terminal_size, "80x24")]
 Array = Annotated[str, string_format(f"^{ARRAY_PATTERN}$", parse_array, "1-30,45")]
 Duration = Annotated[str, string_format(f"^{DURATION_PATTERN}$", parse_duration, "90s", "1h30m")]
@@ -272,9 +291,25 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         doc("CPU of each instance.", unit="cores"),
     ] = 0.1
     memory: Annotated[
-        Annotated[float, Meta(ge=1, le=AMOUNT_MAX)] | Size,
-        doc("Memory of each instance.", unit="MiB", metavar="SIZE", example="2G"),
-    ] = 32
+        Annotated[float, Meta(ge=1, le=AMOUNT_MAX)] | Size | None,
+        doc(
+            "Memory that is reserved for each instance.",
+            unit="MiB",
+            metavar="SIZE",
+            example="2G",
+            unset=f"{MEMORY_MIB}, and more while the machine has room",
+        ),
+    ] = None
+    memory_limit: Annotated[
+        Annotated[float, Meta(ge=1, le=AMOUNT_MAX)] | Size | None,
+        doc(
+            "Memory beyond which an instance is killed.",
+            unit="MiB",
+            metavar="SIZE",
+            example="8G",
+            unset="`memory` if that is given, otherwise the agent's default",
+        ),
+    ] = None
     gpus: Annotated[Annotated[int, Meta(ge=0, le=1_000)], doc("GPUs of each instance.")] = 0
     resources: Annotated[
         str | dict[str, Annotated[float, Meta(ge=0, le=AMOUNT_MAX)]],
@@ -340,9 +375,13 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         Duration | None,
         doc("Time limit of each attempt, such as `1h30m` or `2:00:00`.", unset="no limit"),
     ] = None
-    kill_grace: Annotated[
-        Duration | None, doc("Time between SIGTERM and SIGKILL.", unset="the agent's setting")
-    ] = None
+    kill_signal: Annotated[
+        Signal,
+        doc(f"Signal that asks an instance to stop: {', '.join(KILL_SIGNALS)}.", metavar="SIGNAL"),
+    ] = "SIGTERM"
+    kill_grace: Annotated[Duration, doc("Time between `kill_signal` and SIGKILL.")] = (
+        f"{KILL_GRACE_S}s"
+    )
     lost_after: Annotated[
         DurationOrNever,
         doc(

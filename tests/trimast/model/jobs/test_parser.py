@@ -20,7 +20,8 @@ def test_a_command_is_enough() -> None:
     job = job_from_fields(LEAST)
     assert (job.count, job.retries, job.lost_after_ms) == (1, 0, 28_000)
     assert job.strategy is Strategy.PACK
-    assert job.template.resources == Resources.of({"cpus": 100, "mem": 32_000})
+    assert job.template.resources == Resources.of({"cpus": 100, "mem": 128_000})
+    assert (job.template.limits, job.template.kill_grace_ms) == ((("mem", None),), 30_000)
     assert (job.template.command.value, job.template.command.shell) == ("true", False)
 
 
@@ -191,3 +192,14 @@ def test_a_health_check_probes_a_port_of_the_instance(
     health: dict[str, Any], position: int | None
 ) -> None:
     assert job_from_fields({**LEAST, "ports": 2, "health": health}).health_port == position
+
+
+def test_a_memory_limit_below_the_request_is_refused() -> None:
+    with pytest.raises(ValueError, match=r"memory_limit: must be at least `memory` \(2048 MiB\)"):
+        job_from_fields({**LEAST, "memory": "2G", "memory_limit": 100})
+
+
+def test_a_kill_signal_must_be_one_that_a_program_can_handle() -> None:
+    assert job_from_fields({**LEAST, "kill_signal": "USR1"}).kill_signal == "SIGUSR1"
+    with pytest.raises(ValueError, match="kill_signal: must be one of SIGTERM, "):
+        job_from_fields({**LEAST, "kill_signal": "SIGSTOP"})

@@ -1,0 +1,67 @@
+"""Tells the task of a job its CPUs and memory; see docs/decisions/0058-memory-and-stopping.md."""
+
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from agent.core.limits import BoundsRules, bounds_of
+from trimast.model.jobs.threads import OPENMP_OVERRIDES, OPENMP_VARIABLE, THREAD_VARIABLES
+from trimast.model.resources import Resources
+from trimast.model.task import Limits, TaskInfo
+
+_MIB: Final = 1024 * 1024
+OOM_SCORE_WITHOUT_REQUEST: Final = 1_000
+OOM_SCORE_ABOVE_REQUEST: Final = 500
+
+
+class JobSize(NamedTuple):
+    """What follows from the resources of a job.
+
+    Attributes:
+        limits: The job's limits, or the agent's default.
+        rss_bytes: The value of RLIMIT_RSS, which only programs such as Dask read; 0 for none.
+        oom_score_adj: The higher, the sooner the kernel kills the task if the machine is full.
+    """
+
+    limits: Limits = ()
+    variables: tuple[tuple[str, str], ...] = ()
+    rss_bytes: int = 0
+    oom_score_adj: int = 0
+
+    def apply(self, task: TaskInfo) -> TaskInfo:
+        """Return the task with these limits and variables. Its own variables take precedence."""
+        own = task.command.environment
+        added = self.variables
+        if any(name == OPENMP_VARIABLE for name, _ in own):
+            added = tuple(each for each in added if each[0] not in OPENMP_OVERRIDES)
+        command = replace(task.command, environment=(*added, *own))
+        return replace(task, command=command, limits=self.limits)
+
+
+NO_SIZE: Final = JobSize()
+
+
+@lru_cache(64)  # Most tasks have the same resources as recent tasks.
+def size_of(resources: Resources, limits: Limits, default_limit_mib: int) -> JobSize:
+    """Return the size of a job's task.
+
+    Args:
+        default_limit_mib: The memory limit of a job that names no memory, or 0 for none.
+    """
+    request_milli = resources.amounts.scalar_milli("mem")
+    limit_milli = dict(limits).get("mem", request_milli)
+    if limit_milli is None:
+        score = OOM_SCORE_WITHOUT_REQUEST
+        limits = (("mem", default_limit_mib * 1000 or None),)
+    else:
+        score = OOM_SCORE_ABOVE_REQUEST if limit_milli > request_milli else 0
+    limit_bytes = bounds_of(resources, limits, BoundsRules()).mem_bytes or 0
+    cpus = str(max(1, resources.amounts.scalar_milli("cpus") // 1000))
+    variables = (
+        ("TRIMAST_CPUS", cpus),
+        ("TRIMAST_MEMORY_MIB", str(request_milli // 1000)),
+        *([("TRIMAST_MEMORY_LIMIT_MIB", str(limit_bytes // _MIB))] if limit_bytes else []),
+        *((name, cpus) for name in THREAD_VARIABLES),
+    )
+    return JobSize(limits, variables, limit_bytes, score)

@@ -1,0 +1,45 @@
+"""A task of a job knows its CPUs and memory."""
+
+from typing import Any
+
+import pytest
+
+from agent.runtime.job_size import size_of
+from trimast.model.jobs.parser import job_from_fields
+
+
+def variables_of(**fields: Any) -> dict[str, str]:
+    task = job_from_fields({"command": "true", **fields}).template
+    return dict(size_of(task.resources, task.limits, 0).apply(task).command.environment)
+
+
+@pytest.mark.parametrize(
+    ("fields", "default_mib", "limit_mib", "score"),
+    [
+        ({}, 0, 0, 1000),
+        ({}, 700, 700, 1000),
+        ({"memory": 200}, 700, 200, 0),
+        ({"resources": "mem:200"}, 700, 200, 0),
+        ({"memory_limit": 64}, 700, 64, 0),
+        ({"memory": 200, "memory_limit": "1G"}, 700, 1024, 500),
+    ],
+)
+def test_the_limit_and_the_order_of_victims_follow_from_the_fields(
+    fields: dict[str, Any], default_mib: int, limit_mib: int, score: int
+) -> None:
+    task = job_from_fields({"command": "true", **fields}).template
+    size = size_of(task.resources, task.limits, default_mib)
+    assert (size.rss_bytes >> 20, size.oom_score_adj) == (limit_mib, score)
+
+
+@pytest.mark.parametrize(("cpus", "threads"), [(0.1, "1"), (2.5, "2"), (8, "8")])
+def test_libraries_start_no_more_threads_than_the_task_has_cpus(cpus: float, threads: str) -> None:
+    found = variables_of(cpus=cpus, memory=200, memory_limit=300)
+    assert (found["TRIMAST_CPUS"], found["OPENBLAS_NUM_THREADS"]) == (threads, threads)
+    assert (found["TRIMAST_MEMORY_MIB"], found["TRIMAST_MEMORY_LIMIT_MIB"]) == ("200", "300")
+
+
+def test_nothing_overrides_the_number_of_threads_that_the_job_sets() -> None:
+    found = variables_of(env={"OMP_NUM_THREADS": "8", "GOMAXPROCS": "3"})
+    assert (found["OMP_NUM_THREADS"], found["GOMAXPROCS"]) == ("8", "3")
+    assert not found.keys() & {"OMP_THREAD_LIMIT", "OPENBLAS_NUM_THREADS"}

@@ -1,0 +1,26 @@
+"""The variables from which numerical libraries take their number of threads.
+
+The command line needs them, so this file imports little.
+"""
+
+from typing import Final
+
+OPENMP_VARIABLE: Final = "OMP_NUM_THREADS"
+OPENMP_OVERRIDES: Final = (
+    "OMP_THREAD_LIMIT",
+    "OPENBLAS_NUM_THREADS",
+    "MKL_NUM_THREADS",
+    "NUMEXPR_NUM_THREADS",
+)
+"""The variables that take precedence over `OPENMP_VARIABLE`."""
+THREAD_VARIABLES: Final = (
+    OPENMP_VARIABLE,
+    *OPENMP_OVERRIDES,
+    "NUMBA_NUM_THREADS",
+    "TF_NUM_THREADS",
+    "JULIA_NUM_THREADS",
+    "GOMAXPROCS",
+    "LOKY_MAX_CPU_COUNT",
+    "POLARS_MAX_THREADS",
+    "PYTHON_CPU_COUNT",
+)
