@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from master.registry.jobs.attempts import Attempt, EndReason
+from master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentState
 from master.registry.state import RegistryState
@@ -14,7 +14,8 @@ from trimast.model.jobs.info import task_id_of
 INSTANCES_SHOWN: Final = 100
 LOCATED_MAX: Final = 5_000
 """The most instances in one response with locations."""
-_Group = tuple[str, int | None, AgentId, bool]
+_Group = tuple[str, Whereabouts]
+_NOWHERE: Final = (None, AgentId(""), False, False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +69,7 @@ class OutputLocation:
         agent_state: active, unreachable or removed; "" without an attempt.
         agent_http: The agent's `host:port`, or "" if it was removed or has no HTTP server.
         is_stored: Whether the results are in the job's result store.
+        has_output: Whether the attempt is known to have had a process, and so a sandbox.
         numbers: The numbers of the instances, in ascending order.
     """
 
@@ -77,6 +79,7 @@ class OutputLocation:
     agent_state: str
     agent_http: str
     is_stored: bool
+    has_output: bool
     numbers: list[int]
 
 
@@ -169,17 +172,16 @@ def locate_outputs(
 ) -> list[OutputLocation]:
     """Return where the output of each instance in a range is."""
     name, states = job.info.name, InstanceStates(registry, job, start, end)
-    latest = {each[0]: each[1:] for each in registry.jobs.attempts.of(name).locations(start, end)}
+    latest = dict(registry.jobs.attempts.of(name).locations(start, end))
     instances = registry.jobs.instances.get(name, {})
     groups: dict[_Group, list[int]] = {}
     for number in range(start, end):
         instance, state = instances.get(number), states.of(number)
         if instance is not None and instance.is_running and not instance.is_prefetched:
             agent_id = registry.task_of_instance(name, number).agent_id
-            key: _Group = ("running", instance.attempt, agent_id, False)
+            key: _Group = ("running", (instance.attempt, agent_id, False, False))
         elif number < job.info.count or states.is_decided(number):
-            attempt, agent_id, is_stored = latest.get(number) or (None, AgentId(""), False)
-            key = (state, attempt, agent_id, is_stored)
+            key = (state, latest.get(number, _NOWHERE))
         else:
             continue
         groups.setdefault(key, []).append(number)
@@ -187,14 +189,16 @@ def locate_outputs(
 
 
 def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> OutputLocation:
-    state, attempt, agent_id, is_stored = group
+    state, (attempt, agent_id, is_stored, has_output) = group
     agent = registry.agents.get(agent_id)
     if agent is None:
         agent_state, http = "removed" if agent_id else "", ""
     else:
         agent_state = "active" if agent.state is AgentState.ACTIVE else "unreachable"
         http = agent.info.http_address if agent.info.http_port else ""
-    return OutputLocation(state, attempt, agent_id, agent_state, http, is_stored, numbers)
+    return OutputLocation(
+        state, attempt, agent_id, agent_state, http, is_stored, has_output, numbers
+    )
 
 
 def count_unstored(registry: RegistryState, agent_id: AgentId) -> dict[str, int]:

@@ -37,6 +37,7 @@ class Location:
     agent_state: str = ""
     agent: HttpPeer | None = None
     is_stored: bool = False
+    has_output: bool = False
 
     @property
     def is_decided(self) -> bool:
@@ -88,6 +89,7 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
             row["agent_state"],
             client.api.peer(row["agent_http"], IdentityKind.AGENT) if row["agent_http"] else None,
             row["is_stored"],
+            row["has_output"],
         )
         for row in rows
     ]

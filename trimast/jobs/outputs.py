@@ -95,7 +95,7 @@ def _read_location(
         gaps.add(left, reason, is_lost=location.is_decided and not is_active)
         gaps.is_transient = is_active and bool(left)
     else:
-        if location.state != "running":  # Otherwise its sandbox has not been created yet.
+        if location.has_output:
             reason = f"{name} no longer has its sandbox; see --sandboxes-max and the free disk"
             gaps.add(left, reason, is_lost=location.is_decided)
     return gaps
@@ -117,6 +117,8 @@ def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:
     broken = gaps.by_number.keys() - gaps.truncated
     if path in ("stdout", "stderr"):  # Every process has these, unless it has deleted them.
         done = (n for each in found.in_states("done").locations for n in each.numbers)
+        unstarted = (e for e in found.in_states("failed").locations if not e.has_output)
+        contents = {n: b"" for each in unstarted for n in each.numbers} | contents
         gaps.add([n for n in done if n not in contents and n not in broken], f"it deleted {path}")
     return {number: contents[number] for number in sorted(contents.keys() - broken)}, gaps
 

@@ -92,6 +92,8 @@ _HEAD: Final = Struct("<BII18xB5x")
 _REASONS: Final = tuple(EndReason)
 _CODES: Final = {reason: code for code, reason in enumerate(_REASONS, 1)}
 _HAS_EXITED, _IS_SIGNALLED, _IS_STORED = 1, 2, 4
+Whereabouts = tuple[int | None, AgentId, bool, bool]
+"""The number of an attempt, its agent, whether it is stored, and whether it had a process."""
 
 
 class JobAttempts(Value):
@@ -116,13 +118,17 @@ class JobAttempts(Value):
         row = self.pages.get(page, b"")[position * _ROW.size : (position + 1) * _ROW.size]
         return _unpack(number, row, self.agents, self.texts) if row and row[0] else None
 
-    def locations(self, start: int, end: int) -> Iterator[tuple[int, int, AgentId, bool]]:
-        """Yield the number, attempt, agent and `is_stored` of the latest attempts in a range."""
+    def locations(self, start: int, end: int) -> Iterator[tuple[int, Whereabouts]]:
+        """Yield the number and the latest attempt of each instance in a range that has one."""
         for page in range(start // ROWS_PER_PAGE, -(-end // ROWS_PER_PAGE)):
             rows = enumerate(_HEAD.iter_unpack(self.pages.get(page, b"")), page * ROWS_PER_PAGE)
             for number, (reason, attempt, agent, flags) in rows:
                 if reason and start <= number < end:
-                    yield number, attempt, self.agents[agent], bool(flags & _IS_STORED)
+                    has_started = reason != _CODES[EndReason.NEVER_STARTED]
+                    yield (
+                        number,
+                        (attempt, self.agents[agent], bool(flags & _IS_STORED), has_started),
+                    )
 
 
 @dataclass(slots=True)

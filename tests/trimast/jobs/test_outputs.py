@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
+from msgspec.structs import replace
 
 from master.registry.agents import RemoveAgent
 from master.registry.jobs.submission import JobAction
@@ -19,7 +20,8 @@ from trimast.cli.job.commands import job as job_commands
 from trimast.jobs import ClusterError, Job, JobFailed, PartialResults, ResultsMissing
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 JOB, NAME = Job("job"), JobName("job")
@@ -116,6 +118,14 @@ def test_a_collected_sandbox_is_an_error(served: ServedCluster) -> None:
     served.collect_garbage(agent_id, served.finish("job.0.0"))
     result = run("logs", "job")
     assert (result.exit_code, "no longer has its sandbox" in result.stderr) == (1, True)
+
+
+def test_an_instance_that_could_not_be_launched_has_empty_output(served: ServedCluster) -> None:
+    served.core.submit()
+    agent_id = served.agent_of("job.0.0")
+    update = served.core.ended(TaskId("job.0.0"), TaskState.FAILED, agent_id)
+    served.core.report_from(agent_id, replace(update, reason=StatusReason.CONTAINER_LAUNCH_FAILED))
+    assert JOB.outputs() == {0: b""}
 
 
 def test_an_unfinished_job_has_logs_but_no_results(served: ServedCluster, tmp_path: Path) -> None:
