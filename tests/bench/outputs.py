@@ -34,7 +34,7 @@ def main() -> None:
     parser.add_argument("--count", type=int, default=10_000)
     parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
-    times_ms = []
+    times_ms: list[float] = []
     with checkouts(options.against) as builds:
         for build in builds:
             with cluster_of(build) as cluster:
