@@ -39,6 +39,8 @@ _REMEDIES: Final = {
     ("--export", "--env-file"): "use --env NAME[=VALUE] for each variable",
     ("-v", "--volume"): "use --file PATH to upload files into the sandbox",
     ("--restart", "--requeue"): "use --retries N, or `trimast submit --service`",
+    ("--signal", "--stop-signal", "--stop-timeout"): "use --kill-signal NAME and --kill-grace 2m",
+    ("--memory-reservation",): "use --memory for the request, and --memory-limit for the limit",
     ("--nice",): "use --priority N, where a higher number is scheduled first",
     ("--begin",): "use `trimast submit --cron SCHEDULE`",
     ("--tty",): "use `trimast run --tty`",
