@@ -156,7 +156,7 @@ class Spawner:
         _move_fd(os.open(os.devnull, os.O_RDONLY), 0)
         _move_fd(os.open(order.stdout, output), 1)
         _move_fd(os.open(order.stderr, output), 2)
-        adopt_context(order.directory, order.restrictions, order.user)
+        adopt_context(order.cwd or order.directory, order.restrictions, order.user)
 
 
 def _find_program(order: StartTask) -> str:

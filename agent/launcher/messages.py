@@ -122,6 +122,7 @@ class StartTask(Value, tag=True):
         has_used_cgroup: Set by the launcher if `cgroup` is that of the predecessor.
         rss_bytes: The value of RLIMIT_RSS, or 0 to keep the launcher's.
         oom_score_adj: The value to which its OOM score adjustment is raised.
+        cwd: Its working directory, or "" for `directory`.
     """
 
     launch: LaunchId
@@ -145,6 +146,7 @@ class StartTask(Value, tag=True):
     has_used_cgroup: bool = False
     rss_bytes: int = 0
     oom_score_adj: int = 0
+    cwd: str = ""
 
 
 class CancelStart(Value, tag=True):

@@ -92,7 +92,8 @@ class Meter:
             if counters is None:
                 counters = self._counters[name] = _Counters(self._groups.open_peak(name))
             peak = 0 if counters.peak_file == -1 else int(os.pread(counters.peak_file, 32, 0))
-            cpu_us = self._groups.cpu_us(name)
+            has_container = launch.order is not None and launch.order.is_proxy
+            cpu_us = self._groups.cpu_us(name, has_container=has_container)
         except OSError:
             return None, None
         own_peak = peak if peak > counters.peak_bytes else None

@@ -167,7 +167,7 @@ class Vforker:
             self._on_left(*started)
 
     def _start_one(self, order: StartTask) -> Launch:
-        os.chdir(order.directory)
+        os.chdir(order.cwd or order.directory)
         outputs: list[int] = []
         try:
             outputs.extend(os.open(path, _OUTPUT) for path in (order.stdout, order.stderr))

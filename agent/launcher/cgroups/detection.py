@@ -233,7 +233,7 @@ class NoGroups:
     def open_peak(self, name: str) -> int:
         return -1
 
-    def cpu_us(self, name: str) -> int | None:
+    def cpu_us(self, name: str, *, has_container: bool = False) -> int | None:
         return None
 
     def remove(self, name: str) -> bool:

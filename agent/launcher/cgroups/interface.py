@@ -157,8 +157,12 @@ class Groups(Protocol):
     def open_peak(self, name: str) -> int:
         """Open the file with a cgroup's peak memory, which a write resets; -1 if there is none."""
 
-    def cpu_us(self, name: str) -> int | None:
-        """Return the CPU time of all processes that were ever in a cgroup, if it is counted."""
+    def cpu_us(self, name: str, *, has_container: bool = False) -> int | None:
+        """Return the CPU time of all processes that were ever in a cgroup, if it is counted.
+
+        Args:
+            has_container: True if podman has created the cgroup in all hierarchies.
+        """
 
     def remove(self, name: str) -> bool:
         """Remove a cgroup if it exists. Return False if it is not empty yet."""

@@ -76,6 +76,7 @@ class V1Groups:
         self._unused = self._unused.union(self._by_path).difference(self._own_places)
         # If cpuacct has a hierarchy of its own, it is not used: see `_cpu_times`.
         self._counts_cpu = mounts.get("cpuacct") == mounts["cpu"]
+        self._cpuacct_path = os.path.join(mounts["cpuacct"], root) if "cpuacct" in mounts else ""
         # Not every kernel counts swap.
         self._counts_swap = os.path.exists(os.path.join(self._paths["memory"], WITH_SWAP))
         self._entered = [self._directories[controller] for controller in NEEDED]
@@ -295,10 +296,14 @@ class V1Groups:
         path = f"{name}/memory.max_usage_in_bytes"
         return os.open(path, os.O_RDWR | os.O_CLOEXEC, dir_fd=self._directories["memory"])
 
-    def cpu_us(self, name: str) -> int | None:
-        if not self._counts_cpu:
+    def cpu_us(self, name: str, *, has_container: bool = False) -> int | None:
+        cpu = self._directories["cpu"]
+        if self._counts_cpu:
+            return int(read(cpu, f"{name}/cpuacct.usage")) // 1000
+        if not has_container or not self._cpuacct_path:
             return None
-        return int(read(self._directories["cpu"], f"{name}/cpuacct.usage")) // 1000
+        found = read_numbers(cpu, f"{self._cpuacct_path}/{name}/cpuacct.usage")
+        return found[0] // 1000 if found else None
 
     def _cpu_times(self, name: str) -> tuple[int, int]:
         """Return user and system ticks.

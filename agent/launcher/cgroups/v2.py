@@ -232,7 +232,7 @@ class V2Groups:
                 return os.open(f"{name}/memory.peak", mode | os.O_CLOEXEC, dir_fd=self._root)
         return -1
 
-    def cpu_us(self, name: str) -> int | None:
+    def cpu_us(self, name: str, *, has_container: bool = False) -> int | None:
         return read_counters(self._root, f"{name}/cpu.stat").get("usage_usec")
 
     def remove(self, name: str) -> bool:

@@ -5,6 +5,7 @@ is running once its container is, and has terminated once its container is remov
 """
 
 import asyncio
+import dataclasses
 import os
 import signal
 from collections.abc import Callable, Coroutine
@@ -265,6 +266,8 @@ class Containers:
     async def _end(self, container: _Container, event: ContainerEvent) -> None:
         name = container.record.name
         state = await self._inspect(name)
+        if state is not None and self._records.has_oom_file(name):
+            state = dataclasses.replace(state, is_oom=True)
         has_started = self._records.has_started(name) if state is None else state.has_run
         last_error = read_last_error(container.record.stderr)
         has_cgroup = bool(container.record.group) or container.record.is_split

@@ -101,6 +101,7 @@ class PodmanOrders:
             environment={**environment(), "MESOS_SANDBOX": start.directory},
             user=None,
             is_proxy=True,
+            cwd=str(self._records.work_directory(name)),
             rss_bytes=0,
             oom_score_adj=0,
             restrictions=UNRESTRICTED,

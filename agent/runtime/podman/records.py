@@ -6,6 +6,7 @@ Each container has a file from before `podman run` starts until the task's termi
 import contextlib
 import hashlib
 import os
+import shutil
 from pathlib import Path
 from typing import Final
 
@@ -84,6 +85,14 @@ class ContainerRecords:
     def env_file(self, name: str) -> Path:
         return self._directory / f"{name}.env"
 
+    def work_directory(self, name: str) -> Path:
+        """Return the working directory of podman, which the task cannot write to."""
+        return self._directory / f"{name}.cwd"
+
+    def has_oom_file(self, name: str) -> bool:
+        """Return whether conmon has noted a kill for memory where podman 4 does not look."""
+        return (self.work_directory(name) / "oom").exists()
+
     def drop_env_file(self, name: str) -> None:
         """Delete the environment file, once podman has read it or has exited."""
         self.env_file(name).unlink(missing_ok=True)
@@ -105,12 +114,14 @@ class ContainerRecords:
         new_path = path.with_suffix(".new")
         new_path.write_bytes(encode(record))
         new_path.rename(path)
+        self.work_directory(record.name).mkdir(exist_ok=True)
         # Written after the record: otherwise a crash in between would leave the secrets on disk.
         env_file = os.open(self.env_file(record.name), _NEW_FILE, 0o600)
         with open(env_file, "w", encoding="utf-8", errors="surrogateescape") as file:
             file.write(environment)
 
     def drop(self, name: str) -> None:
+        shutil.rmtree(self.work_directory(name), ignore_errors=True)
         for path in (
             self.env_file(name),
             self.id_file(name),

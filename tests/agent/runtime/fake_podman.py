@@ -79,11 +79,14 @@ def run(words: list[str]) -> int:
     given: dict[str, str] = {}
     labels: list[list[str]] = []
     entry: list[str] = []
+    sandbox = "."
     while words[0].startswith("--"):
         name, _, value = words.pop(0).partition("=")
         given[name] = value
         if name == "--env":
             os.environ.update([pair_of(value)])
+        if name == "--mount" and value.endswith(",dst=/mnt/mesos/sandbox"):
+            sandbox = value.partition("src=")[2].partition(",")[0]
         if name == "--label":
             labels.append(value.split("=", 1))
         if name == "--entrypoint":
@@ -102,6 +105,9 @@ def run(words: list[str]) -> int:
     Path(given["--cidfile"]).write_text(place.name)
     if (monitor_pid := os.fork()) == 0:
         os.setsid()
+        if (HOME / "oom_in_cwd").exists():
+            Path("oom").touch()  # As conmon 2.1 does.
+        os.chdir(sandbox)
         own = ("monitor", place.name, given["--pidfile"])
         os.execv(PROGRAM, [str(PROGRAM), *own, *entry, *arguments])
     Path(given["--conmon-pidfile"]).write_text(str(monitor_pid))

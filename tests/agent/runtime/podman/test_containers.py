@@ -316,9 +316,10 @@ def test_a_hanging_start_can_be_cancelled(tell_fake: Tell) -> None:
     tell_fake(story)
 
 
-def test_an_exceeded_memory_limit_is_reported(tell_fake: Tell, tmp_path: Path) -> None:
+@pytest.mark.parametrize("sign", ["oom", "oom_in_cwd"])
+def test_an_exceeded_memory_limit_is_reported(tell_fake: Tell, tmp_path: Path, sign: str) -> None:
     async def story(node: ContainerNode) -> None:
-        (tmp_path / "home/podman/oom").touch()
+        (tmp_path / "home/podman" / sign).touch()
         node.start("exit 137")
         memory = (await node.next(ev.ProcessExited)).memory
         assert memory is not None
