@@ -4,6 +4,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Final
 
 from agent.core import events as ev
@@ -17,8 +18,9 @@ from agent.runtime.preparation import LaunchPreparer, Prepared
 from agent.sandbox.fetcher.fetcher import Fetcher
 from agent.sandbox.fetcher.settings import FetchFailed
 from agent.sandbox.last_line import read_last_line
-from agent.sandbox.sandboxes import Sandboxes
+from agent.sandbox.sandboxes import Sandboxes, owner_of
 from agent.sandbox.volumes import VolumeMissing
+from trimast.model.command import Uri
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import ERROR_LINE_CHARS_MAX, NO_SUMMARY, RunSummary
@@ -153,12 +155,23 @@ class LaunchFetcher:
         try:
             user = user_of_sandbox(sandbox, order)
             owner = None if user is None else (user.uid, user.gid)
-            await self._fetcher.fetch(order.task.command.uris, sandbox, owner)
+            await self._fetcher.fetch(permitted_uris(order, sandbox), sandbox, owner)
         except (FetchFailed, CannotStart, OSError) as error:
             return str(error)
         except Exception as error:
             return report_internal_error(order.key, order.fence, error)
         return None
+
+
+def permitted_uris(order: StartProcess, sandbox: Path) -> tuple[Uri, ...]:
+    """Return a task's URIs, in which stored files are those of the user who started the task.
+
+    The masters have checked the URIs of jobs, which may also have files of an operator.
+    """
+    uris = order.task.command.uris
+    if order.key.framework_id == JOBS:
+        return uris
+    return tuple(uri.uploaded_by(owner_of(sandbox)) if uri.is_stored else uri for uri in uris)
 
 
 def started_event(run: LaunchId, report: TaskReport) -> ev.ProcessStarted:

@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
+from urllib.parse import unquote
 
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
@@ -62,19 +63,19 @@ class ContentReplicator:
             return "this master has not checked the files of jobs yet"
         if not self._missing:
             return None
-        sha256, error = next(iter(self._missing.items()))
+        error = next(iter(self._missing.values()))
         count = "1 file" if len(self._missing) == 1 else f"{len(self._missing)} files"
-        return f"this master lacks {count} of unfinished jobs, such as {sha256[:12]}: {error}"
+        return f"this master lacks {count} of unfinished jobs: {error}"
 
-    def may_get(self, sha256: str) -> bool:
+    def may_get(self, name: str) -> bool:
         """Return whether a file that this master lacks may still arrive."""
-        return not self._is_scanned or sha256 in self._missing or not self._status().leader_id
+        return not self._is_scanned or name in self._missing or not self._status().leader_id
 
     def on_applied(self, entry: Entry) -> None:
         if isinstance(entry.command, SubmitJob) and self._is_watching:
-            for sha256 in files_of(entry.command.info):
-                if not self._store.has(sha256):
-                    self._missing.setdefault(sha256, "it is being copied")
+            for name in files_of(entry.command.info):
+                if not self._store.has(name):
+                    self._missing.setdefault(name, "it is being copied")
                     self._wake.set()
 
     def on_snapshot_installed(self) -> None:
@@ -95,7 +96,7 @@ class ContentReplicator:
             try:
                 await self.sync(collect=is_due)
             except OSError as error:
-                log.warning("content_sync_failed", error=str(error))
+                log.warning("content_sync_failed", error=error.strerror)
             # Each scan visits all jobs, so they must not follow each other without a pause.
             await asyncio.sleep(RETRY_INTERVAL_S)
             if self._is_scanned and not self._missing:
@@ -108,15 +109,16 @@ class ContentReplicator:
         # From here on `on_applied` reports new jobs, so that none falls between two scans.
         snapshots, before = self._snapshots, set(self._missing)
         self._is_watching = True
-        needed = (await find_references(self._jobs())).owners
+        references = await find_references(self._jobs())
+        needed = references.owners
         missing = await asyncio.to_thread(self._store.missing, needed)
-        for sha256 in before.difference(missing):
-            del self._missing[sha256]
-        for sha256 in missing:
-            self._missing.setdefault(sha256, "it is being copied")
+        for name in before.difference(missing):
+            del self._missing[name]
+        for name in missing:
+            self._missing.setdefault(name, "it is being copied")
         self._is_scanned = snapshots == self._snapshots
-        for sha256 in missing:
-            await self._copy(sha256)
+        for name in missing:
+            await self._copy(name, references.jobs[name])
         if collect and self._is_scanned:
             await asyncio.to_thread(self._store.collect, needed)
 
@@ -127,25 +129,29 @@ class ContentReplicator:
             target = target or self._status().leader_commit_index
             await asyncio.sleep(POLL_S)
 
-    async def _copy(self, sha256: str) -> None:
+    async def _copy(self, name: str, job: JobName) -> None:
         directory = self._directory
         others = {
             str(master_id): open_channel(master.grpc, directory.identity)
             for master_id, master in directory.masters.items()
             if master_id != directory.own_id
         }
+        sha256, _, quoted = name.partition(".")
+        uploader = unquote(quoted)
         try:
-            if await self._store.put(copy_content(others, sha256)) != sha256:
+            if await self._store.put(copy_content(others, name), uploader=uploader) != sha256:
                 raise ContentUnavailable("the copy of another master is corrupt")
         except ContentMissing:
             # Waiting cannot help, and must not keep all masters from being ready.
-            log.error("content_lost", sha256=sha256, remedy="submit its job again")
+            log.error("content_lost", job=job, remedy="submit the job again")
         except (ContentUnavailable, NoSpace, OSError) as error:
-            if self._missing[sha256] != str(error):
-                log.warning("content_copy_failed", sha256=sha256, error=str(error))
-            self._missing[sha256] = str(error)
+            # The path in an OSError has the file's hash, which would confirm a guess of its bytes.
+            reason = str(error.strerror if isinstance(error, OSError) else error)
+            if self._missing[name] != reason:
+                log.warning("content_copy_failed", job=job, error=reason)
+            self._missing[name] = reason
             return
         finally:
             for channel in others.values():
                 await channel.close()
-        del self._missing[sha256]
+        del self._missing[name]

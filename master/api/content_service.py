@@ -27,23 +27,26 @@ class ContentService(content_pb2_grpc.ContentServicer):
         self,
         store: ContentStore,
         registry: CollectorRegistry,
-        may_get: Callable[[str], bool] = lambda _sha256: False,
+        may_get: Callable[[str], bool] = lambda _name: False,
     ) -> None:
         self._may_get = may_get
         self._store = store
         Gauge(
             "trimast_master_content_bytes",
-            "Size of the files uploaded with jobs. At 1 GiB, unused files are evicted "
-            "for new ones.",
+            "Size of the files uploaded with jobs, at least 16 KiB each. At 1 GiB, unused files "
+            "are evicted for new ones.",
             registry=registry,
         ).set_function(lambda: store.held_bytes)
 
     async def Put(  # noqa: N802 - gRPC's name
         self, request_iterator: AsyncIterator[content_pb2.ContentChunk], context: _Context
     ) -> content_pb2.PutContentReply:
+        principal = current_principal()
         try:
             sha256 = await self._store.put(
-                (chunk.data async for chunk in request_iterator), budget_for(current_principal())
+                (chunk.data async for chunk in request_iterator),
+                budget_for(principal),
+                principal.uploader,
             )
         except NoSpace as error:
             record_refused("files of a job", str(error))
@@ -56,9 +59,9 @@ class ContentService(content_pb2_grpc.ContentServicer):
         self, request: content_pb2.GetContentRequest, context: _Context
     ) -> AsyncIterator[content_pb2.ContentChunk]:
         try:
-            async for data in self._store.read(request.sha256, request.offset):
+            async for data in self._store.read(request.name, request.offset):
                 yield content_pb2.ContentChunk(data=data)
         except FileNotFoundError:
-            if self._may_get(request.sha256):
+            if self._may_get(request.name):
                 await context.abort(NOT_COPIED_YET, "it has not copied the file yet")
             await context.abort(grpc.StatusCode.NOT_FOUND, "it does not have the file")

@@ -1,4 +1,4 @@
-"""Stores the input files of jobs by their SHA-256 digest, within a budget per user."""
+"""Stores the input files of jobs by their SHA-256 digest and uploader, within a budget per user."""
 
 import asyncio
 import hashlib
@@ -26,13 +26,15 @@ from typing import Final
 from master.registry.jobs.records import JobRecord
 from trimast.auth.call_limits import is_limited, usable_limit
 from trimast.auth.principal import Principal
-from trimast.model.command import STORED_FILE_URI
+from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.net.content import CONTENT_BYTES_MAX, PIECE_BYTES
 
 ALL_BYTES_MAX: Final = 1024 * 1024 * 1024
 USER_BYTES_MAX: Final = ALL_BYTES_MAX // 4
+FILE_BYTES_MIN: Final = 16 * 1024
+"""What a smaller file counts as, so that the limits also bound the number of files."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,41 +66,41 @@ JOBS_PER_BATCH: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class ContentReferences:
-    """The references from jobs to stored files, keyed by SHA-256.
+    """The references from jobs to stored files, keyed by the name of the file.
 
     Attributes:
         owners: The owners of the unfinished jobs that need each file.
+        jobs: One of the unfinished jobs that need each file.
         submitted_ms: The submission time of the latest job with each file, finished or not.
     """
 
     owners: dict[str, set[str]] = field(default_factory=dict)
+    jobs: dict[str, JobName] = field(default_factory=dict)
     submitted_ms: dict[str, int] = field(default_factory=dict)
 
 
 async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
     references = ContentReferences()
     for number, job in enumerate(list(jobs.values())):
-        for sha256 in content_of(job):
-            latest_ms = references.submitted_ms.get(sha256, 0)
-            references.submitted_ms[sha256] = max(latest_ms, job.submitted_at_ms)
+        for name in content_of(job):
+            latest_ms = references.submitted_ms.get(name, 0)
+            references.submitted_ms[name] = max(latest_ms, job.submitted_at_ms)
             if job.ended_at_ms is None:
-                references.owners.setdefault(sha256, set()).add(job.owner)
+                references.owners.setdefault(name, set()).add(job.owner)
+                references.jobs[name] = job.info.name
         if number % JOBS_PER_BATCH == 0:
             await asyncio.sleep(0)
     return references
 
 
 def content_of(job: JobRecord) -> Iterator[str]:
-    """Yield the SHA-256 of each stored file that the job may need."""
-    for info in (job.info, *([] if job.good is None else [job.good.info])):
-        yield from files_of(info)
+    """Yield the name of each stored file that the job may need."""
+    return (uri.content_name for uri in job.stored_uris)
 
 
 def files_of(job: JobInfo) -> Iterator[str]:
-    """Yield the SHA-256 of each stored file of a job."""
-    for uri in job.template.command.uris:
-        if uri.source == STORED_FILE_URI and uri.checksum is not None:
-            yield uri.checksum[1]
+    """Yield the name of each stored file of a job."""
+    return (uri.content_name for uri in job.template.command.uris if uri.is_stored)
 
 
 UNUSED_MAX_S: Final = 3600.0
@@ -108,7 +110,12 @@ retried.
 SUBMITTED_WITHIN_S: Final = 60.0
 """How long a new file is protected from eviction while its job has not been submitted."""
 _MIB: Final = 1024 * 1024
-_SHA256: Final = re.compile(r"[0-9a-f]{64}")
+_NAME: Final = re.compile(r"[0-9a-f]{64}(\.[A-Za-z0-9_.~%-]{1,190})?")
+
+
+def is_name_of(name: str, sha256: str) -> bool:
+    """Return whether this is a valid name for a file with this digest."""
+    return _NAME.fullmatch(name) is not None and name.startswith(sha256)
 
 
 class NoSpace(Exception):
@@ -148,9 +155,12 @@ class ContentStore:
         self.held_bytes = self._count_bytes()
 
     async def put(
-        self, chunks: AsyncIterable[bytes], budget: ContentBudget = REPLICA_BUDGET
+        self,
+        chunks: AsyncIterable[bytes],
+        budget: ContentBudget = REPLICA_BUDGET,
+        uploader: str = "",
     ) -> str:
-        """Store a file and return its SHA-256. Raise NoSpace or OSError if it cannot be stored."""
+        """Store a user's file and return its SHA-256. Raises NoSpace, OSError."""
         partial_path = self._directory / f".{uuid.uuid4().hex}"
         digest, size, user = hashlib.sha256(), 0, budget.user
         file = os.open(partial_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -161,19 +171,23 @@ class ContentStore:
                 out.write(chunk)
 
         try:
+            received = 0
             async for chunk in chunks:
+                received += len(chunk)
+                more = max(received, FILE_BYTES_MIN) - size
                 # Count a chunk only once it is accepted, so that refused uploads do not use up
                 # space for others.
-                await self._make_room(size, len(chunk), budget)
-                size += len(chunk)
-                self.held_bytes += len(chunk)
-                self._uploading[user] += len(chunk)
-                self._charged[user] += len(chunk)
+                await self._make_room(size, more, budget)
+                size += more
+                self.held_bytes += more
+                self._uploading[user] += more
+                self._charged[user] += more
                 await asyncio.to_thread(write, chunk)
             await asyncio.to_thread(os.fsync, file)
             async with self._counting:
-                partial_path.rename(self._directory / digest.hexdigest())
-                self._record_upload(digest.hexdigest(), user)
+                name = content_name(digest.hexdigest(), uploader)
+                partial_path.rename(self._directory / name)
+                self._record_upload(name, user)
         except BaseException:
             self.held_bytes -= size
             self._charged[user] -= size
@@ -185,14 +199,14 @@ class ContentStore:
         await asyncio.to_thread(_sync_directory, self._directory)
         return digest.hexdigest()
 
-    def has(self, sha256: str) -> bool:
-        return (self._directory / sha256).exists()
+    def has(self, name: str) -> bool:
+        return (self._directory / name).exists()
 
-    async def read(self, sha256: str, offset: int = 0) -> AsyncIterator[bytes]:
+    async def read(self, name: str, offset: int = 0) -> AsyncIterator[bytes]:
         """Yield the file's chunks from `offset`, or raise FileNotFoundError."""
-        if not _SHA256.fullmatch(sha256):
-            raise FileNotFoundError(sha256)
-        file = os.open(self._directory / sha256, os.O_RDONLY | os.O_CLOEXEC)
+        if not _NAME.fullmatch(name):
+            raise FileNotFoundError(name)
+        file = os.open(self._directory / name, os.O_RDONLY | os.O_CLOEXEC)
         try:
             while chunk := await asyncio.to_thread(os.pread, file, PIECE_BYTES, offset):
                 offset += len(chunk)
@@ -203,11 +217,11 @@ class ContentStore:
     def missing(self, needed: Iterable[str]) -> list[str]:
         """Refresh the timestamps of the needed files, and return those that this master lacks."""
         missing = []
-        for sha256 in needed:
+        for name in needed:
             try:
-                os.utime(self._directory / sha256)
+                os.utime(self._directory / name)
             except FileNotFoundError:
-                missing.append(sha256)
+                missing.append(name)
         return missing
 
     def collect(self, needed: Container[str]) -> None:
@@ -219,7 +233,7 @@ class ContentStore:
         self.held_bytes = self._count_bytes()
 
     def _count_bytes(self) -> int:
-        return sum(file_stat.st_size for _, file_stat in self._files())
+        return sum(_size_of(file_stat) for _, file_stat in self._files())
 
     def _files(self) -> Iterator[tuple[str, os.stat_result]]:
         with os.scandir(self._directory) as entries:
@@ -227,10 +241,10 @@ class ContentStore:
                 with suppress(FileNotFoundError):  # The upload has completed or failed.
                     yield entry.name, entry.stat()
 
-    def _record_upload(self, sha256: str, user: str) -> None:
+    def _record_upload(self, name: str, user: str) -> None:
         now_s = time.time()
-        self._uploads.pop(sha256, None)
-        self._uploads[sha256] = user, now_s
+        self._uploads.pop(name, None)
+        self._uploads[name] = user, now_s
         for oldest, (_, sent_s) in list(islice(self._uploads.items(), 2)):
             if sent_s < now_s - SUBMITTED_WITHIN_S:
                 del self._uploads[oldest]
@@ -258,7 +272,7 @@ class ContentStore:
             raise NoSpace(
                 f"the files for open jobs of {user} take {_mib(self._charged[user] - size)},"
                 f" this one at least {_mib(size + more)}, and {_mib(budget.user_bytes)} are"
-                " allowed"
+                f" allowed (a file counts as at least {FILE_BYTES_MIN // 1024} KiB)"
             )
         if self.held_bytes + more > budget.bytes:
             raise NoSpace(
@@ -280,14 +294,16 @@ class ContentStore:
         files = await asyncio.to_thread(lambda: list(self._files()))
         charged, unused = Counter(self._uploading), list[tuple[float, str, int]]()
         held = charged.total()
-        for name, file_stat in files:
+        for number, (name, file_stat) in enumerate(files, 1):
+            if number % JOBS_PER_BATCH == 0:
+                await asyncio.sleep(0)
             if name.startswith("."):
                 continue
-            held += file_stat.st_size
+            held += _size_of(file_stat)
             users = references.owners.get(name, set()) | self._pending_uploader(name, references)
-            charged.update(dict.fromkeys(users, file_stat.st_size))
+            charged.update(dict.fromkeys(users, _size_of(file_stat)))
             if not users:
-                unused.append((file_stat.st_mtime, name, file_stat.st_size))
+                unused.append((file_stat.st_mtime, name, _size_of(file_stat)))
         self._charged, self.held_bytes = charged, held
         excess = self._excess(size, more, budget)
         if excess > 0:
@@ -295,11 +311,11 @@ class ContentStore:
             excess += CONTENT_BYTES_MAX - size - more
             self.held_bytes -= await asyncio.to_thread(self._remove, sorted(unused), excess)
 
-    def _pending_uploader(self, sha256: str, references: ContentReferences) -> set[str]:
+    def _pending_uploader(self, name: str, references: ContentReferences) -> set[str]:
         """Return the user who has just uploaded the file and not yet submitted its job, if any."""
-        user, sent_s = self._uploads.get(sha256, ("", 0.0))
+        user, sent_s = self._uploads.get(name, ("", 0.0))
         is_new = time.time() < sent_s + SUBMITTED_WITHIN_S
-        is_submitted = references.submitted_ms.get(sha256, 0) >= sent_s * 1000
+        is_submitted = references.submitted_ms.get(name, 0) >= sent_s * 1000
         return {user} if is_new and not is_submitted else set()
 
     def _remove(self, oldest_first: Iterable[tuple[float, str, int]], excess: int) -> int:
@@ -312,6 +328,10 @@ class ContentStore:
                 (self._directory / name).unlink()
                 removed += size
         return removed
+
+
+def _size_of(file_stat: os.stat_result) -> int:
+    return max(file_stat.st_size, FILE_BYTES_MIN)
 
 
 def _sync_directory(directory: Path) -> None:

@@ -20,6 +20,7 @@ from master.leader.jobs.replacements import can_move
 from master.registry.jobs.records import JobRecord, JobState, StopReason
 from master.registry.jobs.reports import StopInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.ownership import bind_stored_files
 from master.views.attempts import (
     LOCATED_MAX,
     AttemptRow,
@@ -210,6 +211,7 @@ class JobRoutes:
         principal = current_principal()
         if job.role == DEFAULT_ROLE and principal.grant is not None:
             job = replace(job, role=principal.grant.default_role(principal.name))
+        job = bind_stored_files(call.registry, job, principal.uploader)
         state = call.leader.state
         response = await call.commit(SubmitJob(job, request_id))
         log.info("job_submitted", job=job.name, instances=job.count)

@@ -92,7 +92,7 @@ FOR_ALL: Final = frozenset({_CLUSTER + "GetLeader", _CLUSTER + "WatchLeader"})
 FOR_AGENTS: Final = frozenset({"/trimast.v1.AgentLink/Connect"})
 _CONTENT: Final = "/trimast.v1.Content/"
 FOR_MACHINES: Final = frozenset({_CONTENT + "Get"})
-"""Methods for agents and masters. Requesting a file requires knowing its hash."""
+"""Methods for agents and masters. An agent requests only the files that a task may have."""
 
 VERBS: Final[Mapping[str, Verb]] = {
     _CONTENT + "Put": Verb.RUN,

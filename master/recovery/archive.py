@@ -30,9 +30,9 @@ class SealKey(Value, tag=True):
 
 
 class FilePiece(Value, tag=True):
-    """A piece of the file with this digest. The pieces of one file are consecutive."""
+    """A piece of the file with this name. The pieces of one file are consecutive."""
 
-    sha256: str
+    name: str
     data: bytes
 
 
@@ -91,25 +91,25 @@ class ArchiveWriter:
         if self._seal_key is not None:
             yield msgpack.encode(SealKey(self._seal_key))
         lacking: set[JobName] = set()
-        for sha256, jobs in needed.items():
+        for name, jobs in needed.items():
             try:
-                file = (self._content / sha256).open("rb")
+                file = (self._content / name).open("rb")
             except FileNotFoundError:
                 lacking.update(jobs)
                 continue
             with file:
-                yield msgpack.encode(FilePiece(sha256, file.read(_PIECE_BYTES)))  # It may be empty.
+                yield msgpack.encode(FilePiece(name, file.read(_PIECE_BYTES)))  # It may be empty.
                 while data := file.read(_PIECE_BYTES):
-                    yield msgpack.encode(FilePiece(sha256, data))
+                    yield msgpack.encode(FilePiece(name, data))
         self.incomplete_jobs = sorted(lacking)
 
 
 def files_needed_by(jobs: Iterable[JobRecord]) -> dict[str, list[JobName]]:
-    """Return the unfinished jobs that need each file, by the file's SHA-256."""
+    """Return the unfinished jobs that need each file, by the file's name."""
     needed: dict[str, list[JobName]] = {}
     for job in jobs:
-        for sha256 in content_of(job) if job.ended_at_ms is None else ():
-            needed.setdefault(sha256, []).append(job.info.name)
+        for name in content_of(job) if job.ended_at_ms is None else ():
+            needed.setdefault(name, []).append(job.info.name)
     return needed
 
 

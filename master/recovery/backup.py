@@ -13,6 +13,7 @@ from typing import Final
 
 import click
 
+from master.api.content_store import is_name_of
 from master.recovery.archive import (
     ArchiveWriter,
     FilePiece,
@@ -73,7 +74,7 @@ class VerifiedBackup:
         """Yield the pieces of the files of jobs."""
         for chunk in islice(self.file.chunks(), self.registry_chunks, None):
             piece = decode_attachment(chunk)
-            if isinstance(piece, FilePiece) and piece.sha256 in self.files:
+            if isinstance(piece, FilePiece) and piece.name in self.files:
                 yield piece
 
 
@@ -111,13 +112,15 @@ def _verify(path: Path, file: BackupFile, *, is_age: bool) -> VerifiedBackup:
             elif isinstance(attachment := decode_attachment(chunk), SealKey):
                 seal_key = attachment.key
             else:
-                digests.setdefault(attachment.sha256, hashlib.sha256()).update(attachment.data)
+                digests.setdefault(attachment.name, hashlib.sha256()).update(attachment.data)
         if not decoder.is_complete:
             raise BadMessage("it is incomplete")
     except (BadMessage, ValueError) as error:
         raise BackupRefused(f"{path}: the registry in it cannot be read: {error}") from error
     state = decoder.state
-    files = frozenset(name for name, digest in digests.items() if digest.hexdigest() == name)
+    files = frozenset(
+        name for name, digest in digests.items() if is_name_of(name, digest.hexdigest())
+    )
     needed = files_needed_by(state.jobs.records.values())
     incomplete = sorted({job for name, jobs in needed.items() if name not in files for job in jobs})
     authorities = _unseal(str(path), state.access.authorities, seal_key)

@@ -320,8 +320,8 @@ def _write_data(
 
 def _write_files(backup: VerifiedBackup, directory: Path) -> None:
     directory.mkdir(mode=0o700)
-    for sha256, pieces in groupby(backup.read_files(), attrgetter("sha256")):
-        write_private(directory / sha256, b"".join(piece.data for piece in pieces))
+    for name, pieces in groupby(backup.read_files(), attrgetter("name")):
+        write_private(directory / name, b"".join(piece.data for piece in pieces))
     OsDirectory(directory.parent).sync()
 
 

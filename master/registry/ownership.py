@@ -7,6 +7,8 @@ name at the same moment.
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from master.registry.command import Command
 from master.registry.frameworks import RemoveFramework
 from master.registry.jobs.command import validate_start
@@ -17,7 +19,7 @@ from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Verb, validate_permission, validate_run
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, JobInfo
 
 OWNED_COMMANDS: Final = (SubmitJob, ControlJob, StopInstances, RequestKill, RemoveFramework)
 """The commands with which users change work that has an owner."""
@@ -38,10 +40,10 @@ def validate_access(
                 user, grant, info.role, (info.template.command.user,)
             )
             if error is None and info.name in state.jobs.records:  # It changes that job.
-                return validate_permission(
+                error = validate_permission(
                     user, grant, Verb.CONTROL, owner_of_job(state, info.name)
                 )
-            return error
+            return error or validate_stored_files(state, info, user)
         case ControlJob() | StopInstances():
             error = validate_permission(user, grant, Verb.CONTROL, owner_of_job(state, command.job))
             job = state.jobs.records.get(command.job)
@@ -56,6 +58,34 @@ def validate_access(
             return validate_permission(user, grant, Verb.CONTROL, owner)
         case _:
             return None
+
+
+def bind_stored_files(state: RegistryState, info: JobInfo, uploader: str) -> JobInfo:
+    """Return a submitted job in which each stored file names the user who has uploaded it.
+
+    A file that the job already has stays as it is, so that an operator can update or repeat the job
+    of somebody else. `validate_access` decides whether the user may change that job.
+    """
+    command = info.template.command
+    if not any(uri.is_stored for uri in command.uris):
+        return info
+    known = state.jobs.records.get(info.name)
+    kept = {uri.checksum: uri.uploader for uri in (known.stored_uris if known else ())}
+    uris = tuple(
+        uri.uploaded_by(uri.uploader or kept.get(uri.checksum, uploader)) if uri.is_stored else uri
+        for uri in command.uris
+    )
+    return replace(info, template=replace(info.template, command=replace(command, uris=uris)))
+
+
+def validate_stored_files(state: RegistryState, info: JobInfo, user: str) -> str | None:
+    """Return an error if a job would get a file that another user has uploaded, or None."""
+    known = state.jobs.records.get(info.name)
+    kept = {uri.content_name for uri in (known.stored_uris if known else ())}
+    for uri in info.template.command.uris:
+        if uri.is_stored and uri.uploader not in ("", user) and uri.content_name not in kept:
+            return f"uris: {user} may not use files of {uri.uploader}; send your own with --file"
+    return None
 
 
 def _starts_tasks(command: ControlJob | StopInstances) -> bool:

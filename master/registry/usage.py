@@ -10,7 +10,8 @@ RETENTION_DAYS: Final = 92
 USED_MAX: Final = 2**63 - 1
 """Sums saturate here, because snapshots cannot store larger integers."""
 USES_MAX: Final = 5_000
-"""The maximum number of usage keys per day. Further usage is recorded by role only."""
+"""The maximum number of usage keys per day. Further usage is recorded by role and user
+only, so each of those pairs adds at most one more key."""
 
 
 class UsageKey(NamedTuple):
@@ -39,7 +40,7 @@ def record_usage(
             for old in [each for each in usage if each <= day - RETENTION_DAYS]:
                 del usage[old]
         uses = usage.setdefault(day, {})
-        key = use if use in uses or len(uses) < USES_MAX else UsageKey(use.role, "", "")
+        key = use if use in uses or len(uses) < USES_MAX else use._replace(work="")
         used = ((name, milli * ms // 1000) for name, milli in amounts.scalars)
         total = uses.get(key, NOTHING) + Resources(tuple(row for row in used if row[1]))
         uses[key] = Resources(tuple((name, min(milli, USED_MAX)) for name, milli in total.scalars))

@@ -36,6 +36,11 @@ class Principal:
         return self.kind is IdentityKind.USER and not self.has_password
 
     @property
+    def uploader(self) -> str:
+        """The name under which the masters store this client's files; "" without certificates."""
+        return "" if self.kind is None or self.has_password else self.by
+
+    @property
     def by(self) -> str:
         """The name for logs and ownership. Machines get a prefix, so they cannot pass for users."""
         is_machine = self.kind in {IdentityKind.AGENT, IdentityKind.MASTER}

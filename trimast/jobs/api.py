@@ -40,10 +40,10 @@ class JobApi:
         """
         check_description(fields)
         body = dict(resolve_client_fields(fields, is_local=self._is_local))
-        if files := fields.get("files"):
-            from trimast.jobs.bundle import bundle
+        if fields.get("files"):
+            from trimast.jobs.bundle import bundle_of_job
 
-            uri = self.api.upload(bundle([files] if isinstance(files, str) else files))
+            uri = self.api.upload(bundle_of_job(fields))
             packed = {"value": uri, "output_file": "files.tar.gz", "cache": True}
             body["uris"] = [*(fields.get("uris") or ()), packed]
         name, request_id = fields.get("name", ""), os.urandom(12).hex()

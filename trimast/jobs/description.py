@@ -50,6 +50,11 @@ def check_description(fields: Mapping[str, Any]) -> None:
         value = fields.get(name)
         if value is not None and not is_valid(value):
             raise BadDescription(f"{name}: must be {expected}, not {reprlib.repr(value)}")
+    if fields.get("exclude") and not fields.get("files"):
+        raise BadDescription(
+            "exclude: applies to uploaded directories, so it needs --file (`files` in Python); to "
+            "avoid agents, use --constraint ATTRIBUTE!=VALUE"
+        )
 
 
 def _describe_missing_command(fields: Mapping[str, Any]) -> str:
@@ -85,6 +90,7 @@ _CLIENT_RULES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "env": (_is_environment, "a mapping of names to strings"),
     "uris": (lambda value: _is_list_of(value, str | dict), "a list of strings or mappings"),
     "files": (_is_paths, "a list of paths such as ['run.sh', 'data/']"),
+    "exclude": (_is_paths, "a list of patterns such as ['.git', '*.pyc']"),
     "clean": (lambda value: isinstance(value, bool), "true or false"),
 }
 """A test and a description of the valid values of each field that clients use.

@@ -27,7 +27,8 @@ def resolve_client_fields(fields: Mapping[str, Any], *, is_local: bool) -> Mappi
     Args:
         is_local: the cluster is local, so `inherit_environment` may apply.
     """
-    rest = {name: value for name, value in fields.items() if name not in {"files", "clean"}}
+    own = {"files", "exclude", "clean"}
+    rest = {name: value for name, value in fields.items() if name not in own}
     if inherits_environment(fields, is_local=is_local):
         return inherit_environment(rest)
     if fields.get("cwd") and not any(fields.get(name) for name in ("files", "uris", "image")):

@@ -3,17 +3,24 @@
 import re
 from enum import StrEnum
 from typing import Final
-from urllib.parse import urlsplit
+from urllib.parse import quote, unquote, urlsplit
+
+from msgspec.structs import replace
 
 from trimast.model.value import Value
 
 SCHEMES: Final = ("http", "https", "file", "trimast")
 STORED_FILE_URI: Final = "trimast:"
-"""The URI of a file that the masters store. Its checksum identifies the file."""
+"""The start of the URI of a file that the masters store: `trimast:USER#sha256=<hex>`.
+
+Each user has separate files, so knowing a hash gives no access to the file of somebody else.
+Clients omit the user, and the leader adds it. Without certificates, the user is "".
+"""
 URIS_MAX: Final = 256
 VALUE_CHARS_MAX: Final = 8 * 1024
 NAME_BYTES_MAX: Final = 255
 RESERVED_NAMES: Final = frozenset({"stdout", "stderr"})
+_STORED_SOURCE: Final = re.compile(rf"{STORED_FILE_URI}[A-Za-z0-9_.~%-]{{0,80}}")
 _HEX_DIGITS: Final = {"sha256": 64, "sha512": 128}
 
 
@@ -75,6 +82,27 @@ class Uri(Value):
         return (name, digits.lower()) if name in _HEX_DIGITS else None
 
     @property
+    def is_stored(self) -> bool:
+        """Whether the masters store the file; see `STORED_FILE_URI`."""
+        return _scheme_of(self.value) == "trimast"
+
+    @property
+    def uploader(self) -> str:
+        """The user among whose stored files this one is looked up."""
+        return unquote(self.source[len(STORED_FILE_URI) :])
+
+    @property
+    def content_name(self) -> str:
+        """The name under which the masters store the file."""
+        assert self.checksum is not None
+        return content_name(self.checksum[1], self.uploader)
+
+    def uploaded_by(self, user: str) -> "Uri":
+        """Return the URI of this user's stored file with the same checksum."""
+        checksum = self.value.partition("#")[2]
+        return replace(self, value=f"{STORED_FILE_URI}{quote(user, safe='')}#{checksum}")
+
+    @property
     def archive_kind(self) -> ArchiveKind | None:
         """The kind of archive to unpack; None if it is not unpacked."""
         if self.executable or not self.extract:
@@ -84,6 +112,31 @@ class Uri(Value):
         if not endings or name in endings:
             return None
         return _KIND_BY_ENDING[max(endings, key=len)]
+
+
+def content_name(sha256: str, uploader: str) -> str:
+    """Return the name under which the masters store a user's file."""
+    return f"{sha256}.{quote(uploader, safe='')}" if uploader else sha256
+
+
+def is_output_name(name: str) -> bool:
+    """Return whether this is stdout, stderr, or one of their rotated parts such as `stdout.1`."""
+    stream, dot, number = name.partition(".")
+    return stream in RESERVED_NAMES and (not dot or number.isdecimal())
+
+
+def is_link_inside(path: str, target: str) -> bool:
+    """Return whether a symlink at this path of a sandbox is sure to stay within the sandbox.
+
+    `..` is allowed only at the start, and only up to the sandbox. After a name, it could follow
+    another symlink.
+    """
+    depth = sum(part not in {"", "."} for part in path.split("/")) - 1
+    parts = [part for part in target.split("/") if part not in {"", "."}]
+    up = 0
+    while up < len(parts) and parts[up] == "..":
+        up += 1
+    return bool(target) and not target.startswith("/") and up <= depth and ".." not in parts[up:]
 
 
 def validate_uri(uri: Uri) -> str | None:
@@ -107,7 +160,7 @@ def validate_uri(uri: Uri) -> str | None:
     except ValueError as error:
         return f"uri {redact_uri(value)} cannot be read: {error}"
     if scheme == "trimast":
-        if uri.source != STORED_FILE_URI or uri.checksum is None or uri.checksum[0] != "sha256":
+        if not _STORED_SOURCE.fullmatch(uri.source) or (uri.checksum or ("",))[0] != "sha256":
             return f"uri {redact_uri(value)} must look like {STORED_FILE_URI}#sha256=<hex>"
     elif scheme != "file" and not host:
         return f"uri {redact_uri(value)} names no host"
@@ -141,6 +194,8 @@ def _path_of(value: str) -> str:
     bare = value.partition("#")[0]
     if bare.startswith("/"):
         return bare
+    if bare.startswith(STORED_FILE_URI):
+        return ""
     try:
         return urlsplit(bare).path
     except ValueError:
@@ -172,7 +227,7 @@ def _validate_path(uri: Uri) -> str | None:
             return f"{where} must be a path below the sandbox, without {part!r} in it"
         if "\0" in part or len(part.encode(errors="surrogatepass")) > NAME_BYTES_MAX:
             return f"{where} contains an invalid file name"
-    if path in RESERVED_NAMES:
+    if is_output_name(path):
         return f"{where} must not be {path}, which is what the task itself writes"
     return None
 

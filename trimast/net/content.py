@@ -97,7 +97,7 @@ def _pieces(data: bytes) -> Iterator[content_pb2.ContentChunk]:
 
 
 async def read_content(
-    masters: Callable[[], Mapping[str, grpc.aio.Channel]], sha256: str
+    masters: Callable[[], Mapping[str, grpc.aio.Channel]], name: str
 ) -> AsyncIterator[bytes]:
     """Read a file from any master, and wait as long as one may still provide it.
 
@@ -105,11 +105,12 @@ async def read_content(
 
     Args:
         masters: Returns the current channels, by name.
+        name: The file; see `content_name`.
 
     Raises:
         ContentMissing: The masters that respond are sure that none of them will get the file.
     """
-    download, denials = _Download(sha256), 0
+    download, denials = _Download(name), 0
     while True:
         async for data in download.ask(masters()):
             yield data
@@ -124,16 +125,14 @@ async def read_content(
         await asyncio.sleep(ROUND_S)
 
 
-async def copy_content(
-    masters: Mapping[str, grpc.aio.Channel], sha256: str
-) -> AsyncIterator[bytes]:
+async def copy_content(masters: Mapping[str, grpc.aio.Channel], name: str) -> AsyncIterator[bytes]:
     """Read a file for another master, asking each of these masters once.
 
     Raises:
         ContentMissing: All have responded, and none has the file.
         ContentUnavailable: A master that has not responded may have it.
     """
-    download = _Download(sha256)
+    download = _Download(name)
     async for data in download.ask(masters):
         yield data
     if not download.is_complete:
@@ -144,8 +143,8 @@ async def copy_content(
 class _Download:
     """The progress of reading one file, and the errors of the latest round."""
 
-    def __init__(self, sha256: str) -> None:
-        self._sha256 = sha256
+    def __init__(self, name: str) -> None:
+        self._name = name
         self._offset = 0
         self._errors: dict[str, str] = {}
         self.codes: set[grpc.StatusCode] = set()
@@ -157,15 +156,15 @@ class _Download:
     async def ask(self, masters: Mapping[str, grpc.aio.Channel]) -> AsyncIterator[bytes]:
         """Yield the rest of the file, as far as these masters provide it."""
         self._errors, self.codes = {}, set()
-        for name, channel in masters.items():
-            request = content_pb2.GetContentRequest(sha256=self._sha256, offset=self._offset)
+        for master, channel in masters.items():
+            request = content_pb2.GetContentRequest(name=self._name, offset=self._offset)
             try:
                 async for piece in content_pb2_grpc.ContentStub(channel).Get(request):
                     self._offset += len(piece.data)
                     yield piece.data
             except grpc.aio.AioRpcError as error:
                 is_away = error.code() is grpc.StatusCode.UNAVAILABLE
-                self._errors[name] = "it cannot be reached" if is_away else str(error.details())
+                self._errors[master] = "it cannot be reached" if is_away else str(error.details())
                 self.codes.add(error.code())
             else:
                 self.is_complete = True

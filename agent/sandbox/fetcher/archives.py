@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from agent.launcher.durable_files import write_all
-from agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
 from agent.sandbox.fetcher.settings import MIB, FetchFailed, FetchRules
 from agent.sandbox.fetcher.transfer import CHUNK_BYTES, StopFlag, Stopped
 from trimast.model.command import ArchiveKind
@@ -134,6 +134,7 @@ def _unpack_gz(
 
 def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
     bounded: Any = _BoundedReads(file)
+    directories: list[tuple[str, float]] = []
     with tarfile.open(fileobj=bounded, mode="r:") as archive:
         for member in _members(archive):
             budget.entry()
@@ -141,9 +142,11 @@ def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
                 _refuse_special(member.name, member.mode)
                 data = archive.extractfile(member)
                 assert data is not None
-                _write(tree, member.name, member.mode, data, budget)
+                _write(tree, member.name, member.mode, data, budget, member.mtime)
             elif member.isdir():
                 tree.directory(member.name, member.mode)
+                if tree.is_bundle:
+                    directories.append((member.name, member.mtime))
             elif member.issym():
                 tree.symlink(member.name, member.linkname)
             elif member.islnk():
@@ -152,6 +155,8 @@ def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
                 raise FetchFailed(
                     f"{member.name[:200]!r} is a device, a pipe or another special file"
                 )
+    for path, mtime_s in directories:  # Creating their files has changed these times.
+        tree.set_directory_mtime(path, mtime_s)
 
 
 def _members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
@@ -188,13 +193,22 @@ def _unpack_zip(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
                 )
 
 
-def _write(tree: SandboxTree, path: str, mode: int, data: IO[bytes], budget: _Budget) -> None:
+def _write(
+    tree: SandboxTree,
+    path: str,
+    mode: int,
+    data: IO[bytes],
+    budget: _Budget,
+    mtime_s: float | None = None,
+) -> None:
     target = tree.file(path, mode)
     with contextlib.closing(data):
         try:
             while chunk := data.read(CHUNK_BYTES):
                 budget.spend(len(chunk))
                 write_all(target, chunk)
+            if mtime_s is not None:
+                set_mtime(target, mtime_s)
         finally:
             os.close(target)
 

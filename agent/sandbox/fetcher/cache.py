@@ -11,9 +11,11 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Final
 
 from agent.sandbox.fetcher.metrics import FetchMetrics
 
+FILES_MAX: Final = 10_000
 Fill = Callable[[int], Awaitable[None]]
 """A function that downloads to an open file descriptor."""
 
@@ -97,7 +99,10 @@ class FetchCache:
             return
         partial.rename(self.directory / name)
         self._bytes_by_name[name] = size
-        while sum(self._bytes_by_name.values()) > self.bytes_max:
+        while (
+            len(self._bytes_by_name) > FILES_MAX
+            or sum(self._bytes_by_name.values()) > self.bytes_max
+        ):
             oldest, _ = self._bytes_by_name.popitem(last=False)
             (self.directory / oldest).unlink(missing_ok=True)
             self.metrics.cache_evictions.inc()

@@ -19,9 +19,9 @@ from agent.sandbox.fetcher.download import Downloader
 from agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
 from agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
 from agent.sandbox.fetcher.settings import FetchFailed, FetchRules
-from agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag, copy, run_stoppable
+from agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag, copy, run_stoppable, try_clone
 from agent.sandbox.open_beneath import open_beneath
-from trimast.model.command import STORED_FILE_URI, Uri, redact_uri
+from trimast.model.command import Uri, redact_uri
 from trimast.net.content import ContentMissing
 
 log = structlog.get_logger()
@@ -35,7 +35,7 @@ class Fetcher:
 
     Args:
         directory: The directory for the cache and temporary files; emptied by `open`.
-        content: Reads a file that the masters store, by its SHA-256. Raises ContentMissing.
+        content: Reads a file that the masters store, by its name. Raises ContentMissing.
     """
 
     def __init__(
@@ -90,7 +90,8 @@ class Fetcher:
         try:
             left_s = self._rules.timeout_ms / 1000
             for uri in uris:
-                if uri.source == STORED_FILE_URI:
+                tree.is_bundle = uri.is_stored
+                if uri.is_stored:
                     # The task is not to blame while the masters are away, so it has no timeout.
                     await self._fetch(uri, tree)
                     continue
@@ -130,7 +131,7 @@ class Fetcher:
     async def _download(self, uri: Uri, target: int) -> None:
         bytes_max = self._rules.bytes_max
         writer = CheckedWriter(target, bytes_max=bytes_max, checksum=uri.checksum)
-        if uri.source == STORED_FILE_URI:
+        if uri.is_stored:
             await self._receive(uri, writer)
         elif uri.source.partition(":")[0].lower() in {"http", "https"}:
             await self._downloader.download(uri.source, writer)
@@ -145,23 +146,29 @@ class Fetcher:
 
     async def _receive(self, uri: Uri, writer: CheckedWriter) -> None:
         """Copy a file from the masters."""
-        assert uri.checksum is not None
         stop = StopFlag()
         try:
-            async for chunk in self._content(uri.checksum[1]):
+            async for chunk in self._content(uri.content_name):
                 await run_stoppable(self._pool, stop, partial(writer.write, chunk))
         except ContentMissing as error:
-            raise FetchFailed(f"{error}; submit the job again") from None
-        writer.check()
+            raise FetchFailed(
+                f"{error}; submit the job again with its files, since a job can use only the files"
+                " that its own user has uploaded"
+            ) from None
+        try:
+            writer.check()
+        except FetchFailed:  # Its message has the hash, which would confirm a guess of the bytes.
+            raise FetchFailed("the copy of a master is corrupt") from None
 
     async def _copy_from_cache(self, uri: Uri, source: int, tree: SandboxTree) -> None:
-        """Copy a cached file into the sandbox, because the task may modify its copy."""
+        """Copy a cached file into the sandbox. A hard link would let the task change the cache."""
         stop = StopFlag()
 
         def work() -> None:
             target = tree.file(uri.path, _EXECUTABLE if uri.executable else 0o644)
             try:
-                copy(source, CheckedWriter(target, bytes_max=2**63, checksum=None), stop)
+                if not try_clone(source, target):
+                    copy(source, CheckedWriter(target, bytes_max=2**63, checksum=None), stop)
             finally:
                 os.close(target)
 

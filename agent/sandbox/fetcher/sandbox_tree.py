@@ -12,7 +12,7 @@ from typing import Final
 
 from agent.sandbox.fetcher.settings import FetchFailed
 from agent.sandbox.open_beneath import open_beneath, parts_of
-from trimast.model.command import RESERVED_NAMES
+from trimast.model.command import is_link_inside, is_output_name
 
 Owner = tuple[int, int]
 """A uid and a gid."""
@@ -27,11 +27,18 @@ class SandboxTree:
 
     Args:
         owner: The owner of all new files; None for the agent's own user.
+
+    Attributes:
+        is_bundle: Whether the files come from `--file`. They keep their modes, and may not replace
+            what an earlier URI has fetched.
+        created: The paths of all that was created.
     """
 
     def __init__(self, sandbox: Path, owner: Owner | None) -> None:
         self._root = os.open(sandbox, _DIRECTORY | os.O_NOFOLLOW)
         self._owner = owner
+        self.is_bundle = False
+        self.created: set[str] = set()
 
     def close(self) -> None:
         os.close(self._root)
@@ -43,11 +50,11 @@ class SandboxTree:
         """
         parent, name = self._open_parent(path)
         try:
-            self._unlink(parent, name)
+            self._clear(parent, name, path)
             file = open_beneath(parent, name, _NEW, 0o600)
             try:
                 self._chown(file)
-                os.fchmod(file, (mode | stat.S_IRUSR | stat.S_IWUSR) & 0o755)
+                os.fchmod(file, self._restrict(mode, stat.S_IRUSR | stat.S_IWUSR))
             except OSError:
                 os.close(file)
                 raise
@@ -65,16 +72,26 @@ class SandboxTree:
             return
         fd = self._open_or_create_directory(path)
         try:
-            os.fchmod(fd, (mode | stat.S_IRWXU) & 0o755)
+            os.fchmod(fd, self._restrict(mode, 0) | stat.S_IRWXU)
         finally:
             os.close(fd)
+
+    def set_directory_mtime(self, path: str, mtime_s: float) -> None:
+        """Set the modification time of a directory below the sandbox. Raises OSError."""
+        if parts_of(path):
+            fd = self._open_or_create_directory(path)
+            try:
+                set_mtime(fd, mtime_s)
+            finally:
+                os.close(fd)
 
     def symlink(self, path: str, target: str) -> None:
         """Create a symlink. Raises FetchFailed if it leads out of the sandbox, or OSError."""
         parent, name = self._open_parent(path)
         try:
-            _check_target(path, target)
-            self._unlink(parent, name)
+            if not is_link_inside(path, target):
+                raise FetchFailed(f"{path[:200]!r} is a link that escapes the sandbox")
+            self._clear(parent, name, path)
             os.symlink(target, name, dir_fd=parent)
             if self._owner is not None:
                 os.chown(name, *self._owner, dir_fd=parent, follow_symlinks=False)
@@ -90,7 +107,7 @@ class SandboxTree:
                 raise FetchFailed(f"{path!r} is a hard link to something other than a file")
             parent, name = self._open_parent(path)
             try:
-                self._unlink(parent, name)
+                self._clear(parent, name, path)
                 os.link(
                     old, name, src_dir_fd=source_parent, dst_dir_fd=parent, follow_symlinks=False
                 )
@@ -109,7 +126,7 @@ class SandboxTree:
             raise FetchFailed(f"{path[:200]!r} escapes the sandbox") from None
         if not parts or len(parts) > DEPTH_MAX:
             raise FetchFailed(f"{path[:200]!r} is not a valid path for a file")
-        if len(parts) == 1 and parts[0] in RESERVED_NAMES:
+        if is_output_name(parts[0]):
             raise FetchFailed(f"{path!r} is reserved for the output of the task")
         return self._open_or_create_directory("/".join(parts[:-1])), parts[-1]
 
@@ -132,6 +149,7 @@ class SandboxTree:
             os.mkdir(parts[-1], 0o755, dir_fd=above)
             fd = open_beneath(above, parts[-1], _DIRECTORY)
             self._chown(fd)
+            self.created.add("/".join(parts))
             return fd
         finally:
             os.close(above)
@@ -140,7 +158,15 @@ class SandboxTree:
         if self._owner is not None:
             os.fchown(file, *self._owner)
 
-    def _unlink(self, parent: int, name: str) -> None:
+    def _restrict(self, mode: int, added: int) -> int:
+        return mode & 0o777 if self.is_bundle else (mode | added) & 0o755
+
+    def _clear(self, parent: int, name: str, path: str) -> None:
+        """Make room for a new file or link, and record it."""
+        path = "/".join(parts_of(path))
+        if self.is_bundle and path in self.created:
+            raise FetchFailed(f"{path[:200]!r} is in both `files` and `uris`; rename one of them")
+        self.created.add(path)
         with contextlib.suppress(FileNotFoundError):
             try:
                 os.unlink(name, dir_fd=parent)
@@ -148,16 +174,7 @@ class SandboxTree:
                 raise FetchFailed(f"{name!r} already exists as a directory") from None
 
 
-def _check_target(path: str, target: str) -> None:
-    """Raise FetchFailed if a symlink's target can be outside the sandbox.
-
-    `..` is allowed only at the start, and only up to the sandbox. After a name, it could follow
-    another symlink.
-    """
-    depth = len(parts_of(path)) - 1
-    parts = [part for part in target.split("/") if part not in {"", "."}]
-    up = 0
-    while up < len(parts) and parts[up] == "..":
-        up += 1
-    if target.startswith("/") or up > depth or ".." in parts[up:] or not target:
-        raise FetchFailed(f"{path[:200]!r} is a link that escapes the sandbox")
+def set_mtime(file: int, mtime_s: float) -> None:
+    """Set the modification time of an open file, unless the system cannot represent that time."""
+    with contextlib.suppress(OverflowError, ValueError):
+        os.utime(file, (mtime_s, mtime_s))

@@ -1,6 +1,7 @@
 """Copies files with a size limit and a checksum, in threads that can be cancelled."""
 
 import asyncio
+import fcntl
 import hashlib
 import os
 import threading
@@ -87,6 +88,18 @@ class CheckedWriter:
 def check_length(length: int, bytes_max: int) -> None:
     if length > bytes_max:
         raise FetchFailed(f"it is larger than the limit of {bytes_max} bytes")
+
+
+_FICLONE: Final = 0x40049409
+
+
+def try_clone(source: int, target: int) -> bool:
+    """Let a file share the blocks of another until either changes, as on XFS, Btrfs and ZFS."""
+    try:
+        fcntl.ioctl(target, _FICLONE, source)
+    except OSError:
+        return False
+    return True
 
 
 def copy(source: int, writer: CheckedWriter, stop: StopFlag) -> None:

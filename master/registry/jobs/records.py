@@ -7,7 +7,7 @@ from typing import Any, Final
 from msgspec.structs import astuple, replace
 
 from master.registry.jobs.attempts import BYTES_PER_INSTANCE, Attempt
-from trimast.model.command import CommandInfo
+from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.results import job_prefix
@@ -198,6 +198,13 @@ class JobRecord(Value):
     def store_prefix(self) -> str:
         """The directory of the job in a result store."""
         return job_prefix(self.owner, self.info.name, self.index, self.submitted_at_ms)
+
+    @property
+    def stored_uris(self) -> list[Uri]:
+        """The files on the masters that the job may need, also for a rollback or a retry."""
+        versions = (self.info, self.good and self.good.info, self.rejected)
+        uris = (uri for info in versions if info for uri in info.template.command.uris)
+        return [uri for uri in uris if uri.is_stored]
 
     @property
     def number_failed(self) -> int:

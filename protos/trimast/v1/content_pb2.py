@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fprotos/trimast/v1/content.proto\x12\ntrimast.v1\"\x1c\n\x0c\x43ontentChunk\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"!\n\x0fPutContentReply\x12\x0e\n\x06sha256\x18\x01 \x01(\t\"3\n\x11GetContentRequest\x12\x0e\n\x06sha256\x18\x01 \x01(\t\x12\x0e\n\x06offset\x18\x02 \x01(\x04\x32\x8b\x01\n\x07\x43ontent\x12>\n\x03Put\x12\x18.trimast.v1.ContentChunk\x1a\x1b.trimast.v1.PutContentReply(\x01\x12@\n\x03Get\x12\x1d.trimast.v1.GetContentRequest\x1a\x18.trimast.v1.ContentChunk0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fprotos/trimast/v1/content.proto\x12\ntrimast.v1\"\x1c\n\x0c\x43ontentChunk\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"!\n\x0fPutContentReply\x12\x0e\n\x06sha256\x18\x01 \x01(\t\"1\n\x11GetContentRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06offset\x18\x02 \x01(\x04\x32\x8b\x01\n\x07\x43ontent\x12>\n\x03Put\x12\x18.trimast.v1.ContentChunk\x1a\x1b.trimast.v1.PutContentReply(\x01\x12@\n\x03Get\x12\x1d.trimast.v1.GetContentRequest\x1a\x18.trimast.v1.ContentChunk0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,7 +36,7 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PUTCONTENTREPLY']._serialized_start=77
   _globals['_PUTCONTENTREPLY']._serialized_end=110
   _globals['_GETCONTENTREQUEST']._serialized_start=112
-  _globals['_GETCONTENTREQUEST']._serialized_end=163
-  _globals['_CONTENT']._serialized_start=166
-  _globals['_CONTENT']._serialized_end=305
+  _globals['_GETCONTENTREQUEST']._serialized_end=161
+  _globals['_CONTENT']._serialized_start=164
+  _globals['_CONTENT']._serialized_end=303
 # @@protoc_insertion_point(module_scope)

@@ -59,20 +59,21 @@ Global___PutContentReply: _TypeAlias = PutContentReply  # noqa: Y015
 class GetContentRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    SHA256_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
-    sha256: _builtins.str
+    name: _builtins.str
+    """The digest and the user who stored the file; see `content_name` in trimast/model/command.py."""
     offset: _builtins.int
     """The number of bytes to skip, since another master has already sent them."""
     def __init__(
         self,
         *,
-        sha256: _builtins.str = ...,
+        name: _builtins.str = ...,
         offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["offset", b"offset", "sha256", b"sha256"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "offset", b"offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -50,7 +50,7 @@ class ContentServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Put(self, request_iterator, context):
-        """Stores a file on this master only: clients send it to all, and need a majority.
+        """Stores a file of the caller on this master only: clients send it to all, and need a majority.
         RESOURCE_EXHAUSTED means that the file is too large, or that there is no space.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

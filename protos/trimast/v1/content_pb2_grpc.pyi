@@ -15,7 +15,7 @@ GRPC_VERSION: str
 class ContentStub:
     def __init__(self, channel: _aio.Channel) -> None: ...
     Put: _aio.StreamUnaryMultiCallable[_content_pb2.ContentChunk, _content_pb2.PutContentReply]
-    """Stores a file on this master only: clients send it to all, and need a majority.
+    """Stores a file of the caller on this master only: clients send it to all, and need a majority.
     RESOURCE_EXHAUSTED means that the file is too large, or that there is no space.
     """
     Get: _aio.UnaryStreamMultiCallable[_content_pb2.GetContentRequest, _content_pb2.ContentChunk]
@@ -28,7 +28,7 @@ class ContentServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _abc.AsyncIterator[_content_pb2.ContentChunk],
         context: _aio.ServicerContext[_abc.AsyncIterator[_content_pb2.ContentChunk], _abc.Awaitable[_content_pb2.PutContentReply]],
     ) -> _abc.Awaitable[_content_pb2.PutContentReply]:
-        """Stores a file on this master only: clients send it to all, and need a majority.
+        """Stores a file of the caller on this master only: clients send it to all, and need a majority.
         RESOURCE_EXHAUSTED means that the file is too large, or that there is no space.
         """
 

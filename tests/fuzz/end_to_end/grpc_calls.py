@@ -90,5 +90,5 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "Cluster/Teardown": lambda _: cluster_pb2.TeardownRequest(framework_id="none"),
     "Cluster/Backup": lambda _: cluster_pb2.BackupRequest(any_master=True),
     "Content/Put": lambda _: content_pb2.ContentChunk(data=b"x"),
-    "Content/Get": lambda _: content_pb2.GetContentRequest(sha256="0" * 64),
+    "Content/Get": lambda _: content_pb2.GetContentRequest(name="0" * 64),
 }

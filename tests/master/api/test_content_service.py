@@ -94,8 +94,10 @@ def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
             finder = LeaderFinder([addresses["m1"]], random=Random(0))
             uri = await store_content(finder, DATA, 10)
             await finder.close()
+            stored = tmp_path / "m1" / uri[-64:]
+            stored.rename(f"{stored}.ann")
             jobs = JobCluster()
-            name = jobs.submit(uris=[{"value": uri, "output_file": "data"}])
+            name = jobs.submit(uris=[{"value": uri.replace("#", "ann#"), "output_file": "data"}])
 
             def new_master(name: str, peer: str) -> tuple[ContentStore, ContentReplicator]:
                 named = {MasterId("m1"): MasterAddress("", peer, ""), M2: MasterAddress("", "", "")}
@@ -113,7 +115,8 @@ def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
             _, alone = new_master("alone", "127.0.0.1:1")
             await alone.sync()
             assert "lacks 1 file" in str(alone.validate_complete())
-            assert alone.may_get(uri[-64:])
+            assert uri[-64:][:12] not in str(alone.validate_complete())
+            assert alone.may_get(f"{stored.name}.ann")
             jobs.order(name, JobAction.CANCEL)
             await alone.sync()
             assert alone.validate_complete() is None

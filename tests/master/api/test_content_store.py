@@ -18,12 +18,18 @@ from protos.trimast.v1 import content_pb2
 from tests.master.job_cluster import JobCluster
 from trimast.auth.principal import Principal, acting_for, unrestricted
 from trimast.model.access import Grant, Level
+from trimast.model.command import content_name
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
 
 DATA = b"some data"
 SHA256 = hashlib.sha256(DATA).hexdigest()
 DEVELOPER = Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER))
+
+
+@pytest.fixture(autouse=True)
+def _small_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(content_store, "FILE_BYTES_MIN", 1)
 
 
 async def pieces(*data: bytes) -> AsyncIterator[bytes]:
@@ -157,3 +163,32 @@ def test_the_service_limits_the_client_that_calls(
 def test_a_part_is_left_to_operators() -> None:
     limited, free = budget_for(DEVELOPER), budget_for(unrestricted(""))
     assert limited.user_bytes < limited.bytes < free.user_bytes == free.bytes == ALL_BYTES_MAX
+
+
+def test_many_small_files_use_up_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(content_store, "FILE_BYTES_MIN", 100)
+
+    async def story() -> None:
+        store, budget = ContentStore(tmp_path, 0), ContentBudget("alice", 200, 1000)
+        for data in (b"a", b"b"):
+            await store.put(pieces(data), budget)
+        with pytest.raises(NoSpace, match="a file counts as at least"):
+            await store.put(pieces(b"c"), budget)
+        assert ContentStore(tmp_path, 0).held_bytes == store.held_bytes == 200
+
+    asyncio.run(story())
+
+
+def test_each_user_has_separate_files(tmp_path: Path) -> None:
+    async def story() -> None:
+        async def messages() -> AsyncIterator[content_pb2.ContentChunk]:
+            yield content_pb2.ContentChunk(data=DATA)
+
+        store = ContentStore(tmp_path, 0)
+        with acting_for(DEVELOPER):
+            await ContentService(store, CollectorRegistry()).Put(messages(), Context())  # type: ignore[arg-type]
+        names = [content_name(SHA256, user) for user in ("alice", "bob", "")]
+        assert store.missing(names) == names[1:]
+        assert await contents(store, names[0]) == DATA
+
+    asyncio.run(story())

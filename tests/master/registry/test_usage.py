@@ -27,14 +27,14 @@ def test_a_clock_that_went_back_counts_nothing() -> None:
     assert usage == {}
 
 
-def test_old_days_are_forgotten_and_very_many_uses_are_counted_together() -> None:
+def test_old_days_are_forgotten_and_very_many_uses_keep_only_their_owner() -> None:
     usage: Usage = {}
     record_usage(usage, ANN, CORE, 0, 1_000)
     today_ms = RETENTION_DAYS * DAY_MS
     for number in range(USES_MAX + 2):
         record_usage(usage, ANN._replace(work=str(number)), CORE, today_ms, today_ms + 1_000)
     assert [*usage] == [RETENTION_DAYS]
-    assert usage[RETENTION_DAYS][UsageKey("eng", "", "")] == CORE.times(2)
+    assert usage[RETENTION_DAYS][ANN._replace(work="")] == CORE.times(2)
 
 
 def test_the_end_of_a_task_counts_it() -> None:

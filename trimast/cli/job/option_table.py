@@ -313,6 +313,14 @@ JOB_OPTIONS: Final = (
         metavar="PATH",
     ),
     JobOption(
+        "--exclude",
+        "exclude",
+        "Names or paths to leave out of uploaded directories, such as .git or *.pyc. Can be "
+        "repeated.",
+        kind="list",
+        metavar="PATTERN",
+    ),
+    JobOption(
         "--clean",
         "clean",
         "On a local cluster, run in the sandbox and without your environment.",

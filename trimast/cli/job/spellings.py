@@ -34,7 +34,7 @@ _REMEDIES: Final = {
     ("--publish", "--port"): "use --ports N; the task finds its port in $PORT",
     ("-A", "--account", "-q", "--qos"): "use --role ROLE",
     ("-w", "--nodelist"): "use --constraint ATTRIBUTE=VALUE to choose agents, or --cwd DIRECTORY",
-    ("-x", "--exclude"): "use --constraint ATTRIBUTE!=VALUE",
+    ("-x",): "use --constraint ATTRIBUTE!=VALUE",
     ("-d", "--detach"): "`trimast submit` does not wait; for dependencies, use --after JOB",
     ("--export", "--env-file"): "use --env NAME[=VALUE] for each variable",
     ("-v", "--volume"): "use --file PATH to upload files into the sandbox",

@@ -444,6 +444,13 @@ class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
         list[str],
         doc("Files and directories to upload into each sandbox.", option="file", metavar="PATH"),
     ] = []
+    exclude: Annotated[
+        list[str],
+        doc(
+            "Names or paths to leave out of uploaded directories, such as `.git` or `*.pyc`.",
+            metavar="PATTERN",
+        ),
+    ] = []
     clean: Annotated[
         bool, doc("On a local cluster, run in the sandbox and without your environment.")
     ] = False

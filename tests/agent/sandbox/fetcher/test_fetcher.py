@@ -15,6 +15,7 @@ from agent.sandbox.fetcher.settings import FetchFailed
 from tests.agent.sandbox.fetcher.hostile import a_file, tar
 from tests.agent.sandbox.fetcher.rig import Rig, fetching
 from trimast.auth.authority import Authority
+from trimast.jobs.bundle import bundle
 from trimast.model.command import Uri
 from trimast.model.identity import MEMBER_HOST, Identity, IdentityKind
 
@@ -210,6 +211,33 @@ def test_files_of_jobs_come_from_the_masters(tmp_path: Path) -> None:
         rig.content[sha256] = archive
         await rig.fetch(uri)
         assert (rig.box / "run.py").read_text() == "run"
+        with pytest.raises(FetchFailed, match="no master has it"):  # Nor does the cache serve it.
+            await rig.fetch(uri.uploaded_by("mallory"))
+        rig.server.pages["/a.tar"] = archive
+        with pytest.raises(FetchFailed, match="is in both `files` and `uris`"):
+            await rig.fetch(rig.server.uri("/a.tar"), uri)
+
+    tell(tmp_path, story)
+
+
+def test_uploaded_files_keep_their_modes_and_times(tmp_path: Path) -> None:
+    source = tmp_path / "source"
+    source.mkdir()
+    for number, mode in enumerate((0o444, 0o775, 0o600)):
+        (source / str(number)).touch()
+        (source / str(number)).chmod(mode)
+        os.utime(source / str(number), (0, 1000 + number / 4))
+    os.utime(source, (0, 77))
+
+    def describe(directory: Path) -> list[tuple[int, float]]:
+        paths = [directory, *sorted(directory.iterdir())]
+        return [(path.stat().st_mode, path.stat().st_mtime) for path in paths]
+
+    async def story(rig: Rig) -> None:
+        sha256 = hashlib.sha256(archive := bundle([source])).hexdigest()
+        rig.content[sha256] = archive
+        await rig.fetch(Uri(f"trimast:#sha256={sha256}", output_file="a.tgz", cache=True))
+        assert describe(rig.box / "source") == describe(source)
 
     tell(tmp_path, story)
 
