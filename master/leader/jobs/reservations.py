@@ -20,7 +20,6 @@ from master.leader.jobs.feasibility import (
     assess_limits,
     count_placeable,
     eligible_agents,
-    jobs_of,
 )
 from master.leader.jobs.placement import missing_share
 from master.leader.jobs.queue_updates import update_jobs
@@ -28,7 +27,7 @@ from master.leader.jobs.reserved import Purpose, Reservation
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord
-from master.registry.records import Participant
+from master.registry.records import Participant, TaskRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.resources import NOTHING, Resources, total_of
@@ -43,7 +42,7 @@ ATTEMPTS_MAX: Final = 2
 STOP_WITHIN_MS: Final = 5_000
 """A replacement whose stop has not been committed after this time loses its reservation."""
 
-_ServiceUsage = dict[AgentId, list[tuple[JobInfo, int]]]
+_ServiceUsage = dict[AgentId, list[TaskRecord]]
 
 
 def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
@@ -168,16 +167,15 @@ def _once_batch_work_ends(
     snapshot = Snapshot(state, job, agent_ids)
     for agent_id, room in snapshot.rooms.items():
         staying = services.get(agent_id, ())
-        used = total_of(each.template.resources.amounts.times(count) for each, count in staying)
+        used = total_of(each.info.resources.amounts for each in staying)
         room.free, room.is_failing = room.total - room.total.common(used), False
-        room.running = sum(count for each, count in staying if each.name == job.name)
+        room.running = sum(each.instance_id.job == job.name for each in staying)
     snapshot.stopped = state.jobs.number_running(job.name)
     if state.allocator.order.has_quotas:
         lasting: dict[Participant, Resources] = {}
-        for staying in services.values():
-            for each, count in staying:
-                used = each.template.resources.amounts.times(count)
-                lasting[jobs_of(each.role)] = lasting.get(jobs_of(each.role), NOTHING) + used
+        for task in (task for staying in services.values() for task in staying):
+            holder = task.participant
+            lasting[holder] = lasting.get(holder, NOTHING) + task.info.resources.amounts
         for framework_id, by_role in state.ledger.held.items():
             for role, held in by_role.items():
                 holder = Participant(framework_id, role)
@@ -186,19 +184,12 @@ def _once_batch_work_ends(
 
 
 def _service_usage(state: LeaderState) -> _ServiceUsage:
-    """Return the number of instances of each service on each agent that are meant to stay."""
-    jobs, usage = state.registry.jobs, _ServiceUsage()
-    for name, running in jobs.running.items():
-        job = jobs.records.get(name)
-        if job is not None and job.info.is_service and not job.cancelled:
-            for agent_id, count in (
-                Counter(dict(running.items())) - _stopping_on(state, name)
-            ).items():
-                usage.setdefault(agent_id, []).append((job.info, count))
+    """Return the tasks of services that are meant to stay, which may be of an earlier version."""
+    registry, usage = state.registry, _ServiceUsage()
+    for job in filter(None, map(registry.jobs.records.get, registry.jobs.running)):
+        if job.info.is_service and not job.cancelled:
+            for number, each in registry.jobs.instances.get(job.info.name, {}).items():
+                if each.is_running and each.stopping is None:
+                    task = registry.task_of_instance(job.info.name, number)
+                    usage.setdefault(task.agent_id, []).append(task)
     return usage
-
-
-def _stopping_on(state: LeaderState, name: JobName) -> Counter[AgentId]:
-    instances = state.registry.jobs.instances.get(name, {})
-    numbers = (number for number, each in instances.items() if each.stopping is not None)
-    return Counter(state.registry.task_of_instance(name, each).agent_id for each in numbers)

@@ -426,3 +426,15 @@ def test_a_service_that_fits_only_in_part_is_warned(fields: dict[str, Any], warn
     cluster.submit(service=True, count=3, **fields)
     [line] = warnings_about(cluster.leader.state, JOB)
     assert warning in line
+
+
+def test_a_service_whose_update_is_stalled_counts_with_its_running_version() -> None:
+    cluster = two_agents()
+    cluster.set_role("ml", guarantee="cpus:6")
+    cluster.submit(name="web", service=True, count=2, role="web")
+    cluster.submit(name="batch", role="ops", cpus=3, count=2)
+    cluster.submit(name="web", service=True, count=2, role="web", cpus=9)
+    cluster.submit(role="ml", cpus=3)
+    cluster.wait(OWED_AFTER_MS + 3_000)
+    cluster.end("batch.0.0")
+    assert running(cluster, "job") == ["job.0.0"]
