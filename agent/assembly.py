@@ -18,6 +18,7 @@ from agent.core.failures import split_suspect_order, tasks_of
 from agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
 from agent.core.write_ahead import records_of
 from agent.mesos.executor_streams import ExecutorStreams
+from agent.results.uploader import Uploader
 from agent.runtime.bridge import validate_bridge_support
 from agent.runtime.gpu_monitor import GpuWatch
 from agent.runtime.isolation import isolation_settings
@@ -191,6 +192,13 @@ class RunningAgent:
         self._executors = ExecutorStreams()
         exec_processes, metrics = self._containerizer.exec_processes, self._metrics
         self._prober = Prober(self._sandboxes, exec_processes, self.submit, metrics.count_probe)
+        self._uploader = Uploader(
+            self.submit,
+            stores=config.store_urls,
+            timeout_ms=config.upload_timeout_ms,
+            rotation=self._logs.lock,
+            registry=registry,
+        )
         self._checkpoints = JournalWriter(
             work_dir.journal,
             bytes_max=config.journal_bytes_max,
@@ -206,6 +214,7 @@ class RunningAgent:
             metrics=self._metrics,
             executors=self._executors,
             prober=self._prober,
+            uploader=self._uploader,
             volumes=self._volumes,
             access=self._access,
             on_admitted=lambda distrusted: self._write_ready_file(distrusted, is_registered=True),
@@ -335,6 +344,7 @@ class RunningAgent:
             await self._link.say_goodbye()
         await self._link.stop()
         await self._containerizer.close(end=stopping is not None and stopping.end_tasks)
+        self._uploader.close()
         await self._fetcher.close()
         self._volumes.close()
         await self._checkpoints.close()

@@ -10,8 +10,10 @@ from agent.core.limits import ImagePull, Isolation
 from agent.core.reconfiguration import Reconfiguration
 from trimast.model.addresses import check_origins, split_host_port
 from trimast.model.attributes import attributes_from_text
+from trimast.model.jobs.results import normalize_store
 from trimast.model.listen_policy import check_may_listen
 from trimast.model.resource_syntax import resources_from_text
+from trimast.model.specs import field_errors
 
 RECONNECT = "reconnect"
 CLEANUP = "cleanup"
@@ -256,6 +258,15 @@ class AgentConfig:
     there that the agent can read. Empty: none."""
     fetcher_allow_loopback: bool = False
     """Let tasks fetch URIs from servers on this machine."""
+    result_stores: tuple[str, ...] = ()
+    """URLs of the result stores that jobs may use, besides the masters' default, and of the buckets
+    from which they may fetch. The agent writes to the directories among them with its own rights.
+
+    Empty: all buckets that the agent has credentials for, and the directories that the Unix user of
+    a task can write to.
+    """
+    upload_timeout_ms: int = 60_000
+    """Time without progress after which an upload of results and its attempt fail."""
     podman: str = "podman"
     """The podman program, which runs tasks with an image: a path, or a name to search for in PATH.
     Empty: no tasks with images."""
@@ -292,6 +303,12 @@ class AgentConfig:
     """Lowest level of log messages to write: debug, info, warning or error."""
     log_json: bool = False
     """Write the log as one JSON object per line."""
+
+    @property
+    def store_urls(self) -> tuple[str, ...]:
+        """The normalized `result_stores`. Raises ValueError."""
+        with field_errors("result_stores"):
+            return tuple(map(normalize_store, self.result_stores))
 
     @property
     def gpus_offered(self) -> int:
@@ -360,6 +377,7 @@ class AgentConfig:
             )
         if not 0 <= self.gc_disk_headroom <= 1:
             raise ValueError(f"gc_disk_headroom must be from 0 to 1, not {self.gc_disk_headroom}")
+        _ = self.store_urls  # Raises if one is invalid.
         for name in ("fetcher_file_roots", "volume_host_roots"):
             for root in getattr(self, name):
                 if not root.startswith("/"):
@@ -404,6 +422,7 @@ class AgentConfig:
             ("fetcher_unpacked_bytes_max", 1),
             ("fetcher_entries_max", 1),
             ("fetcher_stall_ms", 1),
+            ("upload_timeout_ms", 1),
             ("fetcher_timeout_ms", 1),
             ("fetcher_parallel_max", 1),
             ("fetcher_cache_bytes_max", 0),

@@ -82,6 +82,7 @@ from agent.core.tasks.reports import (
     write_deferred,
 )
 from agent.core.tasks.task import ProbePurpose, Task
+from agent.core.tasks.uploads import on_upload_ended
 from agent.core.timers import TimerKind
 from agent.core.write_ahead import write, written
 from trimast.model import agent_link
@@ -164,6 +165,8 @@ class Agent:
                 return on_start_failed(state, event, stamps)
             case ev.ProcessExited():
                 return on_process_exited(state, event, stamps)
+            case ev.UploadEnded():
+                return on_upload_ended(state, event, stamps)
             case ev.ProcessVanished():
                 return on_process_vanished(state, event, stamps)
             case ev.ProcessMissing():

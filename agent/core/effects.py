@@ -18,6 +18,7 @@ from trimast.model.agent import VolumeRecord
 from trimast.model.agent_link import AgentMessage, LinkId
 from trimast.model.checks import Probe
 from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
+from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resource_kind import VolumeName
 from trimast.model.resources import Resources
 from trimast.model.task import Limits, TaskInfo
@@ -54,6 +55,8 @@ class StartProcess(Value):
         predecessor: The launch that must succeed first, or None to start immediately.
         gpus: The indexes of the GPUs assigned to the process.
         is_executor: True for an executor, whose tasks may get more GPUs later.
+        owner: The user who started the job or framework, whose results the task may fetch.
+        inputs: The results of other jobs to download first.
     """
 
     agent_id: AgentId
@@ -65,6 +68,8 @@ class StartProcess(Value):
     predecessor: LaunchId | None = None
     gpus: tuple[str, ...] = ()
     is_executor: bool = False
+    owner: str = ""
+    inputs: tuple[JobInput, ...] = ()
 
 
 class FindProcess(Value):
@@ -124,6 +129,23 @@ class CancelStart(Value):
 
     key: TaskKey
     fence: int
+
+
+class UploadResults(Value):
+    """Check the outputs of a task that has exited, and store its results. `UploadEnded` follows."""
+
+    agent_id: AgentId
+    key: TaskKey
+    fence: int
+    plan: ResultPlan
+
+
+class LimitUpload(Value):
+    """Let an upload fail unless it succeeds within `left_ms`."""
+
+    key: TaskKey
+    fence: int
+    left_ms: int
 
 
 class ReleaseSandbox(Value):
@@ -215,6 +237,8 @@ AgentEffect = (
     | LogTaskRecovered
     | LogTaskFinished
     | LogReportsAcknowledged
+    | UploadResults
+    | LimitUpload
     | ReleaseSandbox
     | ExitAgent
     | LinkVolumes

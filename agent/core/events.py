@@ -150,6 +150,20 @@ class ProcessExited(Value):
     summary: RunSummary = NO_SUMMARY
 
 
+class UploadEnded(Value):
+    """The outcome of `UploadResults`.
+
+    Attributes:
+        error: Why the results are not stored, with the remedy; or "".
+        missing: The patterns of `outputs` that match no file.
+    """
+
+    key: TaskKey
+    fence: int
+    error: str = ""
+    missing: tuple[str, ...] = ()
+
+
 class VanishReason(StrEnum):
     """Why the exit status of a process is unknown."""
 
@@ -292,6 +306,7 @@ AgentEvent = (
     | ProcessPaused
     | StartFailed
     | ProcessExited
+    | UploadEnded
     | ProcessVanished
     | ProcessMissing
     | DiskExceeded

@@ -34,6 +34,7 @@ def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[LaunchId]:
             ev.ProcessStarted()
             | ev.ProcessPaused()
             | ev.ProcessExited()
+            | ev.UploadEnded()
             | ev.ProcessVanished()
             | ev.ProcessMissing()
             | ev.StartFailed()

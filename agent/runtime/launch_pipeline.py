@@ -155,7 +155,8 @@ class LaunchFetcher:
         try:
             user = user_of_sandbox(sandbox, order)
             owner = None if user is None else (user.uid, user.gid)
-            await self._fetcher.fetch(permitted_uris(order, sandbox), sandbox, owner)
+            uris = permitted_uris(order, sandbox)
+            await self._fetcher.fetch(uris, sandbox, owner, order.owner, order.inputs)
         except (FetchFailed, CannotStart, OSError) as error:
             return str(error)
         except Exception as error:

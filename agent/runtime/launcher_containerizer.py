@@ -279,7 +279,7 @@ class LauncherContainerizer:
             self._fail(outcome)
         elif run in self._cancelled:
             self._fail(revoked_event(run))
-        elif order.task.command.uris:
+        elif order.task.command.uris or order.inputs:
             self._fetches.begin(order, outcome)
         else:
             self._provide_container(run, outcome)

@@ -36,7 +36,7 @@ from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
-from trimast.model.jobs.results import matches_output
+from trimast.model.jobs.patterns import matches_output
 from trimast.net.http_server import json_error
 
 

@@ -20,6 +20,7 @@ from agent.core.log_effects import (
 )
 from agent.core.state import AgentState
 from agent.mesos.executor_streams import ExecutorStreams
+from agent.results.uploader import Uploader
 from agent.runtime.containerizer import Containerizer
 from agent.runtime.prober import Prober
 from agent.sandbox.sandboxes import Sandboxes
@@ -28,7 +29,7 @@ from agent.server.journal import JournalWriter
 from agent.server.master_link import MasterLink
 from agent.server.metrics import AgentMetrics
 from trimast.model import agent_link
-from trimast.model.ids import ExecutorKey, TaskKey
+from trimast.model.ids import ExecutorKey, LaunchId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -62,6 +63,7 @@ class EffectPerformer:
         metrics: AgentMetrics,
         executors: ExecutorStreams,
         prober: Prober,
+        uploader: Uploader,
         volumes: Volumes,
         access: AgentAccess,
         on_admitted: Callable[[str], None],
@@ -75,6 +77,7 @@ class EffectPerformer:
         self._metrics = metrics
         self._executors = executors
         self._prober = prober
+        self._uploader = uploader
         self._volumes = volumes
         self._access = access
         self._on_admitted = on_admitted
@@ -129,6 +132,11 @@ class EffectPerformer:
                 self._containerizer.pause(effect.key, effect.fence, paused=effect.paused)
             case fx.ResizeProcess():
                 self._containerizer.resize(effect)
+            case fx.UploadResults():
+                sandbox = self._sandboxes.path(effect.agent_id, effect.key, effect.fence)
+                self._uploader.start(effect, sandbox)
+            case fx.LimitUpload():
+                self._uploader.limit(LaunchId(effect.key, effect.fence), effect.left_ms)
             case RunProbe():
                 self._prober.start(effect)
             case LinkVolumes():

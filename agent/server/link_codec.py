@@ -48,7 +48,7 @@ from trimast.model.agent_link import (
 from trimast.model.framework import FrameworkInfo
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
-from trimast.model.jobs.results import ResultPlan
+from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING, Resources
@@ -60,6 +60,7 @@ from trimast.net.messages import BadMessage, check_text, in_batches, valid_text
 LINK_TIMEOUT_MS_MIN: Final = 100
 
 _RESULTS: Final = MessageMap(ResultPlan, pb.ResultPlan)
+_INPUT: Final = MessageMap(JobInput, pb.JobInput)
 
 MessageT = TypeVar("MessageT")
 ValueT = TypeVar("ValueT")
@@ -247,6 +248,7 @@ def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
         decode_error,
         TaskId(message.predecessor) if message.HasField("predecessor") else None,
         results=_RESULTS.read(message.results) if message.HasField("results") else None,
+        inputs=tuple(map(_INPUT.read, message.inputs)),
     )
 
 

@@ -78,6 +78,7 @@ class JobRow:
         version: Increases with each change to what the instances run.
         outdated: The number of instances that run another version.
         is_held: Whether the job starts no instances until it is released.
+        results: The URL of the job's directory in its result store, or "" if it has none.
     """
 
     name: JobName
@@ -100,6 +101,7 @@ class JobRow:
     version: int
     outdated: int
     is_held: bool
+    results: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,6 +169,7 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
         version=job.version,
         outdated=_number_outdated(registry, job) if job.is_updating else 0,
         is_held=bool(job.held) and not job.cancelled,
+        results=f"{info.store}/{job.store_prefix}" if info.store else "",
     )
 
 

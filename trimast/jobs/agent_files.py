@@ -24,7 +24,7 @@ class JobFile:
     """A file of one attempt. One without a path marks the end of that attempt's files.
 
     Attributes:
-        fence: Identifies the launch, even among jobs with the same name.
+        fence: Identifies the launch, even among jobs with the same name. It is 0 in a store.
         path: Relative to the sandbox.
         dropped: How many bytes of a long stdout or stderr the agent has deleted.
         is_executable: Whether its owner may execute it.

@@ -15,6 +15,9 @@ JobRow = Mapping[str, Any]
 """A job as the HTTP API lists it."""
 RANGES_SHOWN: Final = 10
 REASONS_SHOWN: Final = 10
+TRUNCATED: Final = (
+    "its agent keeps only a part of long output; write it to another file, or set --log-files-max"
+)
 _UNDECIDED: Final = {
     "running": "still running",
     "waiting": "waiting to start",
@@ -129,6 +132,10 @@ class Gaps:
         if numbers:
             self.by_reason.setdefault(reason, []).extend(numbers)
             self.lost.update(numbers if is_lost else ())
+
+    def add_truncated(self, number: int) -> None:
+        self.add([number], TRUNCATED)
+        self.truncated.add(number)
 
     def merge(self, other: "Gaps") -> None:
         for reason, numbers in other.by_reason.items():

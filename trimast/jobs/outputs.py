@@ -5,8 +5,9 @@ gap is an error. An instance is either complete or has a gap.
 """
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -19,17 +20,15 @@ from trimast.jobs.agent_files import (
 )
 from trimast.jobs.api import JobApi
 from trimast.jobs.locations import Gaps, JobLocations, JobRow, Location, locate, require_same_job
+from trimast.jobs.stored_files import Consumer, find_lost, read_from_store
 from trimast.model.jobs.choices import LOST_MAX
 from trimast.net.errors import ClusterError
 
 PARALLEL_AGENTS_MAX: Final = 16
 UNREACHABLE_TIMEOUT_S: Final = 3.0
 """The timeout for an agent that the masters cannot reach. This client may still reach it."""
-TRUNCATED: Final = (
-    "its agent keeps only a part of long output; write it to another file, or set --log-files-max"
-)
-Consumer = Callable[[Location, JobFile, Iterator[bytes]], None]
-"""Receives a file and its contents. It is called from several threads, one for each location."""
+STORED_TIMEOUT_S: Final = 10.0
+"""The timeout for an agent whose files are also in a store."""
 
 
 def read_files(
@@ -57,6 +56,27 @@ def read_files(
 def _read_location(
     job: JobRow, location: Location, pattern: str, consume: Consumer, *, is_listing: bool
 ) -> Gaps:
+    """Read from the agent while it is active, and from the store what it does not deliver."""
+    gaps = Gaps()
+    if location.agent_state == "active" or not location.is_stored:
+        first = _read_agent(job, location, pattern, consume, is_listing=is_listing)
+        left = first.by_number.keys() - first.truncated
+        if not (location.is_stored and left) or first.is_refused:
+            return first
+        location, gaps.is_transient = replace(location, numbers=sorted(left)), first.is_transient
+        for number in first.truncated:
+            gaps.add_truncated(number)
+    stored = read_from_store(job, location, pattern, consume, is_listing=is_listing)
+    if gaps.is_transient:
+        stored.lost.clear()  # The agent may still have them.
+    gaps.is_transient &= bool(stored.by_number.keys() - stored.truncated)
+    gaps.merge(stored)
+    return gaps
+
+
+def _read_agent(
+    job: JobRow, location: Location, pattern: str, consume: Consumer, *, is_listing: bool
+) -> Gaps:
     gaps, left, name = Gaps(), dict.fromkeys(location.numbers), f"agent {location.agent_id}"
     if location.agent is None:
         is_removed = location.agent_state == "removed"
@@ -64,6 +84,7 @@ def _read_location(
         gaps.add(left, reason, is_lost=is_removed and location.is_decided)
         return gaps
     is_active, dropped = location.agent_state == "active", set[int]()
+    timeout_s = STORED_TIMEOUT_S if location.is_stored else TIMEOUT_S
     try:
         for file, contents in read_from_agent(
             location.agent,
@@ -72,7 +93,7 @@ def _read_location(
             location.numbers,
             location.attempt,
             is_listing=is_listing,
-            timeout_s=TIMEOUT_S if is_active else UNREACHABLE_TIMEOUT_S,
+            timeout_s=timeout_s if is_active else UNREACHABLE_TIMEOUT_S,
         ):
             if file.number not in left or file.attempt != location.attempt:
                 raise ConnectionError("it has sent an attempt that was not requested")
@@ -84,8 +105,7 @@ def _read_location(
             if file.error:
                 gaps.add([file.number], f"on {name}, {file.error}")
             elif file.number in dropped:
-                gaps.add([file.number], TRUNCATED)
-                gaps.truncated.add(file.number)
+                gaps.add_truncated(file.number)
     except FilesRefused as error:
         gaps.add(left, str(error))
         gaps.is_refused = True
@@ -129,19 +149,24 @@ def fetch(found: JobLocations, pattern: str, directory: Path) -> tuple[list[Path
     Raises:
         OSError: A file cannot be written.
     """
-    written: list[tuple[JobFile, Path]] = []
+    written: dict[Path, JobFile] = {}
 
     def consume(_location: Location, file: JobFile, data: Iterator[bytes]) -> None:
         target = _prepare_target(directory / str(file.number), file.path)
-        written.append((file, target))
+        written[target] = file
         if not file.link:
             mode = 0o777 if file.is_executable else 0o666
             with open(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as out:
-                out.writelines(data)
+                try:
+                    out.writelines(data)
+                except BaseException:
+                    del written[target]
+                    target.unlink()
+                    raise
 
     gaps = read_files(found, pattern, consume)
     broken, fetched = gaps.by_number.keys() - gaps.truncated, list[Path]()
-    for file, target in sorted(written, key=lambda each: (each[0].number, each[0].path)):
+    for target, file in sorted(written.items(), key=lambda each: (each[1].number, each[1].path)):
         if file.number in broken:
             target.unlink(missing_ok=True)
             continue
@@ -180,6 +205,7 @@ def retry_lost(client: JobApi, name: str) -> tuple[list[int], bool]:
     """
     found = locate(client, name).in_states("done")
     gaps = read_files(found, "stdout", lambda *_: None, is_listing=True)
+    gaps.lost |= find_lost(found)  # Jobs that take them as input need those in the store.
     known = gaps.lost | gaps.truncated
     unknown = Gaps({r: ns for r, ns in gaps.by_reason.items() if not known.issuperset(ns)})
     if unknown:

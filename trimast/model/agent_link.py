@@ -18,7 +18,7 @@ from trimast.model.ids import (
     TaskId,
     TaskKey,
 )
-from trimast.model.jobs.results import ResultPlan
+from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.value import Value
@@ -59,6 +59,7 @@ class RunTask(Value):
         decode_error: The error for which the agent rejects the task, normally "". If it is set,
             `task` contains little more than its id.
         results: Set for a task of a job with `outputs` or a result store.
+        inputs: The results of the jobs in `input_from`.
     """
 
     framework_id: FrameworkId
@@ -73,6 +74,7 @@ class RunTask(Value):
     decode_error: str = ""
     predecessor: TaskId | None = None
     results: ResultPlan | None = None
+    inputs: tuple[JobInput, ...] = ()
 
     @property
     def key(self) -> TaskKey:

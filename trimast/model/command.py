@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from trimast.model.value import Value
 
-SCHEMES: Final = ("http", "https", "file", "trimast")
+SCHEMES: Final = ("http", "https", "file", "s3", "gs", "az", "trimast")
 STORED_FILE_URI: Final = "trimast:"
 """The start of the URI of a file that the masters store: `trimast:USER#sha256=<hex>`.
 
@@ -50,7 +50,7 @@ class Uri(Value):
     """A file to fetch into the sandbox.
 
     Attributes:
-        value: An http, https, file or `trimast:` URI, or an absolute path. A fragment of the form
+        value: A URI with one of `SCHEMES`, or an absolute path. A fragment of the form
             `#sha256=<hex>` or `#sha512=<hex>` is the expected checksum.
         executable: Make the file executable, and do not extract it.
         extract: Extract the file if it has the extension of an archive.
@@ -151,8 +151,8 @@ def validate_uri(uri: Uri) -> str | None:
     scheme = _scheme_of(value)
     if scheme not in SCHEMES:
         return (
-            f"uri {redact_uri(value)} has the scheme {scheme[:40]!r}; http, https, file and"
-            " absolute paths are supported"
+            f"uri {redact_uri(value)} has the scheme {scheme[:40]!r}; http, https, file, s3,"
+            " gs, az and absolute paths are supported"
         )
     try:
         parts = urlsplit(value)

@@ -15,8 +15,9 @@ from agent.core.tasks.exceeded_limits import (
     memory_message,
     time_remedy,
 )
-from agent.core.tasks.reports import finish_task, make_report, report_terminal
-from agent.core.tasks.task import Kill, Phase
+from agent.core.tasks.reports import finish_task
+from agent.core.tasks.task import Exit, Kill, Phase
+from agent.core.tasks.uploads import conclude
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -45,19 +46,10 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         message += time_remedy(task.metadata.watch) if is_job else ""
     elif task.kill is not None and not task.kill.by_order:
         message += " because the agent was stopped"
-    report = make_report(
-        state,
-        stamps,
-        task,
-        task_state,
-        reason=reason,
-        message=message,
-        exit_code=event.exit_code,
-        signal=event.signal,
-        limitation=limitation,
-        summary=event.summary,
+    end = Exit(
+        task_state, reason, message, event.exit_code, event.signal, limitation, event.summary
     )
-    return report_terminal(state, task, report)
+    return conclude(state, stamps, task, end)
 
 
 def on_process_vanished(

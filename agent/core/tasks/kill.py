@@ -57,6 +57,8 @@ def kill_task(
     if task.phase is Phase.STARTING:
         # If its process starts anyway, `terminate_started` terminates it.
         return [fx.CancelStart(task.key, task.fence)] if is_first else []
+    if task.phase is Phase.UPLOADING:
+        return [fx.LimitUpload(task.key, task.fence, grace_ms)]
     if task.phase is Phase.RECOVERING:
         return []  # `terminate_started` handles the process once it is found.
     effects = [_terminate(task, task.kill)] if is_first else []

@@ -60,7 +60,7 @@ def on_run_tasks(
             gpus, shortage = (), str(error)
         metadata = _metadata(state, run, gpus)
         task = Task(key, run.fence, Phase.ACCEPTED, metadata=metadata, info=run.task, user=run.user)
-        task.role = run.role
+        task.role, task.owner, task.inputs = run.role, run.owner, run.inputs
         task.predecessor = (
             None if run.predecessor is None else TaskKey(key.framework_id, run.predecessor)
         )
@@ -129,7 +129,8 @@ def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
     )
     predecessor = None if before is None else LaunchId(before.key, before.fence)
     order = (state.agent_id, task.key, task.fence, task_info, task.user, group, predecessor)
-    return [fx.StartProcess(*order, gpus=task.metadata.gpus)]
+    inputs, task.inputs = task.inputs, ()
+    return [fx.StartProcess(*order, owner=task.owner, inputs=inputs, gpus=task.metadata.gpus)]
 
 
 def on_process_started(

@@ -113,10 +113,7 @@ def report_terminal(state: AgentState, task: Task, report: StatusReported) -> li
     assert report.update.state.is_terminal
     task.phase = Phase.ENDED
     task.kill = None
-    state.timers.cancel(Timer(TimerKind.KILL, task.key))
-    if task.metadata.watch is not None:
-        for kind in (TimerKind.COMPLETION, TimerKind.HEALTH_CHECK, TimerKind.CHECK):
-            state.timers.cancel(Timer(kind, task.key))
+    cancel_timers(state, task)
     if task.group is not None and report.update.state is not TaskState.FINISHED:
         state.broken_groups.append(task.group)
     if task.launched_with is not None:
@@ -130,6 +127,14 @@ def report_terminal(state: AgentState, task: Task, report: StatusReported) -> li
         LogTaskFinished(task.key, task.fence, update.state, update.message, update.reason),
         *write_report(state, task, report),
     ]
+
+
+def cancel_timers(state: AgentState, task: Task) -> None:
+    """Cancel the timers that concern the process of a task."""
+    state.timers.cancel(Timer(TimerKind.KILL, task.key))
+    if task.metadata.watch is not None:
+        for kind in (TimerKind.COMPLETION, TimerKind.HEALTH_CHECK, TimerKind.CHECK):
+            state.timers.cancel(Timer(kind, task.key))
 
 
 def send_ready(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[fx.AgentEffect]:

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
-from trimast.model.jobs.results import ResultPlan
-from trimast.model.status_update import StatusReason, StatusUpdate
+from trimast.model.jobs.results import JobInput, ResultPlan
+from trimast.model.resources import Resources
+from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate
 from trimast.model.task import Limits, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.value import Value
@@ -104,6 +105,8 @@ class Phase(StrEnum):
     RECOVERING = "recovering"
     """The task predates an agent restart, and the agent is checking whether it still runs."""
     RUNNING = "running"
+    UPLOADING = "uploading"
+    """The process has exited, and the task's outputs are being checked and stored."""
     ENDED = "ended"
     """The terminal report exists but is not acknowledged yet."""
 
@@ -121,6 +124,18 @@ class Kill:
     due_ms: int
     by_order: bool
     failure_reason: StatusReason | None = None
+
+
+class Exit(Value):
+    """The contents of the terminal report about a process that has exited."""
+
+    state: TaskState
+    reason: StatusReason | None
+    message: str
+    exit_code: int | None
+    signal: int | None
+    limitation: Resources | None
+    summary: RunSummary
 
 
 class TaskMonitoring(Value):
@@ -215,6 +230,8 @@ class Task:
         metadata: The part of its description that is written to the journal.
         info: Its full description, or None after an agent restart.
         role: The role to which its resources were offered, or "" if unknown.
+        owner, inputs: Those of its order. They are only needed for its start.
+        exit: Set while it is uploading.
         predecessor: The task whose resources it inherits, or None once it has them.
         is_revoked: True if the masters revoked it. This has no effect once it has started.
         over_disk: Set if the agent is killing it for exceeding its disk limit.
@@ -234,6 +251,9 @@ class Task:
     info: TaskInfo | None = None
     user: str = ""
     role: str = ""
+    owner: str = field(default="", compare=False)
+    inputs: tuple[JobInput, ...] = field(default=(), compare=False)
+    exit: Exit | None = None
     predecessor: TaskKey | None = None
     is_revoked: bool = False
     pid: int = 0
@@ -280,4 +300,4 @@ class Task:
 
     @property
     def holds_resources(self) -> bool:
-        return self.is_live and self.predecessor is None
+        return self.is_live and self.predecessor is None and self.exit is None

@@ -13,6 +13,8 @@ from urllib.parse import unquote, urlsplit
 
 import structlog
 
+from agent.results.access import locate_object
+from agent.results.inputs import download_input, download_object
 from agent.sandbox.fetcher.archives import unpack
 from agent.sandbox.fetcher.cache import FetchCache
 from agent.sandbox.fetcher.download import Downloader
@@ -22,7 +24,9 @@ from agent.sandbox.fetcher.settings import FetchFailed, FetchRules
 from agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag, copy, run_stoppable, try_clone
 from agent.sandbox.open_beneath import open_beneath
 from trimast.model.command import Uri, redact_uri
+from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
+from trimast.net.result_store import StoreError
 
 log = structlog.get_logger()
 
@@ -51,6 +55,7 @@ class Fetcher:
         self._scratch = directory / "scratch"
         self._cache = FetchCache(directory / "cache", rules.cache_bytes_max, metrics)
         self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="fetch")
+        self._store_pool = ThreadPoolExecutor(rules.parallel_max, thread_name_prefix="fetch")
         self._downloader = Downloader(rules, self._pool)
         self._slots = asyncio.Semaphore(rules.parallel_max)
 
@@ -63,18 +68,34 @@ class Fetcher:
         """Release connections and threads. No `fetch` may be running."""
         await self._downloader.close()
         self._pool.shutdown()
+        self._store_pool.shutdown()
 
-    async def fetch(self, uris: tuple[Uri, ...], sandbox: Path, owner: Owner | None) -> None:
+    async def fetch(
+        self,
+        uris: tuple[Uri, ...],
+        sandbox: Path,
+        owner: Owner | None,
+        user: str = "",
+        inputs: tuple[JobInput, ...] = (),
+    ) -> None:
         """Fetch the URIs in sequence. If the call is cancelled, files remain in the sandbox.
 
-        Raises FetchFailed, whose message names the URI and the reason.
+        Args:
+            user: The cluster user of the task, who may fetch their own results but no others.
+            inputs: The results of jobs to fetch, too.
+
+        Raises:
+            FetchFailed: The message names the URI and the reason.
         """
         start_s = time.monotonic()
         result = FetchResult.GIVEN_UP
         self._metrics.under_way.inc()
         try:
             async with self._slots:
-                await self._fetch_all(uris, sandbox, owner)
+                if uris:
+                    await self._fetch_all(uris, sandbox, owner, user)
+                for wanted in inputs:
+                    await self._fetch_input(wanted, sandbox, owner)
             result = FetchResult.FETCHED
             self._metrics.seconds.observe(time.monotonic() - start_s)
         except FetchFailed:
@@ -84,7 +105,22 @@ class Fetcher:
             self._metrics.under_way.dec()
             self._metrics.results.labels(result).inc()
 
-    async def _fetch_all(self, uris: tuple[Uri, ...], sandbox: Path, owner: Owner | None) -> None:
+    async def _fetch_input(self, wanted: JobInput, sandbox: Path, owner: Owner | None) -> None:
+        stop, tree = StopFlag(), SandboxTree(sandbox, owner)
+        work = partial(download_input, wanted, tree, stop, self._rules.bytes_max)
+        try:
+            async with asyncio.timeout(self._rules.timeout_ms / 1000):
+                self._metrics.bytes.inc(await run_stoppable(self._store_pool, stop, work))
+        except (FetchFailed, OSError) as error:
+            reason = str(getattr(error, "strerror", None) or error)
+            reason = reason or f"it took longer than {self._rules.timeout_ms} ms"
+            raise FetchFailed(f"cannot fetch the results of {wanted.job}: {reason}") from None
+        finally:
+            tree.close()
+
+    async def _fetch_all(
+        self, uris: tuple[Uri, ...], sandbox: Path, owner: Owner | None, user: str
+    ) -> None:
         uri = uris[0]
         tree = SandboxTree(sandbox, owner)
         try:
@@ -93,13 +129,13 @@ class Fetcher:
                 tree.is_bundle = uri.is_stored
                 if uri.is_stored:
                     # The task is not to blame while the masters are away, so it has no timeout.
-                    await self._fetch(uri, tree)
+                    await self._fetch(uri, tree, user)
                     continue
                 began_s = time.monotonic()
                 async with asyncio.timeout(left_s):
-                    await self._fetch(uri, tree)
+                    await self._fetch(uri, tree, user)
                 left_s -= time.monotonic() - began_s
-        except FetchFailed as error:
+        except (FetchFailed, StoreError) as error:
             raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error}") from None
         except TimeoutError:
             reason = f"fetching all URIs took longer than {self._rules.timeout_ms} ms"
@@ -109,30 +145,39 @@ class Fetcher:
         finally:
             tree.close()
 
-    async def _fetch(self, uri: Uri, tree: SandboxTree) -> None:
-        """Fetch one URI, and unpack it if it is an archive. Raises FetchFailed, OSError."""
+    async def _fetch(self, uri: Uri, tree: SandboxTree, user: str) -> None:
+        """Fetch one URI, and unpack it if it is an archive.
+
+        Raises FetchFailed, StoreError, OSError.
+        """
+        # The cache serves all users, so this check comes first.
+        stored = locate_object(uri.source, user, self._rules.stores)
         kind = uri.archive_kind
         if not uri.cache:
             target = tree.file(uri.path, _EXECUTABLE if uri.executable else 0o644)
             try:
-                await self._download(uri, target)
+                await self._download(uri, stored, target)
             finally:
                 os.close(target)
             if kind is not None:
                 await self._unpack(uri, tree.read(uri.path), tree)
             return
         key = f"{uri.source}\n{uri.checksum}"
-        cached = await self._cache.get(key, lambda file: self._download(uri, file))
+        cached = await self._cache.get(key, lambda file: self._download(uri, stored, file))
         if kind is not None:
             await self._unpack(uri, cached, tree)
         else:
             await self._copy_from_cache(uri, cached, tree)
 
-    async def _download(self, uri: Uri, target: int) -> None:
+    async def _download(self, uri: Uri, stored: tuple[str, str] | None, target: int) -> None:
         bytes_max = self._rules.bytes_max
         writer = CheckedWriter(target, bytes_max=bytes_max, checksum=uri.checksum)
         if uri.is_stored:
             await self._receive(uri, writer)
+        elif stored is not None:
+            stop = StopFlag()
+            work = partial(download_object, *stored, writer, stop)
+            await run_stoppable(self._store_pool, stop, work)
         elif uri.source.partition(":")[0].lower() in {"http", "https"}:
             await self._downloader.download(uri.source, writer)
         else:

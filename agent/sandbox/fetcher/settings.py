@@ -26,6 +26,7 @@ class FetchRules:
     cache_bytes_max: int = 2048 * MIB
     file_roots: tuple[Path, ...] = ()
     allow_loopback: bool = False
+    stores: tuple[str, ...] = ()
 
 
 def fetch_rules(config: AgentConfig) -> FetchRules:
@@ -39,4 +40,5 @@ def fetch_rules(config: AgentConfig) -> FetchRules:
         cache_bytes_max=config.fetcher_cache_bytes_max,
         file_roots=tuple(map(Path, config.fetcher_file_roots)),
         allow_loopback=config.fetcher_allow_loopback,
+        stores=config.store_urls,
     )

@@ -1,9 +1,12 @@
 """Builds the order that tells an agent to run a task."""
 
 from collections.abc import Callable
+from typing import Final
 
 from master.leader.effects import SendOrder
 from master.leader.state import LeaderState
+from master.registry.collections import keep_newest
+from master.registry.jobs.dependencies import locate_input
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentRecord, TaskRecord
 from master.registry.retention import truncate_framework_info
@@ -11,10 +14,12 @@ from master.registry.state import RegistryState
 from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.ids import TaskKey
+from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, outputs_of, run_info, task_id_of
-from trimast.model.jobs.results import ResultPlan
+from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.ports import ports_in
+
+_INPUTS_CACHED: Final = 200
 
 
 def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
@@ -64,7 +69,7 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
     name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
     job = state.registry.jobs.records.get(name)
     info, role, owner = task.info, DEFAULT_ROLE, ""
-    results = None
+    results, inputs = None, tuple[JobInput, ...]()
     # Otherwise the task was replaced, and is about to be killed. A later job may have its name.
     if job is not None and job.index < task.fence:
         instance = state.registry.jobs.instance(name, number)
@@ -73,6 +78,7 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
         info = run_info(described, number, attempt, info, _peers(state, job, task))
         role, owner = job.info.role, job.owner
         results = _plan_results(job, described, number, attempt)
+        inputs = tuple(_locate_input(state, job, each) for each in job.info.input_from)
     order = RunTask(
         JOBS,
         info,
@@ -82,6 +88,7 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
         owner=owner,
         predecessor=task.behind,
         results=results,
+        inputs=inputs,
     )
     return SendOrder(link_id, order)
 
@@ -90,7 +97,20 @@ def _plan_results(job: JobRecord, info: JobInfo, number: int, attempt: int) -> R
     if not (info.outputs or info.store):
         return None
     prefix = f"{job.store_prefix}/{number}/{attempt}" if info.store else ""
-    return ResultPlan(outputs_of(info, number), info.store, prefix, info.is_default_store)
+    container = info.template.container
+    has_image = container is not None and container.image is not None
+    outputs = outputs_of(info, number)
+    return ResultPlan(outputs, info.store, prefix, info.is_default_store, has_image)
+
+
+def _locate_input(state: LeaderState, job: JobRecord, name: JobName) -> JobInput:
+    """Return an input of a job. The result is cached while the dependency does not change."""
+    jobs, cache = state.registry.jobs, state.jobs.inputs
+    key, other = (job.index, name), jobs.find(name)
+    if key not in cache or cache[key][0] is not other:
+        cache[key] = other, locate_input(jobs, job, name)
+        keep_newest(cache, _INPUTS_CACHED)
+    return cache[key][1]
 
 
 def peers_of(

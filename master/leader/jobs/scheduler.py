@@ -15,6 +15,7 @@ from master.registry.jobs.starts import PrefetchInstances, StartInstances
 from master.registry.jobs.state import JobsState
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.results import JobInput
 from trimast.model.ports import PortPicker
 from trimast.model.resources import Resources
 
@@ -241,6 +242,7 @@ class JobScheduler:
         uncompared: A stack of the jobs that this round has not compared with open offers.
         ports: The port allocator for instances.
         peers: The fence and the addresses of the most recently started gang.
+        inputs: The inputs of recently started jobs, with the dependency's record at that time.
         reports: The report ids in each proposed `UpdateInstanceStatuses`, by correlation id.
     """
 
@@ -287,6 +289,9 @@ class JobScheduler:
     uncompared: list[JobName] = field(default_factory=list)
     ports: PortPicker = field(default_factory=PortPicker)
     peers: tuple[int, tuple[str, ...]] = (0, ())
+    inputs: dict[tuple[int, JobName], tuple[JobRecord | None, JobInput]] = field(
+        default_factory=dict
+    )
     reports: dict[int, tuple[bytes, ...]] = field(default_factory=dict)
     _proposals: int = 0
 

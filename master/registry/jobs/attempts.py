@@ -48,6 +48,7 @@ class EndReason(StrEnum):
     """Another instance of its gang had to restart."""
     SUPERSEDED = "superseded"
     """An earlier attempt, on an agent that had been unreachable, succeeded first."""
+    OUTPUT_MISSING = "output_missing"
 
 
 class Attempt(Value):

@@ -6,6 +6,8 @@ from typing import Final
 from master.registry.jobs.records import JobRecord, JobState
 from master.registry.jobs.state import JobsState
 from trimast.model.ids import JobName
+from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.results import INPUT_INSTANCES_MAX, JobInput
 
 _OUTCOMES: Final = {JobState.FAILED: "failed", JobState.CANCELLED: "been cancelled"}
 
@@ -25,6 +27,44 @@ def validate_dependencies(jobs: JobsState, job: JobRecord) -> str | None:
         elif (state := jobs.state_of(other)) in _OUTCOMES:
             return f"its dependency {name} has {_OUTCOMES[state]}"
     return None
+
+
+def validate_inputs(jobs: JobsState, info: JobInfo, owner: str) -> str | None:
+    """Return why a new job cannot get the results of the jobs in its `input_from`, or None."""
+    instances = 0
+    for name in info.input_from:
+        other = jobs.find(name)
+        if other is None:
+            return f"there is no job {name}"
+        if other.owner != owner:
+            return f"{name} belongs to another user"
+        if other.info.is_service or other.schedule is not None:
+            return f"{name} is a service or cron job, which never finishes"
+        if not other.info.store:
+            return f"{name} has no result store; submit it with --results URL"
+        if name not in jobs.records and name not in jobs.attempts.pages:
+            return f"{name} was evicted from the list of jobs; submit it again"
+        instances += other.info.count
+    if instances > INPUT_INSTANCES_MAX:
+        return f"the jobs may have at most {INPUT_INSTANCES_MAX} instances in total"
+    return None
+
+
+def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:
+    """Return the deciding attempts of a job in `input_from`, if all of them are stored."""
+    other = jobs.find(name)
+    if other is None or other.index > job.index or other.owner != job.owner:
+        return JobInput(name, error="the job was removed")
+    count = other.info.count
+    if jobs.state_of(other) is not JobState.DONE or other.done != count:
+        return JobInput(name, error="not all of its instances are done; retry both jobs")
+    if count > INPUT_INSTANCES_MAX:
+        return JobInput(name, error=f"it has more than {INPUT_INSTANCES_MAX} instances")
+    located = jobs.attempts.of(name).locations(0, count)
+    attempts = tuple(attempt or 0 for _, (attempt, _, is_stored, _) in located if is_stored)
+    if len(attempts) != count:
+        return JobInput(name, error="the masters no longer know its attempts; submit it again")
+    return JobInput(name, other.info.store, other.store_prefix, attempts)
 
 
 def is_blocked(jobs: JobsState, job: JobRecord) -> bool:

@@ -95,4 +95,6 @@ def _find_reason(update: StatusUpdate, outcome: AttemptOutcome) -> EndReason:
     has_upload_failed = update.summary is not None and update.summary.upload is Upload.FAILED
     if has_upload_failed:
         return EndReason.UPLOAD_FAILED
+    if update.exit_code == 0 and update.reason is StatusReason.COMMAND_EXECUTOR_FAILED:
+        return EndReason.OUTPUT_MISSING
     return EndReason.LOST if update.exit_code is None else EndReason.SIGNALLED

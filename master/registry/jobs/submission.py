@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand, validate_start
-from master.registry.jobs.dependencies import dependents_of, validate_dependencies
+from master.registry.jobs.dependencies import dependents_of, validate_dependencies, validate_inputs
 from master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from master.registry.jobs.records import CronState, JobRecord, JobState, StableVersion, size_of_info
@@ -54,6 +54,8 @@ class SubmitJob(JobCommand):
         if error is not None:
             return refused(RefusalReason.OVERLOADED, error)
         if known is None:
+            if error := validate_inputs(state.jobs, self.info, commit.by):
+                return refused(RefusalReason.INVALID, f"input_from: {error}")
             met: list[JobName] = []
             for each in self.info.after:
                 other = state.jobs.records.get(each.job)
@@ -267,6 +269,7 @@ _FIXED = {
     "is_gang": "gang",
     "role": "role",
     "after": "after",
+    "input_from": "input_from",
     "is_at_most_once": "at_most_once",
 }
 """The attributes that cannot be changed, mapped to their user-facing names."""

@@ -402,6 +402,7 @@ class RunTask(_message.Message):
     GROUP_SIZE_FIELD_NUMBER: _builtins.int
     PREDECESSOR_FIELD_NUMBER: _builtins.int
     RESULTS_FIELD_NUMBER: _builtins.int
+    INPUTS_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     fence: _builtins.int
     """The log index of the launch. A task is started only once for each fence."""
@@ -427,6 +428,10 @@ class RunTask(_message.Message):
     def results(self) -> Global___ResultPlan:
         """Set for a task of a job with `outputs` or a result store."""
 
+    @_builtins.property
+    def inputs(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobInput]:
+        """The results of other jobs, to download into the sandbox."""
+
     def __init__(
         self,
         *,
@@ -441,10 +446,11 @@ class RunTask(_message.Message):
         group_size: _builtins.int = ...,
         predecessor: _builtins.str | None = ...,
         results: Global___ResultPlan | None = ...,
+        inputs: _abc.Iterable[Global___JobInput] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "framework", b"framework", "predecessor", b"predecessor", "results", b"results", "task", b"task"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__predecessor: _TypeAlias = _typing.Literal["predecessor"]  # noqa: Y015
     _WhichOneofArgType__predecessor: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor"]  # noqa: Y015
@@ -462,9 +468,11 @@ class ResultPlan(_message.Message):
     STORE_FIELD_NUMBER: _builtins.int
     PREFIX_FIELD_NUMBER: _builtins.int
     IS_DEFAULT_STORE_FIELD_NUMBER: _builtins.int
+    HAS_IMAGE_FIELD_NUMBER: _builtins.int
     store: _builtins.str
     prefix: _builtins.str
     is_default_store: _builtins.bool
+    has_image: _builtins.bool
     @_builtins.property
     def outputs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -474,14 +482,49 @@ class ResultPlan(_message.Message):
         store: _builtins.str = ...,
         prefix: _builtins.str = ...,
         is_default_store: _builtins.bool = ...,
+        has_image: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_default_store", b"is_default_store", "outputs", b"outputs", "prefix", b"prefix", "store", b"store"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_image", b"has_image", "is_default_store", b"is_default_store", "outputs", b"outputs", "prefix", b"prefix", "store", b"store"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ResultPlan: _TypeAlias = ResultPlan  # noqa: Y015
+
+@_typing.final
+class JobInput(_message.Message):
+    """The results of a dependency; see trimast/model/jobs/results.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    JOB_FIELD_NUMBER: _builtins.int
+    STORE_FIELD_NUMBER: _builtins.int
+    PREFIX_FIELD_NUMBER: _builtins.int
+    ATTEMPTS_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    job: _builtins.str
+    store: _builtins.str
+    prefix: _builtins.str
+    error: _builtins.str
+    @_builtins.property
+    def attempts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        job: _builtins.str = ...,
+        store: _builtins.str = ...,
+        prefix: _builtins.str = ...,
+        attempts: _abc.Iterable[_builtins.int] | None = ...,
+        error: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "error", b"error", "job", b"job", "prefix", b"prefix", "store", b"store"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___JobInput: _TypeAlias = JobInput  # noqa: Y015
 
 @_typing.final
 class AccessRules(_message.Message):

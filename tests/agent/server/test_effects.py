@@ -56,6 +56,7 @@ class Stage:
             metrics=AgentMetrics(self.registry, state),
             executors=ExecutorStreams(),
             prober=unused,
+            uploader=unused,
             volumes=unused,
             access=unused,
             on_admitted=lambda _distrusted: self.told.append("admitted"),

@@ -20,7 +20,8 @@ from trimast.jobs import outputs
 from trimast.jobs.agent_files import JobFile
 from trimast.jobs.api import JobApi, is_over
 from trimast.jobs.errors import ResultsMissing
-from trimast.jobs.locations import Gaps, JobLocations, Location, locate
+from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, JobRow, Location, locate
+from trimast.jobs.stored_files import copy_rest
 from trimast.model.ids import JOBS
 from trimast.model.strings import printable_lines
 
@@ -155,6 +156,8 @@ class _Follower:
         if is_stderr:
             self._targets = {"stderr": sys.stdout}
         self._tails: dict[tuple[int, str], _Tail] = {}
+        self._copied: dict[tuple[int, int, str], str | None] = {}
+        """The files that were printed from the store, with what they lack."""
         self._connections: dict[str, AgentConnection] = {}
         self._is_single = True
 
@@ -176,7 +179,8 @@ class _Follower:
             asked = [
                 replace(each, numbers=[n for n in each.numbers if n not in complete])
                 for each in found.locations
-                if each.attempt is not None and (is_last or each.agent_state == "active")
+                if each.attempt is not None
+                and (is_last or each.is_stored or each.agent_state == "active")
             ]
             gaps = self._print_new(JobLocations(job, [each for each in asked if each.numbers]))
             if gaps.is_refused:
@@ -195,12 +199,38 @@ class _Follower:
             files.extend([(location, file)] if file.path in self._targets else ())
 
         gaps = outputs.read_files(found, "std???", consume, is_listing=True)
-        gaps.by_reason.pop(outputs.TRUNCATED, None)  # What counts is what the tails have missed.
+        gaps.by_reason.pop(TRUNCATED, None)  # What counts is what the tails have missed.
         for location, file in sorted(files, key=lambda e: (e[1].path != "stdout", e[1].number)):
-            tail = self._update(found.job["name"], location, file)
+            key, tail = (file.number, file.attempt, file.path), None
+            if file.fence and key not in self._copied:
+                tail = self._update(found.job["name"], location, file)
+            if tail is None or (tail.error and location.is_stored):
+                error = self._copy_stored(found.job, location, file)
+                gaps.add([file.number] if error else [], error or "")
+                continue
             gaps.add([file.number] if tail.error else [], tail.error)
-            gaps.add([file.number] if tail.output.missed_bytes else [], outputs.TRUNCATED)
+            gaps.add([file.number] if tail.output.missed_bytes else [], TRUNCATED)
         return gaps
+
+    def _copy_stored(self, job: JobRow, location: Location, file: JobFile) -> str | None:
+        """Print from the result store what the agent has not delivered. Return any error."""
+        key = (file.number, file.attempt, file.path)
+        if key in self._copied:
+            return self._copied[key]
+        tail, position = self._tails.get((file.number, file.path)), 0
+        if tail is not None and tail.file.attempt == file.attempt:
+            position = tail.output.position
+        rest, location = bytearray(), replace(location, numbers=[file.number])
+        error = copy_rest(job, location, file.path, position, rest.extend)
+        if error not in (None, TRUNCATED):
+            return error
+        if tail is not None:
+            self._write(self._tails.pop((file.number, file.path)), b"", is_last=True)
+            error = TRUNCATED if position and tail.output.missed_bytes else error
+        self._targets[file.path].buffer.write(rest)
+        self._targets[file.path].flush()
+        self._copied[key] = error
+        return error
 
     def _finish(self, shown: Row) -> None:
         name = shown["job"]["name"]

@@ -78,6 +78,14 @@ JOB_OPTIONS: Final = (
         metavar="PATTERN",
     ),
     JobOption(
+        "--input-from",
+        "input_from",
+        "Jobs whose results are downloaded to inputs/JOB/NUMBER/ in each sandbox. They must be "
+        "yours and have a result store, and they become dependencies. Can be repeated.",
+        kind="list",
+        metavar="JOB",
+    ),
+    JobOption(
         "--results",
         "results",
         "Result store to which agents upload the results: file:///DIRECTORY on a shared file "

@@ -128,7 +128,8 @@ class JobWatch:
             if self._streams is not None:
                 self._finish_attempt(is_last=True)
             is_shown = self._is_quiet or (row is not None and row["task_id"] in self._shown_tasks)
-            if job["state"] == "done" and not is_shown:
+            has_output = job["state"] == "done" or (job["failed"] and job["results"])
+            if has_output and not is_shown:
                 self._print_stored_output()
         if self._streams is None:
             return
@@ -152,14 +153,33 @@ class JobWatch:
             streams.stop()  # Do not make the next attempt wait for a timeout.
             return
         error = streams.finish()
+        if error and is_last and streams.positions:
+            error = self._print_rest(streams, error)
         if streams.has_found_output:
             self._shown_tasks.add(streams.task_id)
         if error and (streams.has_found_output or not is_last):
             _print_message(error)
             self._is_incomplete = is_last
 
+    def _print_rest(self, streams: TaskStreams, error: str) -> str | None:
+        """Print from the result store what the agent has not delivered. Return any error."""
+        from trimast.jobs.locations import locate
+        from trimast.jobs.stored_files import copy_rest
+
+        found = locate(self._client, self._name)
+        location = found.locations[0]
+        if not location.is_stored or not streams.task_id.endswith(f".{location.attempt}"):
+            return error
+        for file, name, stream in ((1, "stdout", sys.stdout), (2, "stderr", sys.stderr)):
+            position = streams.positions[file]
+            problem = copy_rest(found.job, location, name, position, stream.buffer.write)
+            stream.flush()
+            if problem:
+                return f"the output is incomplete: {problem}"
+        return None
+
     def _print_stored_output(self) -> None:
-        """Print the output of a successful attempt that could not be followed."""
+        """Print the output of a deciding attempt that could not be followed."""
         from trimast.jobs.locations import locate
         from trimast.jobs.outputs import collect
 

@@ -59,6 +59,12 @@ class TaskStreams:
     def has_found_output(self) -> bool:
         return bool(self._outputs)
 
+    @property
+    def positions(self) -> dict[int, int]:
+        """How much of the output was printed, by file descriptor; {} if some was missed."""
+        has_missed = any(output.missed_bytes for output in self._outputs.values())
+        return {} if has_missed else {file: each.position for file, each in self._outputs.items()}
+
     def start(self, task_input: TaskInput | None) -> None:
         self._input = task_input
         if self._shows_output:

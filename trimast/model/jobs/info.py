@@ -113,6 +113,7 @@ class JobInfo(Value):
         outputs: patterns of the files that are results; () for all files that a task writes.
         store: the URL of the result store, or "".
         is_default_store: the store was the cluster's default when the job was submitted.
+        input_from: the dependencies whose results each task gets.
         kill_signal: the name of the signal that asks a task to stop.
     """
 
@@ -145,6 +146,7 @@ class JobInfo(Value):
     outputs: tuple[str, ...]
     store: str
     is_default_store: bool
+    input_from: tuple[JobName, ...]
     kill_signal: str
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:

@@ -12,8 +12,9 @@ from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB
 from trimast.model.jobs.cron import Cron, check_cron
 from trimast.model.jobs.info import Constraint, Dependency, JobInfo, UpdatePace
 from trimast.model.jobs.names import ANY_END
+from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
-from trimast.model.jobs.results import NO_STORE, normalize_output, normalize_store
+from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.jobs.spec import (
     MAX_DELAY_MIN,
     CronSpec,
@@ -56,6 +57,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         outputs = tuple(map(normalize_output, spec.outputs))
     with field_errors("results"):
         store = _choose_store(spec, default_store)
+    input_from = tuple(map(JobName, dict.fromkeys(spec.input_from)))
+    after = [text for text in spec.after if text.removesuffix(ANY_END) not in input_from]
     items, array_limit = _build_items(spec)
     is_array = bool(items) or (spec.count or 1) > 1
     cwd = spec.cwd or ""
@@ -77,7 +80,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         role=spec.role,
         after=tuple(
             Dependency(JobName(text.removesuffix(ANY_END)), text.endswith(ANY_END))
-            for text in spec.after
+            for text in (*after, *input_from)
         ),
         ports=spec.ports,
         health_port=health_port,
@@ -92,6 +95,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         error=spec.error,
         has_stdin=spec.stdin,
         outputs=outputs,
+        input_from=input_from,
         store=store,
         is_default_store=bool(store) and store == default_store,
         kill_signal=parse_signal(spec.kill_signal),

@@ -6,12 +6,14 @@ clusters may share a store, so a job's directory also has the log index and time
 
 import re
 from collections.abc import Sequence
-from fnmatch import fnmatchcase
 from typing import Final
 
 from trimast.model.value import Value
 
 OUTPUTS_MAX: Final = 100
+INPUTS_DIRECTORY: Final = "inputs"
+INPUT_INSTANCES_MAX: Final = 10_000
+"""The most instances of all jobs in `input_from`. Each order to run a task lists their attempts."""
 NO_STORE: Final = "none"
 """The value of `results` that opts out of the cluster's default store."""
 BUCKET_SCHEMES: Final = ("s3", "gs", "az")
@@ -30,28 +32,30 @@ class ResultPlan(Value):
         store: The URL of the result store, or "" if the results stay on the agent.
         prefix: The directory of this attempt in the store.
         is_default_store: Whether an operator chose the store, and not the job's owner.
+        has_image: Whether the task runs in a container, and so cannot write to its host.
     """
 
     outputs: tuple[str, ...] = ()
     store: str = ""
     prefix: str = ""
     is_default_store: bool = False
+    has_image: bool = False
 
 
-def matches_output(path: str, pattern: str) -> bool:
-    """Return whether a pattern names a file or one of its parents. `*` also matches `/`."""
-    return fnmatchcase(path, pattern) or fnmatchcase(path, f"{pattern}/*")
+class JobInput(Value):
+    """The results of a dependency, which an agent downloads before it starts a task.
 
+    Attributes:
+        store, prefix: The directory of that job.
+        attempts: The deciding attempt of each of its instances.
+        error: Why its results are incomplete, so that the launch fails; or "".
+    """
 
-def normalize_output(pattern: str) -> str:
-    """Return a pattern of `outputs` without redundant slashes and dots. Raises ValueError."""
-    parts = [part for part in pattern.split("/") if part not in ("", ".")]
-    if pattern.startswith("/") or ".." in parts or "\0" in pattern or not 0 < len(pattern) <= 1000:
-        raise ValueError(
-            f"{pattern[:80]!r} must be a path or pattern below the sandbox (examples: model.pt, "
-            "plots/, '*.csv')"
-        )
-    return "/".join(parts) or "*"
+    job: str
+    store: str = ""
+    prefix: str = ""
+    attempts: tuple[int, ...] = ()
+    error: str = ""
 
 
 def normalize_store(url: str) -> str:

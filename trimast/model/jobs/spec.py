@@ -273,6 +273,14 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             example=["model.pt", "*.csv"],
         ),
     ] = []
+    input_from: Annotated[
+        Dependencies,
+        doc(
+            "Jobs whose results are downloaded to `inputs/JOB/NUMBER/` in each sandbox. They must"
+            " be yours and have a result store, and they become dependencies.",
+            metavar="JOB",
+        ),
+    ] = []
     results: Annotated[
         str | None,
         doc(

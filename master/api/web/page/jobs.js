@@ -28,6 +28,7 @@ export function job(state, acts) {
   return [
     panel(row.name, { wide: true, aside: badge(row.state) }, failed(error), progress(row),
       h("p", { class: "sum" }, `${number(row.done)} of ${count(row.count, "instance")} done, ${away(row, `${number(row.running)} running`)}, ${number(row.waiting)} waiting, ${number(row.failed)} failed.`),
+      row.results ? h("p", {}, "Results are in ", h("code", {}, row.results)) : null,
       h("ul", { class: "explanation" }, reasons(row, explanation).map((line) => h("li", { key: line }, line.trim()))),
       buttons(state, jobOrders(row), acts)),
     panel("Open instances", { wide: true, aside: instances.length > 0 && instances.length < row.running + row.unreachable + row.waiting && "those with the lowest numbers" },

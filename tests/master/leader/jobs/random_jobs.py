@@ -54,7 +54,7 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "update": (None, {"max_parallel": 2, "min_healthy_time": "1s"}, {"min_healthy_time": "1s"}),
 }
 """The values of each field. None leaves the field out."""
-DRAWN_SEPARATELY: Final = ("name", "after")
+DRAWN_SEPARATELY: Final = ("name", "after", "input_from")
 _CHANGEABLE: Final = (
     *("command", "cpus", "count", "max_parallel", "max_per_agent"),
     *("constraints", "priority", "strategy"),
@@ -67,6 +67,8 @@ def draw_fields(random: Random, name: str, others: Sequence[str]) -> dict[str, A
         fields = {field: random.choice(values) for field, values in CHOICES.items()}
         if others and random.random() < 0.25:
             fields["after"] = [random.choice(others) + random.choice(("", ":any"))]
+            if random.random() < 0.25:
+                fields["input_from"] = [fields["after"][0].removesuffix(":any")]
         if parse(fields | {"name": name}) is not None:
             return fields | {"name": name}
 

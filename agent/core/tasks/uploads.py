@@ -1,0 +1,79 @@
+"""Delays the terminal report of a job's task until its outputs are checked and stored.
+
+Nothing about an upload is journaled but its plan. The launcher keeps the exit until the masters
+know it, so a restarted agent learns of the exit again and repeats the upload.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from agent.core.effects import AgentEffect, LimitUpload, UploadResults
+from agent.core.events import UploadEnded
+from agent.core.state import AgentState, Stamps
+from agent.core.tasks.reports import cancel_timers, make_report, report_terminal
+from agent.core.tasks.task import Exit, Phase, Task
+from trimast.model.status_update import StatusReason, Upload
+from trimast.model.task_lifecycle import TaskState
+
+STOPPED_UPLOAD_MS: Final = 10_000
+"""The time for the upload of a task that was stopped, since somebody waits for its resources."""
+
+
+def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:
+    """Report the exit of a task's process, or first have its results uploaded."""
+    plan = task.metadata.results
+    if plan is None or not (plan.store or end.state is TaskState.FINISHED):
+        return _report(state, stamps, task, end)
+    assert state.agent_id is not None
+    task.phase, task.exit, task.kill = Phase.UPLOADING, end, None
+    cancel_timers(state, task)
+    effects: list[AgentEffect] = [UploadResults(state.agent_id, task.key, task.fence, plan)]
+    if end.state not in (TaskState.FINISHED, TaskState.FAILED):
+        effects.append(LimitUpload(task.key, task.fence, STOPPED_UPLOAD_MS))
+    return effects
+
+
+def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> list[AgentEffect]:
+    task = state.tasks[event.key]
+    end, plan = task.exit, task.metadata.results
+    assert (task.fence, task.phase) == (event.fence, Phase.UPLOADING)
+    assert end is not None
+    assert plan is not None
+    has_succeeded = end.state is TaskState.FINISHED
+    problems: list[str] = []
+    if has_succeeded and event.missing:
+        problems.append(
+            f"no file in its sandbox matches the output {event.missing[0][:100]!r}; write it below "
+            "$MESOS_SANDBOX, or correct --outputs"
+        )
+    if event.error:
+        failure = f"be uploaded to {plan.store}" if plan.store else "be checked"
+        problems.append(f"its results could not {failure}: {event.error}")
+    upload = (Upload.FAILED if event.error else Upload.STORED) if plan.store else Upload.NONE
+    message = (", but " if has_succeeded else "; ").join([end.message, *problems[-1:]])
+    end = replace(end, message=message, summary=replace(end.summary, upload=upload))
+    if has_succeeded and problems:
+        end = replace(end, state=TaskState.FAILED, reason=StatusReason.COMMAND_EXECUTOR_FAILED)
+        if task.kill is not None and not event.missing:
+            killed, lost = (TaskState.KILLED, None), (TaskState.LOST, StatusReason.AGENT_RESTARTED)
+            task_state, reason = killed if task.kill.by_order else lost
+            end = replace(end, state=task_state, reason=reason)
+    task.exit = None
+    return _report(state, stamps, task, end)
+
+
+def _report(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:
+    report = make_report(
+        state,
+        stamps,
+        task,
+        end.state,
+        reason=end.reason,
+        message=end.message,
+        exit_code=end.exit_code,
+        signal=end.signal,
+        limitation=end.limitation,
+        summary=end.summary,
+    )
+    return report_terminal(state, task, report)

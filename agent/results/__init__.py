@@ -1,0 +1,1 @@
+"""Uploads the results of jobs to result stores, and downloads them as input."""

@@ -1,0 +1,104 @@
+"""Reads the files of a job's instances from its result store, with the rights of this process."""
+
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from fnmatch import fnmatchcase
+from typing import Final
+
+from trimast.jobs.agent_files import JobFile
+from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, JobRow, Location
+from trimast.model.jobs.patterns import matches_output
+from trimast.net.result_store import (
+    FILE_SCHEME,
+    Manifest,
+    ObjectLost,
+    StoreError,
+    open_store,
+    read_manifest,
+    read_verified,
+)
+
+Consumer = Callable[[Location, JobFile, Iterator[bytes]], None]
+"""Receives a file and its contents, from several threads. A file may come again from a store."""
+REQUESTS_MAX: Final = 32
+_POOL: Final = ThreadPoolExecutor(REQUESTS_MAX, thread_name_prefix="store")
+"""One pool for all locations, so that the number of requests does not grow with the agents."""
+_BATCH: Final = 1_000
+
+
+def read_from_store(
+    job: JobRow, location: Location, pattern: str, consume: Consumer, *, is_listing: bool
+) -> Gaps:
+    """Pass the matching files of stored attempts to `consume`, verified against their manifests."""
+    url, owner, directory = job["results"].rsplit("/", 2)
+    attempt, failures = location.attempt or 0, list[StoreError]()
+
+    def read(number: int) -> StoreError | bool:
+        """Return the error, or whether a file is truncated."""
+        if failures:
+            return failures[0]  # Otherwise each instance would wait for the same timeout.
+        prefix, is_truncated = f"{owner}/{directory}/{number}/{attempt}", False
+        try:
+            store = open_store(url)
+            manifest = read_manifest(store, prefix)
+            _check_covered(pattern, manifest)
+            for each in manifest.files:
+                if not fnmatchcase(each.path, pattern):
+                    continue
+                is_truncated |= each.dropped > 0
+                sizes, is_executable = (each.size, each.dropped), bool(each.mode & 0o100)
+                file = JobFile(number, attempt, 0, each.path, *sizes, is_executable, each.link)
+                contents = iter(()) if is_listing else read_verified(store, prefix, each)
+                consume(location, file, contents)
+                for _ in contents:
+                    pass
+        except StoreError as error:
+            failures.extend(() if isinstance(error, ObjectLost) else [error])
+            return error
+        return is_truncated
+
+    gaps, run = Gaps(), map if url.startswith(FILE_SCHEME) else _POOL.map
+    for begin in range(0, len(location.numbers), _BATCH):
+        numbers = location.numbers[begin : begin + _BATCH]
+        for number, outcome in zip(numbers, run(read, numbers), strict=True):
+            if isinstance(outcome, ObjectLost):
+                gaps.add([number], f"in {url}, {outcome}", is_lost=location.is_decided)
+            elif isinstance(outcome, StoreError):
+                gaps.add([number], f"cannot read the result store {url}: {outcome}")
+                gaps.is_transient |= not outcome.is_permanent
+            elif outcome:
+                gaps.add_truncated(number)
+    return gaps
+
+
+def _check_covered(pattern: str, manifest: Manifest) -> None:
+    """Raise StoreError for a file of which nobody knows whether the task has written it."""
+    if not manifest.outputs or pattern in ("stdout", "stderr") or {*"*?["} & {*pattern}:
+        return
+    if not any(matches_output(pattern, each) for each in manifest.outputs):
+        raise StoreError(f"{pattern} is not among the job's outputs", is_permanent=True)
+
+
+def copy_rest(
+    job: JobRow, location: Location, path: str, position: int, write: Callable[[bytes], object]
+) -> str | None:
+    """Write the stored stdout or stderr of one instance from a position on. Return any error."""
+    errors: list[str] = []
+
+    def consume(_location: Location, file: JobFile, contents: Iterator[bytes]) -> None:
+        skip = position - file.dropped
+        errors.extend([TRUNCATED] if skip < 0 else [])
+        for chunk in contents:
+            write(chunk[max(0, skip) :])
+            skip -= len(chunk)
+
+    gaps = read_from_store(job, location, path, consume, is_listing=False)
+    gaps.by_reason.pop(TRUNCATED, None)
+    return next(iter([*gaps.by_reason, *errors]), None)
+
+
+def find_lost(found: JobLocations) -> set[int]:
+    """Return the instances with a missing or corrupt object. This reads all stored results."""
+    stored = (each for each in found.locations if each.is_stored)
+    gaps = (read_from_store(found.job, e, "*", lambda *_: None, is_listing=False) for e in stored)
+    return {number for each in gaps for number in each.lost}
