@@ -10,6 +10,7 @@ everything in that cgroup. See docs/decisions/0007-a-launcher-that-forks.md.
 """
 
 import _thread
+import contextlib
 import os
 import resource
 import signal
@@ -105,6 +106,7 @@ class Vforker:
         self._own_shm = own_shm
         self._on_start, self._on_started = on_start, on_started
         self._own_limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._own_rss = resource.getrlimit(resource.RLIMIT_RSS)
         self._devnull = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
         self._oom_score = os.open(OOM_SCORE_ADJ, os.O_RDWR | os.O_CLOEXEC)
         self._own_oom_score = int(os.read(self._oom_score, 16))
@@ -183,6 +185,10 @@ class Vforker:
         resource.setrlimit(resource.RLIMIT_NOFILE, self._limits)
         is_adjusted = order.oom_score_adj > max(0, self._own_oom_score)
         try:
+            if order.rss_bytes:
+                # Only the soft limit can be inherited, because a hard limit cannot be restored.
+                with contextlib.suppress(ValueError):  # The launcher's own limit is lower.
+                    resource.setrlimit(resource.RLIMIT_RSS, (order.rss_bytes, self._own_rss[1]))
             if is_adjusted:
                 os.write(self._oom_score, b"%d" % order.oom_score_adj)  # The child inherits it.
             for path in _existing(_paths_of(order.program, order.environment)):
@@ -198,6 +204,8 @@ class Vforker:
                     error = error or not_found
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, self._own_limits)
+            if order.rss_bytes:
+                resource.setrlimit(resource.RLIMIT_RSS, self._own_rss)
             if is_adjusted:
                 os.write(self._oom_score, b"%d" % self._own_oom_score)
         assert error is not None
@@ -218,8 +226,8 @@ def can_vfork(order: StartTask) -> bool:
         and order.streams is None
         and order.bridge is None
         and not wanted.rlimits
-        # With vfork, RLIMIT_RSS is set a moment after the start. That is good enough only for
-        # prefetched tasks, which are short.
+        # With vfork, the hard RLIMIT_RSS is set a moment after the start. That is good enough only
+        # for prefetched tasks, which are short.
         and (not order.rss_bytes or order.predecessor is not None)
         and not wanted.namespaces
         and (wanted.capabilities is None or _is_usual(wanted) or os.geteuid() != 0)
