@@ -147,6 +147,7 @@ def _syscall(number: int, *arguments: int) -> int:
 
 def _strings(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
     """Return a C array of the strings. Raise ValueError if one contains a null byte."""
-    if "\0" in "".join(texts):
+    encoded = os.fsencode("\0".join(texts)).split(b"\0") if texts else []
+    if len(encoded) != len(texts):
         raise ValueError("embedded null byte")
-    return (ctypes.c_char_p * (len(texts) + 1))(*map(os.fsencode, texts))
+    return (ctypes.c_char_p * (len(texts) + 1))(*encoded)
