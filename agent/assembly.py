@@ -26,16 +26,20 @@ from agent.runtime.launcher_containerizer import LauncherContainerizer
 from agent.runtime.launcher_link import LauncherUnusable
 from agent.runtime.podman.settings import podman_rules
 from agent.runtime.prober import Prober
+from agent.sandbox.collector.collector import Collector
+from agent.sandbox.collector.policy import Limits
+from agent.sandbox.contents import Size
 from agent.sandbox.disk_usage import DiskLimits, DiskWatch
 from agent.sandbox.fetcher.fetcher import Fetcher
 from agent.sandbox.fetcher.metrics import FetchMetrics
 from agent.sandbox.fetcher.settings import fetch_rules
+from agent.sandbox.file_routes import wait_for_recovery
 from agent.sandbox.log_rotation import LogRotation
-from agent.sandbox.sandboxes import Sandboxes, disk_share_used
+from agent.sandbox.sandboxes import Sandboxes
 from agent.sandbox.volumes import Volumes
 from agent.server import machine
 from agent.server.core_failure import FailureHistory, restart_process
-from agent.server.disk_space import DiskSpaceMonitor
+from agent.server.disk_space import FREE_INODES_MIN, DiskSpaceMonitor
 from agent.server.effects import EffectPerformer
 from agent.server.journal import JournalUnusable, JournalWriter
 from agent.server.master_link import LinkEvent, MasterLink
@@ -145,10 +149,7 @@ class RunningAgent:
         self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
         self._sandboxes = Sandboxes(
             work_dir.sandboxes,
-            kept_max=config.sandboxes_max,
-            age_max_ms=config.sandbox_age_max_ms,
-            headroom=config.gc_disk_headroom,
-            disk_share_used=disk_share_used,
+            needs_recovery=True,
             owner_of=self._access.owner_of_launch,
             host_of=lambda key, fence: host_of_task(self._state, key, fence),
         )
@@ -173,6 +174,17 @@ class RunningAgent:
             lambda sha256: read_content(
                 lambda: {a: finder.channel(a) for a in finder.addresses}, sha256
             ),
+        )
+        reserve = Size(config.disk_reserve_bytes, FREE_INODES_MIN * bool(config.disk_reserve_bytes))
+        self._collector = Collector(
+            self._sandboxes,
+            Limits(
+                config.sandboxes_max, config.sandbox_age_max_ms, config.gc_disk_headroom, reserve
+            ),
+            self._link.find_running,
+            registry,
+            is_full=self._disk_space.is_short,
+            shrink_cache=self._fetcher.shrink_cache,
         )
         self._volumes = Volumes(work_dir.volumes, self.submit)
         self._containerizer = LauncherContainerizer(
@@ -232,6 +244,7 @@ class RunningAgent:
         identity = self._access.identity
         add_metrics_route(app, registry, dict if identity is None else identity.expiry_times)
         add_recent_log_route(app)
+        wait_for_recovery(app, self._sandboxes)
         executor_api = add_routes(
             app,
             self._state,
@@ -243,6 +256,7 @@ class RunningAgent:
             containerizer=self._containerizer,
             sandboxes=self._sandboxes,
             logs=self._logs,
+            explain_deletion=self._collector.deletions.explain,
             metrics=metrics,
             registry=registry,
             executors=self._executors,
@@ -291,7 +305,7 @@ class RunningAgent:
         self._background_tasks = [
             start_critical_task(self._disk_space.run_checks()),
             start_critical_task(self._gpus.keep_checking()),
-            start_critical_task(self._sandboxes.keep_collecting(held)),
+            start_critical_task(self._collector.keep_collecting(held)),
             start_critical_task(self._logs.keep_rotating()),
             start_critical_task(self._usage.keep_sampling(self._containerizer.usage)),
         ]
@@ -348,7 +362,7 @@ class RunningAgent:
         await self._fetcher.close()
         self._volumes.close()
         await self._checkpoints.close()
-        self._sandboxes.close()
+        self._collector.close()
         self._logs.close()
         self._disk.close()
         await self._prober.close()

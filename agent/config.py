@@ -149,14 +149,18 @@ class AgentConfig:
     them again.
     """
     sandboxes_max: int = 10_000
-    """Number of sandboxes of finished tasks to keep. The oldest are removed first."""
+    """Number of sandboxes of finished tasks to keep, besides those of unfinished jobs.
+
+    The user with the most sandboxes loses the oldest.
+    """
     sandbox_age_max_ms: int = 7 * 24 * 60 * 60 * 1000
     """Maximum time to keep the sandbox of a finished task, in milliseconds. The default is a
     week.
     """
     gc_disk_headroom: float = 0.1
-    """Fraction of the disk to keep free, from 0 to 1. The fuller the disk, the sooner sandboxes
-    of finished tasks are removed: after sandbox_age_max_ms x (1 - headroom - used fraction).
+    """Fraction of the disk to keep free by deleting from sandboxes of finished tasks, from 0 to 1.
+
+    It applies to the space that is free or held by those sandboxes, not to what others use.
     """
     enforce_container_disk_quota: bool = False
     """Kill tasks whose sandbox exceeds the disk space that they requested."""

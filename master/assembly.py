@@ -65,6 +65,7 @@ from master.server.partitioned_agents import transfer_when_partitioned
 from master.server.peers import PeerDirectory
 from master.server.registry_log import RegistryLog
 from master.server.replication_settings import named_masters, persist_members, replication_config
+from master.server.running_jobs import RunningJobsService
 from master.server.streams import Streams
 from master.server.supervision import Supervision
 from protos.trimast.v1 import (
@@ -242,6 +243,7 @@ async def run_master(config: MasterConfig) -> None:
     agent_link_pb2_grpc.add_AgentLinkServicer_to_server(
         AgentService(leader_check, links, limits.idle_agents), server
     )
+    agent_link_pb2_grpc.add_RunningJobsServicer_to_server(RunningJobsService(leader_check), server)
     scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(
         SchedulerService(leader_check, streams, metrics.called, limits.idle_frameworks), server
     )

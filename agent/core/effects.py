@@ -55,6 +55,7 @@ class StartProcess(Value):
         predecessor: The launch that must succeed first, or None to start immediately.
         gpus: The indexes of the GPUs assigned to the process.
         is_executor: True for an executor, whose tasks may get more GPUs later.
+        outputs: The patterns of the job's `outputs`.
         owner: The user who started the job or framework, whose results the task may fetch.
         inputs: The results of other jobs to download first.
     """
@@ -68,6 +69,7 @@ class StartProcess(Value):
     predecessor: LaunchId | None = None
     gpus: tuple[str, ...] = ()
     is_executor: bool = False
+    outputs: tuple[str, ...] = ()
     owner: str = ""
     inputs: tuple[JobInput, ...] = ()
 
@@ -149,10 +151,15 @@ class LimitUpload(Value):
 
 
 class ReleaseSandbox(Value):
-    """Allow garbage collection of a sandbox, because the masters know that its task finished."""
+    """Allow garbage collection of a sandbox, because the masters know that its task finished.
+
+    Attributes:
+        is_stored: Whether its results are in a result store.
+    """
 
     key: TaskKey
     fence: int
+    is_stored: bool = False
 
 
 class ExitAgent(Value):

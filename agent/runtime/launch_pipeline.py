@@ -15,6 +15,7 @@ from agent.runtime.command_line import CannotStart, user_of_sandbox
 from agent.runtime.containerizer import ContainerEvent
 from agent.runtime.errors import report_internal_error
 from agent.runtime.preparation import LaunchPreparer, Prepared
+from agent.sandbox.contents import delete_partial_input, record_input
 from agent.sandbox.fetcher.fetcher import Fetcher
 from agent.sandbox.fetcher.settings import FetchFailed
 from agent.sandbox.last_line import read_last_line
@@ -143,8 +144,10 @@ class LaunchFetcher:
         self, run: LaunchId, fetch: "asyncio.Task[str | None]", prepared: Prepared
     ) -> None:
         await asyncio.wait([fetch])
-        del self._in_progress[run]
         failure = CANCELLED if fetch.cancelled() else fetch.result()
+        if failure is not None and (sandbox := self._sandboxes.find(*run)) is not None:
+            await asyncio.to_thread(delete_partial_input, sandbox)
+        del self._in_progress[run]
         self._on_fetched(run, prepared, failure)
 
     async def _fetch(self, order: StartProcess) -> str | None:
@@ -157,6 +160,8 @@ class LaunchFetcher:
             owner = None if user is None else (user.uid, user.gid)
             uris = permitted_uris(order, sandbox)
             await self._fetcher.fetch(uris, sandbox, owner, order.owner, order.inputs)
+            await asyncio.to_thread(record_input, sandbox)
+            self._sandboxes.mark_input(sandbox)
         except (FetchFailed, CannotStart, OSError) as error:
             return str(error)
         except Exception as error:

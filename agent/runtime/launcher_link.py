@@ -20,7 +20,6 @@ from trimast.process.system_calls import pidfd_open, spawn_session
 log = structlog.get_logger()
 
 LOG_NAME: Final = "log"
-LOG_BYTES_MAX: Final = 1024 * 1024
 IDLE_S: Final = 60.0
 """A launcher without an agent and without a running task exits after this time."""
 ATTEMPTS: Final = 5
@@ -224,8 +223,6 @@ class LauncherLink:
         devnull = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
         ready, ready_out = os.pipe2(os.O_CLOEXEC)
         try:
-            if os.fstat(log_file).st_size > LOG_BYTES_MAX:
-                os.ftruncate(log_file, 0)
             command = isolated_module_command("agent.launcher.keeper")
             command += [str(self._directory), str(self._idle_s), self._cgroups_root]
             keeper = spawn_session(command[0], command, {}, files=(devnull, ready_out, log_file))

@@ -30,7 +30,8 @@ from agent.runtime.isolation import IsolationSettings, cgroup_name
 from agent.runtime.job_size import NO_SIZE, size_of
 from agent.runtime.podman.records import ContainerRecord
 from agent.runtime.terminals import Terminals
-from agent.sandbox.sandboxes import OPEN, PRIVATE, TMP, Sandboxes, open_to_container
+from agent.sandbox.contents import TMP, record_outputs
+from agent.sandbox.sandboxes import OPEN, PRIVATE, Sandboxes, open_to_container
 from agent.sandbox.volumes import Volumes
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
@@ -123,6 +124,8 @@ class LaunchPreparer:
             order = replace(order, user=uids.user(order.user))
         user = user_of(order)
         sandbox = self._sandboxes.create(order.agent_id, order.key, order.fence)
+        if order.outputs:
+            record_outputs(sandbox, order.outputs)
         stdout, stderr = (_create_file(f"{sandbox}/{name}", user) for name in ("stdout", "stderr"))
         variables = environment(order, sandbox, user)
         if peers := variables.get(PEERS):

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from aiohttp import web
+from aiohttp import typedefs, web
 
 from agent.sandbox.files import ENTRIES_MAX, PathLookup, SandboxPath, list_directory, open_file
 from agent.sandbox.log_rotation import dropped_bytes
@@ -168,6 +168,8 @@ def _parse_number(name: str, text: str, minimum: int, maximum: int) -> int:
 
 
 OUTPUT_BYTES_MAX: Final = 1024 * 1024
+RECOVERY_WAIT_S: Final = 20.0
+_SANDBOX_PATHS: Final = ("/jobs/", "/sandbox/", "/files/")
 CHANGES_WAIT_S: Final = 5.0
 CHANGES_POLL_S: Final = 0.02
 
@@ -264,6 +266,21 @@ def _version_of(path: str) -> str:
     except OSError:
         return ""
     return f"{info.st_size}-{info.st_mtime_ns}"
+
+
+def wait_for_recovery(app: web.Application, sandboxes: Sandboxes) -> None:
+    """Delay requests for files until a restarted agent has found all of its sandboxes."""
+
+    @web.middleware
+    async def wait(request: web.Request, handler: typedefs.Handler) -> web.StreamResponse:
+        if not sandboxes.is_complete.is_set() and request.path.startswith(_SANDBOX_PATHS):
+            try:
+                await asyncio.wait_for(sandboxes.is_complete.wait(), RECOVERY_WAIT_S)
+            except TimeoutError:
+                return json_error(503, "the agent is still looking for its sandboxes; try again")
+        return await handler(request)
+
+    app.middlewares.append(wait)
 
 
 def _key(request: web.Request) -> TaskKey:

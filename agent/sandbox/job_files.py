@@ -4,6 +4,7 @@ For each file, the response has a line of JSON, `{"number": 3, "attempt": 0, "fe
 "a.npy", "size": 17}`, followed by the file's contents; see trimast/jobs/agent_files.py.
 A line without a path ends the files of a sandbox, and says whether they are complete.
 
+The pattern `*` selects the results. Others also match scratch, but only a name selects input.
 In a pattern, `*` also matches `/`. `numbers=0,7` selects instances, and `attempt` one of their
 attempts instead of the newest. With `list`, the contents are omitted.
 
@@ -19,9 +20,9 @@ import os
 import re
 import stat
 import threading
-from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from itertools import count
 from pathlib import Path
@@ -29,14 +30,15 @@ from typing import Final
 
 from aiohttp import web
 
+from agent.sandbox.contents import TMP, Contents, FileKind, has_wildcard, validate_not_deleted
 from agent.sandbox.log_rotation import NAMES, dropped_bytes
 from agent.sandbox.open_beneath import open_beneath
-from agent.sandbox.sandboxes import TMP, Sandboxes, owner_of, validate_read_access
+from agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.ids import JobName, TaskKey
+from trimast.model.jobs.choices import DELETED_HEADER
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
-from trimast.model.jobs.patterns import matches_output
 from trimast.net.http_server import json_error
 
 
@@ -55,12 +57,16 @@ _Found = Mapping[int, Run]
 
 
 def add_job_files_route(
-    app: web.Application, sandboxes: Sandboxes, rotation: threading.Lock
+    app: web.Application,
+    sandboxes: Sandboxes,
+    rotation: threading.Lock,
+    explain_deletion: Callable[[JobName, int], str] = lambda _job, _since: "",
 ) -> None:
     """Add the endpoint for the files of a job.
 
     Args:
         rotation: The lock of the log rotation.
+        explain_deletion: Returns why sandboxes of the job with a log index were deleted, or "".
     """
 
     async def files(request: web.Request) -> web.StreamResponse:
@@ -91,9 +97,10 @@ def add_job_files_route(
             sandboxes, job, found, pattern, rotation, is_listing="list" in request.query
         )
         batch = await asyncio.to_thread(_batch, parts)
+        headers = {DELETED_HEADER: explain_deletion(job, int(since))}
         if len(batch) < BATCH_BYTES:
-            return web.Response(body=batch)
-        response = web.StreamResponse()
+            return web.Response(body=batch, headers=headers)
+        response = web.StreamResponse(headers=headers)
         response.content_type = "application/octet-stream"
         await response.prepare(request)
         while batch:
@@ -169,14 +176,18 @@ def _response_parts(
     for number, run in found.items():
         head = f'{{"number": {number}, "attempt": {run.attempt}, "fence": {run.fence}'
         files, error = read_results(run.sandbox, pattern, rotation), ""
+        may_lack_files = pattern not in NAMES
         while True:
             try:
-                fields, contents = next(files)
-            except StopIteration:
-                break
+                file = next(files, None)
+                if file is None:
+                    error = (may_lack_files and validate_not_deleted(run.sandbox, pattern)) or ""
+                    break
             except OSError as problem:
                 error = f"a file cannot be read: {problem.strerror}"
                 break
+            fields, contents = file
+            may_lack_files = has_wildcard(pattern)
             yield f"{head}, {json.dumps(fields)[1:]}\n".encode()
             if not is_listing:
                 yield from contents  # An error aborts the response, whose framing is broken.
@@ -192,16 +203,17 @@ def read_results(
     """Yield the matching files and links, without following the sandbox's untrusted symlinks.
 
     Args:
-        outputs: If there are any, leave out all files but these, stdout and stderr.
+        pattern: `*` for the results. Another pattern also selects scratch, and a name any file.
+        outputs: The job's `outputs`, if the caller knows them.
 
     Raises:
         OSError: The sandbox, or a file that exists, cannot be read.
     """
+    rule = Contents.load(sandbox) if has_wildcard(pattern) else Contents((), {})
+    rule = replace(rule, outputs=outputs or rule.outputs)
     root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
-        for path in _paths(root, pattern):
-            if outputs and path not in NAMES and not any(matches_output(path, o) for o in outputs):
-                continue
+        for path in _paths(root, pattern, rule):
             file = _open_or_read_link(root, path)
             if not isinstance(file, int):
                 yield from [({"path": path, "link": file}, ())] if file else ()
@@ -255,8 +267,8 @@ def _contents(file: int, path: str, end: int) -> Iterator[bytes]:
         yield data
 
 
-def _paths(root: int, pattern: str) -> Iterator[str]:
-    if not any(character in pattern for character in "*?["):
+def _paths(root: int, pattern: str, rule: Contents) -> Iterator[str]:
+    if not has_wildcard(pattern):
         yield pattern
         return
     for directory, directories, names, parent in os.fwalk(".", dir_fd=root, onerror=_raise):
@@ -266,12 +278,24 @@ def _paths(root: int, pattern: str) -> Iterator[str]:
         directories[:] = sorted(set(directories) - set(links))
         for name in sorted(names + links):
             path = os.path.normpath(os.path.join(directory, name))
-            if fnmatchcase(path, pattern) and not is_rotated(path):
+            if not fnmatchcase(path, pattern) or is_rotated(path):
+                continue
+            info = _lstat(parent, name)
+            kind = None if info is None else rule.kind_of(path, info)
+            if kind is FileKind.RESULT or (kind is FileKind.SCRATCH and pattern != "*"):
                 yield path
 
 
 def _is_link(directory: int, name: str) -> bool:
-    return stat.S_ISLNK(os.lstat(name, dir_fd=directory).st_mode)
+    info = _lstat(directory, name)
+    return info is not None and stat.S_ISLNK(info.st_mode)
+
+
+def _lstat(directory: int, name: str) -> os.stat_result | None:
+    try:
+        return os.lstat(name, dir_fd=directory)
+    except FileNotFoundError:  # The task or the collector has deleted it.
+        return None
 
 
 def _raise(error: OSError) -> None:

@@ -1,45 +1,53 @@
-"""Creates, finds and removes the sandboxes of tasks, and records their owners."""
+"""Creates and finds the sandboxes of tasks, and records their owners."""
 
 import asyncio
-import contextlib
 import os
-import shutil
 import stat
-import subprocess
 import threading
-from collections import deque
 from collections.abc import Callable, Collection, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-import structlog
-
+from agent.sandbox.contents import Note, Size, write_note
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
-from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
-from trimast.model.value import Value
+from trimast.model.ids import AgentId, FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.clock import wall_ms
 
-log = structlog.get_logger()
-
-COLLECT_EVERY_S: Final = 60.0
+START_DELAY_S: Final = 0.05
+"""The longest wait for the garbage collector, for each sandbox that is created."""
 PRIVATE: Final = 0o700
 """The mode of a sandbox: only the user of its task, and root, may read it."""
 PASSABLE: Final = 0o711
 """The mode of all parent directories: users can pass through them, but cannot list them."""
 OPEN: Final = 0o755
 """The mode of a directory that several users share."""
-TMP: Final = ".tmp"
-"""The directory in a sandbox that is /tmp for tasks with an allocated uid."""
 _LATEST: Final = "latest"
 
 
-class _ReleasedSandbox(Value):
-    since_ms: int
+@dataclass(slots=True, eq=False)
+class SandboxRecord:
+    """What the garbage collector needs to know about a sandbox.
+
+    Attributes:
+        since_ms: When it was released, or 0 before that.
+        has_input: Whether it has copies of input; see `record_input`.
+        is_stored: Whether its results are in a result store.
+        is_recovered: Whether it was released before the agent started.
+        size: Its size, or nothing if it has not been measured.
+    """
+
     key: TaskKey
+    fence: int
     path: Path
+    owner: str
+    since_ms: int = 0
+    has_input: bool = False
+    is_stored: bool = False
+    is_recovered: bool = False
+    size: Size = field(default_factory=Size)
 
 
 class Sandboxes:
@@ -48,58 +56,69 @@ class Sandboxes:
     Only directories that this class has created, or found at startup, are ever served or removed.
 
     Args:
-        kept_max, age_max_ms: Limits for the sandboxes of terminated tasks; the oldest go first.
-        headroom: The fraction of the disk to keep free. A fuller disk lowers the age limit.
-        disk_share_used: Returns the used fraction, 0 to 1, of the disk that a directory is on.
+        needs_recovery: Whether the directory may have sandboxes that `recover` has yet to find.
         owner_of: Returns the user who started a launch, by its fence; "" if unknown.
         host_of: Returns the executor in whose sandbox a task runs, and the fence of its launch;
             None for a task with its own sandbox.
+
+    Attributes:
+        is_complete: Set when all sandboxes are known. Until then, none may be reported as missing.
+        input_released: Set when a released sandbox has copies of input.
+        may_start: Cleared by the garbage collector while it is behind.
     """
 
     def __init__(
         self,
         root: Path,
         *,
-        kept_max: int,
-        age_max_ms: int,
-        headroom: float = 0.0,
-        disk_share_used: Callable[[Path], float] = lambda _root: 0.0,
+        needs_recovery: bool = False,
         owner_of: Callable[[int], str] = lambda _fence: "",
         host_of: Callable[[TaskKey, int | None], tuple[TaskKey, int] | None] = lambda *_: None,
     ) -> None:
-        self._root = root
-        self._kept_max = kept_max
-        self._age_max_ms = age_max_ms
-        self._headroom = headroom
-        self._disk_share_used = disk_share_used
+        self.root: Final = root
         self._owner_of = owner_of
         self._host_of = host_of
         self._launches: dict[TaskKey, dict[int, Path]] = {}
         self._lock = threading.Lock()
-        self._old: deque[_ReleasedSandbox] = deque()
-        self._visible: set[Path] = set()
+        self._creating: list[LaunchId] = []
+        self._removal_lock = threading.Lock()
+        self._records: dict[Path, SandboxRecord] = {}
+        self._released: list[SandboxRecord] = []
+        self._released_early: dict[Path, bool] = {}
+        """Whether each sandbox is stored that was released before `recover` had found it."""
         self._newly_released: list[Path] = []
         self._live: dict[tuple[TaskKey, int], Path] = {}
-        self._made: set[Path] | None = set()
-        self._pool = ThreadPoolExecutor(1, thread_name_prefix="sandboxes")
+        self.is_complete: Final = asyncio.Event()
+        self.input_released: Final = asyncio.Event()
+        self.may_start: Final = threading.Event()
+        self.may_start.set()
+        if not needs_recovery:
+            self.is_complete.set()
 
     def create(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
-        """Create a sandbox, from any thread. Raises OSError, including if it already exists."""
-        path = self.path(agent_id, key, fence)
+        """Create a sandbox, in a worker thread. Raises OSError, including if it already exists."""
+        if not self.may_start.is_set():
+            self.may_start.wait(START_DELAY_S)
+        with self._removal_lock:
+            self._creating.append(LaunchId(key, fence))
+        try:
+            return self._create(self.path(agent_id, key, fence), key, fence)
+        finally:
+            self._creating.remove(LaunchId(key, fence))
+
+    def _create(self, path: Path, key: TaskKey, fence: int) -> Path:
         runs = os.path.dirname(path)
         _make_passable(os.path.dirname(runs))
         if not _make_passable(runs) and stat.S_IMODE(os.stat(runs).st_mode) == PRIVATE:
             _close_to_containers(path.parent)
-        made = self._made
-        if made is not None:
-            made.add(path)
         path.mkdir(PRIVATE)
         owner = self._owner_of(fence)
-        if owner:
-            write_owner(path, owner)
-        self._register(key, path)
-        self._live[key, fence] = path
-        self._visible.add(path)
+        try:
+            if owner:
+                write_note(path, Note.OWNER, owner.encode())
+        finally:
+            self._register(SandboxRecord(key, fence, path, owner))
+            self._live[key, fence] = path
         try:
             os.symlink(path.name, f"{runs}/{_LATEST}")
         except FileExistsError:
@@ -118,12 +137,12 @@ class Sandboxes:
     def path(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
         """Return the path of a sandbox, whether or not it exists."""
         executor = f"{agent_id}/frameworks/{key.framework_id}/executors/{key.task_id}"
-        return self._root / f"{executor}/runs/{fence}"
+        return self.root / f"{executor}/runs/{fence}"
 
     def live(self) -> dict[tuple[TaskKey, int], Path]:
         """Return the sandboxes of all tasks that have not been released.
 
-        After a restart, the sandboxes of earlier tasks are missing until `keep_collecting` finds
+        After a restart, the sandboxes of earlier tasks are missing until `recover` finds
         them.
         """
         return dict(self._live)
@@ -165,80 +184,101 @@ class Sandboxes:
     def find_run(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path | None:
         """Return the sandbox of one launch, or None if it does not exist."""
         path = self.path(agent_id, key, fence)
-        return path if path in self._visible else None
+        return path if path in self._records else None
 
-    def release(self, agent_id: AgentId, key: TaskKey, fence: int) -> None:
+    def mark_input(self, path: Path) -> None:
+        """Remember that a sandbox has copies of input."""
+        self._records[path].has_input = True
+
+    def release(
+        self, agent_id: AgentId, key: TaskKey, fence: int, *, is_stored: bool = False
+    ) -> None:
         """Make the sandbox of a terminated task eligible for garbage collection."""
         path = self._live.pop((key, fence), None)
-        if path is not None:
-            self._newly_released.append(path)
-        self._old.append(_ReleasedSandbox(wall_ms(), key, path or self.path(agent_id, key, fence)))
+        if path is None:
+            if not self.is_complete.is_set():
+                self._released_early[self.path(agent_id, key, fence)] = is_stored
+            return
+        self._newly_released.append(path)
+        record = self._records[path]
+        record.since_ms, record.is_stored = wall_ms(), is_stored
+        self._released.append(record)
+        if record.has_input:
+            self.input_released.set()
 
-    async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
-        """Find the sandboxes from before a restart, then remove old ones until cancelled.
+    @property
+    def released_count(self) -> int:
+        """The number of sandboxes that `take_released` would return."""
+        return len(self._released)
 
-        Args:
-            held: The tasks and executors that the agent still knows after a restart.
-        """
-        loop = asyncio.get_running_loop()
-        found = await loop.run_in_executor(self._pool, self._scan, frozenset(held))
-        made, self._made = self._made or set(), None
-        found = [old for old in found if old.path not in made]  # These were created meanwhile.
-        released = {old.path for old in self._old}
-        for old in found:
-            self._register(old.key, old.path)
-            self._visible.add(old.path)
-            if old.since_ms < 0 and old.path not in released:
-                self._live[old.key, int(old.path.name)] = old.path
-        self._old.extendleft(reversed([old for old in found if old.since_ms >= 0]))
-        while True:
-            expired = self._pop_expired(wall_ms(), self._age_max_now_ms())
-            if expired:
-                log.info("sandboxes_collected", count=len(expired), old=len(self._old))
-                await loop.run_in_executor(self._pool, _remove_all, expired)
-            await asyncio.sleep(COLLECT_EVERY_S)
+    def take_released(self) -> list[SandboxRecord]:
+        """Return the sandboxes that were released since the last call, oldest first."""
+        released, self._released = self._released, []
+        self.input_released.clear()
+        return released
 
-    def close(self) -> None:
-        self._pool.shutdown(wait=False, cancel_futures=True)
+    async def recover(self, held: Collection[tuple[TaskKey, int]]) -> None:
+        """Find the sandboxes from before a restart, and release those that are not `held`."""
+        held, found = frozenset(held), list[SandboxRecord]()
+        for record in await asyncio.to_thread(self._scan):
+            if (record.key, record.fence) in self._creating or record.path in self._records:
+                continue  # It was created meanwhile.
+            self._register(record)
+            if record.path in self._released_early:
+                record.since_ms, record.is_stored = wall_ms(), self._released_early[record.path]
+                self._released.append(record)
+            elif (record.key, record.fence) in held:
+                self._live[record.key, record.fence] = record.path
+            else:
+                record.is_recovered = True
+                found.append(record)
+        self._released[:0] = found
+        self._released_early.clear()
+        self.is_complete.set()
 
-    def _register(self, key: TaskKey, path: Path) -> None:
+    def forget(self, record: SandboxRecord) -> None:
+        """Stop serving a sandbox, before it is deleted."""
         with self._lock:
-            self._launches.setdefault(key, {})[int(path.name)] = path
-
-    def _forget(self, key: TaskKey, path: Path) -> None:
-        with self._lock:
-            found = self._launches.get(key, {})
-            found.pop(int(path.name), None)
+            del self._records[record.path]
+            found = self._launches.get(record.key, {})
+            found.pop(record.fence, None)
             if not found:
-                self._launches.pop(key, None)
+                self._launches.pop(record.key, None)
 
-    def _age_max_now_ms(self) -> float:
-        """Return the age limit, which shrinks in proportion to disk usage, as in Mesos."""
-        return self._age_max_ms * max(0.0, 1 - self._headroom - self._disk_share_used(self._root))
+    @contextmanager
+    def lock_task(self, key: TaskKey) -> Iterator[bool]:
+        """Yield whether a task has or is getting a sandbox. If not, it gets none meanwhile."""
+        with self._removal_lock:
+            yield any(each.key == key for each in list(self._creating)) or key in self._launches
 
-    def _pop_expired(self, now_ms: int, age_max_ms: float) -> list[Path]:
-        """Return the sandboxes to remove, and forget them so that none is served half removed."""
-        expired: list[Path] = []
-        while self._old and (
-            len(self._old) > self._kept_max or now_ms - self._old[0].since_ms > age_max_ms
-        ):
-            old = self._old.popleft()
-            self._visible.discard(old.path)
-            self._forget(old.key, old.path)
-            expired.append(old.path)
-        return expired
+    def _register(self, record: SandboxRecord) -> None:
+        with self._lock:
+            self._records[record.path] = record
+            self._launches.setdefault(record.key, {})[record.fence] = record.path
 
-    def _scan(self, held: frozenset[tuple[TaskKey, int]]) -> list[_ReleasedSandbox]:
-        """Return the sandboxes on disk, oldest first. Those in `held` have a `since_ms` of -1."""
-        found: list[_ReleasedSandbox] = []
-        for runs in self._root.glob("*/frameworks/*/executors/*/runs"):
+    def _scan(self) -> list[SandboxRecord]:
+        """Return the sandboxes on disk, oldest first."""
+        found: list[SandboxRecord] = []
+        for runs in self.root.glob("*/frameworks/*/executors/*/runs"):
             executor = runs.parent
             key = TaskKey(FrameworkId(executor.parent.parent.name), TaskId(executor.name))
-            for run in _runs_in(runs):
-                since_ms = round(run.stat(follow_symlinks=False).st_mtime * 1000)
-                is_held = (key, int(run.name)) in held
-                found.append(_ReleasedSandbox(-1 if is_held else since_ms, key, Path(run.path)))
-        return sorted(found, key=lambda old: (old.since_ms, int(old.path.name)))
+            with suppress(FileNotFoundError):  # An operator is deleting it.
+                names = set(os.listdir(runs))
+                found += (_read_record(key, run, names) for run in _runs_in(runs))
+        return sorted(found, key=lambda record: (record.since_ms, record.fence))
+
+
+def _read_record(key: TaskKey, run: "os.DirEntry[str]", names: Collection[str]) -> SandboxRecord:
+    path = Path(run.path)
+    return SandboxRecord(
+        key,
+        int(run.name),
+        path,
+        owner_of(path) if run.name + Note.OWNER in names else "",
+        round(run.stat(follow_symlinks=False).st_mtime * 1000),
+        has_input=run.name + Note.INPUT in names,
+        is_stored=run.name + Note.STORED in names,
+    )
 
 
 def open_to_container(sandbox: Path) -> None:
@@ -276,17 +316,6 @@ def _close_to_containers(runs: Path) -> None:
     runs.chmod(PASSABLE)
 
 
-def disk_share_used(root: Path) -> float:
-    """Return the used fraction of a disk, excluding the space that is reserved for root."""
-    try:
-        info = os.statvfs(root)
-    except OSError as error:
-        log.warning("disk_not_measured", path=str(root), error=str(error))
-        return 0.0
-    used = info.f_blocks - info.f_bfree
-    return used / max(1, used + info.f_bavail)
-
-
 def _runs_in(runs: Path) -> Iterator["os.DirEntry[str]"]:
     with os.scandir(runs) as entries:
         for entry in entries:
@@ -294,63 +323,21 @@ def _runs_in(runs: Path) -> Iterator["os.DirEntry[str]"]:
                 yield entry
 
 
-def _remove_all(paths: list[Path]) -> None:
-    for path in paths:
-        remove_owner(path)
-        with contextlib.suppress(RecursionError):
-            shutil.rmtree(path, onerror=_log_failure)
-        if os.path.exists(path):  # Unlike `Path.exists`, it accepts a name that is too long.
-            # The task has nested directories deeper than Python's recursion limit.
-            subprocess.run(["rm", "-rf", "--", path], stdin=subprocess.DEVNULL, check=False)
-        _remove_if_empty(path.parent)
-
-
-def _remove_if_empty(runs: Path) -> None:
-    """Remove the parent directories after the last run of a task."""
-    try:
-        if set(os.listdir(runs)) <= {_LATEST}:
-            (runs / _LATEST).unlink(missing_ok=True)
-            for directory in (runs, runs.parent, runs.parent.parent, runs.parent.parent.parent):
-                directory.rmdir()
-    except OSError:
-        return  # Another task uses the directory.
-
-
-def _log_failure(_function: object, path: str, info: tuple[type, BaseException, object]) -> None:
-    if not isinstance(info[1], FileNotFoundError):
-        log.warning("sandbox_not_removed", path=path, error=str(info[1]))
-
-
 # The owner of a launch is stored in a file next to its sandbox, for as long as the sandbox exists.
 # The names of tasks, jobs and frameworks can be reused, even by other users, so ownership depends
 # on the launch and not on a name. Tasks cannot write to this file's directory, unless they run as
 # the agent's Unix user.
 
-OWNER_SUFFIX: Final = ".owner"
 _OWNER_BYTES_MAX: Final = 4096
-
-
-def write_owner(sandbox: Path, owner: str) -> None:
-    """Record the owner of a sandbox. Raises OSError."""
-    file = os.open(
-        _owner_path(sandbox), os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600
-    )
-    with open(file, "wb") as output:
-        output.write(owner.encode())
 
 
 def owner_of(sandbox: Path) -> str:
     """Return the user who started the framework or job; "" if unknown (operators only)."""
     try:
-        with open(_owner_path(sandbox), "rb") as file:
+        with open(f"{sandbox}{Note.OWNER}", "rb") as file:
             return file.read(_OWNER_BYTES_MAX).decode()
     except (OSError, ValueError):
         return ""
-
-
-def remove_owner(sandbox: Path) -> None:
-    with suppress(OSError):  # None was known, or the name is too long for any sandbox.
-        os.unlink(_owner_path(sandbox))
 
 
 def validate_read_access(sandbox: Path) -> str | None:
@@ -359,7 +346,3 @@ def validate_read_access(sandbox: Path) -> str | None:
     if principal.validate_permission(Verb.LOGS) is None:
         return None  # This user may read all files.
     return principal.validate_permission(Verb.LOGS, owner_of(sandbox))
-
-
-def _owner_path(sandbox: Path) -> str:
-    return f"{sandbox}{OWNER_SUFFIX}"

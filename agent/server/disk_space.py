@@ -45,6 +45,11 @@ class DiskSpaceMonitor:
             registry=registry,
         )
 
+    def is_short(self) -> bool:
+        """Check the free space, and return whether there is a shortage."""
+        self.check()
+        return self._is_short
+
     def check(self) -> None:
         """Check the free space. Called periodically and before every launch."""
         if not self._reserve_bytes:

@@ -163,7 +163,9 @@ class EffectPerformer:
             case fx.ReleaseSandbox():
                 assert self._state.agent_id is not None
                 self._containerizer.forget(effect.key, effect.fence)
-                self._sandboxes.release(self._state.agent_id, effect.key, effect.fence)
+                self._sandboxes.release(
+                    self._state.agent_id, effect.key, effect.fence, is_stored=effect.is_stored
+                )
             case RefuseOrder():
                 self._refuse(effect)
             case fx.OpenLink():

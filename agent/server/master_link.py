@@ -4,7 +4,7 @@ import asyncio
 import secrets
 import time
 from collections import deque
-from collections.abc import AsyncIterable, Callable
+from collections.abc import AsyncIterable, Callable, Sequence
 from random import Random
 from typing import Final
 
@@ -26,6 +26,7 @@ from trimast.model.agent_link import (
     Welcome,
 )
 from trimast.model.backoff import retry_delay_ms
+from trimast.model.ids import JobName
 from trimast.net.failover import Heartbeats, next_leader
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.net.messages import BadMessage
@@ -44,6 +45,7 @@ FIRST_HEARTBEAT_S: Final = 5.0
 """How long a leader may take to welcome the agent before the agent looks for a newer leader."""
 GOODBYE_TIMEOUT_S: Final = 1.0
 BACKOFF_INITIAL_MS: Final = 50
+QUERY_TIMEOUT_S: Final = 2.0
 BACKOFF_MAX_MS: Final = 2_000
 NO_LEADER_LOG_INTERVAL_S: Final = 10.0
 TLS_LOG_INTERVAL_S: Final = 60.0
@@ -102,6 +104,7 @@ class MasterLink:
         self._failures = 0
         self._is_leaving = False
         self._quiet_until_s = 0.0
+        self._leader_address = ""
         self.leader_host = ""
         """The host of the most recently dialed leader."""
 
@@ -123,6 +126,26 @@ class MasterLink:
             self._outbox.put(message)
         except OverflowError:
             self._on_lost(message.link_id, "the master reads too slowly")
+
+    async def find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool] | None:
+        """Ask the leader whether each launch is of an unfinished job; None if there is no link."""
+        if self._outbox is None:
+            return None
+        request = agent_link_pb2.FindRunningRequest()
+        for job, fence in launches:
+            request.launches.add(job=job, fence=fence)
+        stub = agent_link_pb2_grpc.RunningJobsStub(self._finder.channel(self._leader_address))
+        try:
+            reply = await stub.FindRunning(request, timeout=QUERY_TIMEOUT_S)
+        except grpc.aio.AioRpcError as error:
+            log.debug("running_jobs_unknown", error=error.code().name)
+            return None
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if task is not None and task.cancelling():
+                raise
+            return None  # gRPC cancels the call when the finder closes its channel.
+        return list(reply.is_running) if len(reply.is_running) == len(launches) else None
 
     async def say_goodbye(self) -> None:
         """Tell the leader that the tasks keep running, and wait until it has closed the link."""
@@ -162,7 +185,7 @@ class MasterLink:
         self._link_id = LinkId(self._link_id + 1)
         link_id = self._link_id
         outbox = self._outbox = _Outbox()
-        self.leader_host = host_in(leader.grpc)
+        self._leader_address, self.leader_host = leader.grpc, host_in(leader.grpc)
         log.info("link_opened", link_id=link_id, master_id=leader.master_id, grpc=leader.grpc)
         call = agent_link_pb2_grpc.AgentLinkStub(self._finder.channel(leader.grpc)).Connect()
         self._submit(LinkOpened(link_id))

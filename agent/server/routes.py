@@ -38,6 +38,7 @@ from trimast.mesos.facts import AGENT
 from trimast.mesos.legacy_routes import add_endpoint, flags_of
 from trimast.mesos.renderer import Renderer
 from trimast.model.addresses import is_loopback
+from trimast.model.ids import JobName
 from trimast.net.http_server import json_error
 from trimast.net.origin_checks import CrossSiteGuard, HostNames
 from trimast.process.clock import monotonic_ms, wall_ms
@@ -60,6 +61,7 @@ def add_routes(
     containerizer: LauncherContainerizer,
     sandboxes: Sandboxes,
     logs: LogRotation,
+    explain_deletion: Callable[[JobName, int], str],
     metrics: AgentMetrics,
     registry: CollectorRegistry,
     executors: ExecutorStreams,
@@ -85,7 +87,7 @@ def add_routes(
     paths = PathLookup(sandboxes, work_dir)
     access.guard(app, registry, RequestOwners(sandboxes, paths))
     add_sandbox_routes(app, sandboxes, logs.lock, logs.hold)
-    add_job_files_route(app, sandboxes, logs.lock)
+    add_job_files_route(app, sandboxes, logs.lock, explain_deletion)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)
     add_task_usage_route(app, state, sandboxes, containerizer.usage)

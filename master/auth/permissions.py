@@ -89,7 +89,9 @@ _FRAMEWORKS: Final = "/trimast.v1.SchedulerLink/"
 
 FOR_ALL: Final = frozenset({_CLUSTER + "GetLeader", _CLUSTER + "WatchLeader"})
 """Methods that everybody may call, including agents, which have no permissions."""
-FOR_AGENTS: Final = frozenset({"/trimast.v1.AgentLink/Connect"})
+FOR_AGENTS: Final = frozenset(
+    {"/trimast.v1.AgentLink/Connect", "/trimast.v1.RunningJobs/FindRunning"}
+)
 _CONTENT: Final = "/trimast.v1.Content/"
 FOR_MACHINES: Final = frozenset({_CONTENT + "Get"})
 """Methods for agents and masters. An agent requests only the files that a task may have."""

@@ -1,7 +1,7 @@
 """Reads the files of a job's instances from one agent; agent/sandbox/job_files.py is the server."""
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from http.client import HTTPException
@@ -11,6 +11,7 @@ from urllib.error import HTTPError
 from urllib.parse import quote, urlencode
 
 from trimast.jobs.locations import JobRow
+from trimast.model.jobs.choices import DELETED_HEADER
 from trimast.net.http_peer import HttpPeer, detail_of
 
 INSTANCES_PER_REQUEST: Final = 750
@@ -56,6 +57,7 @@ def read_from_agent(
     *,
     is_listing: bool = False,
     timeout_s: float = TIMEOUT_S,
+    on_deleted: Callable[[str], object] = lambda _reason: None,
 ) -> Iterator[tuple[JobFile, Iterator[bytes]]]:
     """Yield the matching files with their contents, and an end mark for each sandbox.
 
@@ -64,6 +66,7 @@ def read_from_agent(
         numbers: The instances to read, or () for all.
         attempt: The attempt to read, or None for the newest that this agent has.
         is_listing: Leave out the contents.
+        on_deleted: Receives the reason if the agent has deleted sandboxes of the job.
 
     Raises:
         ConnectionError: The agent does not respond, or its response is cut off.
@@ -76,6 +79,8 @@ def read_from_agent(
         path = f"/jobs/{quote(job['name'], safe='')}/files?{urlencode(query)}&numbers={chosen}"
         with _connection_errors():
             opened = agent.opener().open(str(agent.url(path)), timeout=timeout_s)
+        if reason := opened.headers.get(DELETED_HEADER):
+            on_deleted(reason)
         # Without a buffer, `readline` takes a chunked response that was cut off for a whole one.
         with BufferedReader(opened, 64 * 1024) as response:
             while (file := _read_header(response)) is not None:

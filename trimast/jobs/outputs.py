@@ -85,6 +85,7 @@ def _read_agent(
         return gaps
     is_active, dropped = location.agent_state == "active", set[int]()
     timeout_s = STORED_TIMEOUT_S if location.is_stored else TIMEOUT_S
+    causes: list[str] = []
     try:
         for file, contents in read_from_agent(
             location.agent,
@@ -94,6 +95,7 @@ def _read_agent(
             location.attempt,
             is_listing=is_listing,
             timeout_s=timeout_s if is_active else UNREACHABLE_TIMEOUT_S,
+            on_deleted=causes.append,
         ):
             if file.number not in left or file.attempt != location.attempt:
                 raise ConnectionError("it has sent an attempt that was not requested")
@@ -116,7 +118,8 @@ def _read_agent(
         gaps.is_transient = is_active and bool(left)
     else:
         if location.has_output:
-            reason = f"{name} no longer has its sandbox; see --sandboxes-max and the free disk"
+            cause = f": {causes[-1]}" if causes else "; see --sandboxes-max and the free disk"
+            reason = f"{name} no longer has its sandbox{cause}"
             gaps.add(left, reason, is_lost=location.is_decided)
     return gaps
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from trimast.process.modules import child_environment, module_command
+from trimast.process.modules import LOG_FILE_VARIABLE, child_environment, module_command
 
 SERVER_MODULES: Final = ("master", "agent")
 LAUNCHER_MODULE: Final = "agent.launcher"
@@ -62,7 +62,7 @@ def environment_of_children() -> dict[str, str]:
 def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessIdentity:
     """Run `python -m module` in a new session, with its output appended to `log`.
 
-    It keeps running after this process exits, and Ctrl-C does not reach it.
+    It keeps running after this process exits, and Ctrl-C does not reach it. It rotates its log.
     """
     from trimast.process.system_calls import spawn_session
 
@@ -72,7 +72,7 @@ def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessI
         pid = spawn_session(
             sys.executable,
             [*module_command(module), *arguments],
-            environment_of_children(),
+            {**environment_of_children(), LOG_FILE_VARIABLE: str(log.absolute())},
             files=(nothing, out, out),
         )
     finally:

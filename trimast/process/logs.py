@@ -1,19 +1,25 @@
 """Configures structured logging: text for people by default, or JSON."""
 
 import logging
+import os
 import sys
 from collections import deque
-from collections.abc import Mapping, MutableMapping
+from collections.abc import Mapping, MutableMapping, Sequence
 from contextlib import suppress
+from itertools import pairwise
 from typing import Any, Final, TextIO, cast
 
 import structlog
+
+from trimast.process.modules import LOG_FILE_VARIABLE
 
 LEVELS: Final = ("debug", "info", "warning", "error")
 
 _QUIET_LIBRARIES: Final = ("asyncio", "aiohttp", "grpc", "pysyncobj")
 """Libraries whose messages below `warning` are dropped, except at level debug."""
 MESSAGE_CHARS_MAX: Final = 4_000
+LOG_BYTES_MAX: Final = 10 * 1024 * 1024
+OLD_LOGS: Final = 2
 recent_messages: Final[deque[str]] = deque(maxlen=2_000)
 """The end of this process's log, for support bundles. Each message ends with a newline."""
 
@@ -83,15 +89,35 @@ class _LossyWriter:
 
     def __init__(self, to: TextIO) -> None:
         self._to = to
+        self._path = os.environ.get(LOG_FILE_VARIABLE, "") if to is sys.stderr else ""
+        self._unchecked = LOG_BYTES_MAX
 
     def write(self, text: str) -> None:
         recent_messages.append(f"{text[:MESSAGE_CHARS_MAX].rstrip()}\n")
         with suppress(*_UNWRITABLE):
+            self._unchecked += len(text)
+            if self._path and self._unchecked >= LOG_BYTES_MAX // 100:
+                self._unchecked = 0
+                rotate_if_large(self._path, (1, 2))
             self._to.write(text)
 
     def flush(self) -> None:
         with suppress(*_UNWRITABLE):
             self._to.flush()
+
+
+def rotate_if_large(path: str, descriptors: Sequence[int]) -> None:
+    """Rename a large log to `.1`, and let its descriptors write to a new file. Raises OSError."""
+    if os.fstat(descriptors[0]).st_size < LOG_BYTES_MAX:
+        return
+    names = [path, *(f"{path}.{number}" for number in range(1, OLD_LOGS + 1))]
+    for newer, older in reversed(list(pairwise(names))):
+        with suppress(FileNotFoundError):
+            os.replace(newer, older)
+    new = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    for descriptor in descriptors:
+        os.dup2(new, descriptor)
+    os.close(new)
 
 
 class _StructlogHandler(logging.Handler):

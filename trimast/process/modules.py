@@ -15,6 +15,8 @@ from typing import Final
 
 IMPORT_ROOT: Final = str(Path(__file__).parents[2])
 """The directory that contains the package `trimast`: a checkout, or `site-packages`."""
+LOG_FILE_VARIABLE: Final = "LOG_FILE_OF_TRIMAST"
+"""The variable with the path of a detached process's stdout and stderr, which it then rotates."""
 IS_INSTALLED: Final = Path(IMPORT_ROOT, "trimast", "master").exists()
 
 _BOOTSTRAP: Final = (

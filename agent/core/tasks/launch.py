@@ -130,7 +130,12 @@ def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
     predecessor = None if before is None else LaunchId(before.key, before.fence)
     order = (state.agent_id, task.key, task.fence, task_info, task.user, group, predecessor)
     inputs, task.inputs = task.inputs, ()
-    return [fx.StartProcess(*order, owner=task.owner, inputs=inputs, gpus=task.metadata.gpus)]
+    outputs = task.metadata.results.outputs if task.metadata.results else ()
+    return [
+        fx.StartProcess(
+            *order, owner=task.owner, inputs=inputs, gpus=task.metadata.gpus, outputs=outputs
+        )
+    ]
 
 
 def on_process_started(

@@ -27,6 +27,7 @@ from trimast.model.status_update import (
     StatusReason,
     StatusSource,
     StatusUpdate,
+    Upload,
 )
 from trimast.model.task_lifecycle import TaskState
 
@@ -202,7 +203,8 @@ def forget(state: AgentState, task: Task, last: StatusUpdate | None = None) -> l
     state.ended[task.key] = task.fence
     while len(state.ended) > state.rules.ended_max:
         del state.ended[next(iter(state.ended))]
-    effects: list[fx.AgentEffect] = [fx.ReleaseSandbox(task.key, task.fence)]
+    is_stored = bool(last and last.summary and last.summary.upload is Upload.STORED)
+    effects: list[fx.AgentEffect] = [fx.ReleaseSandbox(task.key, task.fence, is_stored)]
     if task.metadata.group and all(other.group != task.group for other in state.tasks.values()):
         shared = ExecutorKey(task.key.framework_id, task.metadata.group).process_key
         effects.append(fx.ReleaseSandbox(shared, task.fence))

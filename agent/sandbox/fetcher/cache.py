@@ -103,10 +103,22 @@ class FetchCache:
             len(self._bytes_by_name) > FILES_MAX
             or sum(self._bytes_by_name.values()) > self.bytes_max
         ):
-            oldest, _ = self._bytes_by_name.popitem(last=False)
-            (self.directory / oldest).unlink(missing_ok=True)
-            self.metrics.cache_evictions.inc()
+            self._evict_oldest()
         self.metrics.cache_bytes.set(sum(self._bytes_by_name.values()))
+
+    def shrink(self, amount_bytes: int) -> bool:
+        """Evict files with at least this size in total. Return False if none was evicted."""
+        count = len(self._bytes_by_name)
+        while self._bytes_by_name and amount_bytes > 0:
+            amount_bytes -= self._evict_oldest()
+        self.metrics.cache_bytes.set(sum(self._bytes_by_name.values()))
+        return len(self._bytes_by_name) < count
+
+    def _evict_oldest(self) -> int:
+        oldest, size = self._bytes_by_name.popitem(last=False)
+        (self.directory / oldest).unlink(missing_ok=True)
+        self.metrics.cache_evictions.inc()
+        return size
 
 
 async def _fill(partial: Path, fill: Fill) -> None:

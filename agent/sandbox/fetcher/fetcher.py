@@ -64,6 +64,10 @@ class Fetcher:
         self._cache.open()
         self._scratch.mkdir(mode=0o700, parents=True, exist_ok=True)
 
+    def shrink_cache(self, amount_bytes: int) -> bool:
+        """Free disk space; see `FetchCache.shrink`."""
+        return self._cache.shrink(amount_bytes)
+
     async def close(self) -> None:
         """Release connections and threads. No `fetch` may be running."""
         await self._downloader.close()

@@ -56,6 +56,16 @@ class JobsState:
     open_of: Counter[str] = field(default_factory=Counter)
     attempts: AttemptTable = field(default_factory=AttemptTable)
 
+    def is_producing(self, name: JobName, fence: int) -> bool:
+        """Return whether a launch belongs to an unfinished job that is not a service."""
+        job = self.records.get(name)
+        return (
+            job is not None
+            and job.index < fence
+            and job.ended_at_ms is None
+            and not job.info.is_service
+        )
+
     def find(self, job: JobName) -> JobRecord | None:
         """Return a job, or what is left of it in `past`."""
         return self.records.get(job) or self.past.get(job)

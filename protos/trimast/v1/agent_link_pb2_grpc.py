@@ -97,3 +97,76 @@ class AgentLink(object):
             timeout,
             metadata,
             _registered_method=True)
+
+
+class RunningJobsStub(object):
+    """Missing associated documentation comment in .proto file."""
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.FindRunning = channel.unary_unary(
+                '/trimast.v1.RunningJobs/FindRunning',
+                request_serializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.SerializeToString,
+                response_deserializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.FromString,
+                _registered_method=True)
+
+
+class RunningJobsServicer(object):
+    """Missing associated documentation comment in .proto file."""
+
+    def FindRunning(self, request, context):
+        """Which jobs are unfinished, so that an agent spares their results. Only the leader responds.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_RunningJobsServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'FindRunning': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindRunning,
+                    request_deserializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.FromString,
+                    response_serializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'trimast.v1.RunningJobs', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+    server.add_registered_method_handlers('trimast.v1.RunningJobs', rpc_method_handlers)
+
+
+ # This class is part of an EXPERIMENTAL API.
+class RunningJobs(object):
+    """Missing associated documentation comment in .proto file."""
+
+    @staticmethod
+    def FindRunning(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.RunningJobs/FindRunning',
+            protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.SerializeToString,
+            protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)

@@ -35,3 +35,19 @@ class AgentLinkServicer(metaclass=_abc_1.ABCMeta):
         """
 
 def add_AgentLinkServicer_to_server(servicer: AgentLinkServicer, server: _aio.Server) -> None: ...
+
+class RunningJobsStub:
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    FindRunning: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.FindRunningRequest, _agent_link_pb2.FindRunningReply]
+    """Which jobs are unfinished, so that an agent spares their results. Only the leader responds."""
+
+class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
+    @_abc_1.abstractmethod
+    def FindRunning(
+        self,
+        request: _agent_link_pb2.FindRunningRequest,
+        context: _aio.ServicerContext[_agent_link_pb2.FindRunningRequest, _abc.Awaitable[_agent_link_pb2.FindRunningReply]],
+    ) -> _abc.Awaitable[_agent_link_pb2.FindRunningReply]:
+        """Which jobs are unfinished, so that an agent spares their results. Only the leader responds."""
+
+def add_RunningJobsServicer_to_server(servicer: RunningJobsServicer, server: _aio.Server) -> None: ...

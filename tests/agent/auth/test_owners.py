@@ -26,7 +26,7 @@ def run(key: TaskKey, fence: int, owner: str) -> RunTask:
 def launched(directory: Path) -> Sandboxes:
     """bob has launched a task, alice one with the same name, and later bob again."""
     ordered = OrderedLaunches()
-    boxes = Sandboxes(directory, kept_max=9, age_max_ms=10**9, owner_of=ordered.owner_of)
+    boxes = Sandboxes(directory, owner_of=ordered.owner_of)
     web = TaskKey(FrameworkId("jobs"), TaskId("web.0.1"))
     other = TaskKey(FrameworkId("f1"), TaskId("t1"))
     for key, fence, owner in ((web, 3, "bob"), (web, 5, "alice"), (other, 6, "carl")):

@@ -178,7 +178,7 @@ TASK = container_id(KEY, 7)
 
 
 def parents(agent: Agent, *, in_container: bool = False) -> Parents:
-    boxes = Sandboxes(Path("/w/slaves"), kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(Path("/w/slaves"))
     return Parents(agent.state, boxes, lambda key, fence: in_container)
 
 

@@ -70,7 +70,7 @@ def ask(
     state = (agent or agent_with_running_task()).state
     state.endpoint = more.pop("endpoint", "127.0.0.1:5051")
     place = root or Path("/w")
-    boxes = Sandboxes(place / "slaves", kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(place / "slaves")
     if root is not None:
         (boxes.create(AGENT, KEY, 7) / "out").write_bytes(b"0123456789")
     files = FileCalls(PathLookup(boxes, place), threading.Lock())

@@ -46,7 +46,7 @@ class ContainerNode:
         self.podman = podman
         self.isolation = isolation
         self._isolation_settings = IsolationSettings(isolation, "trimast-test")
-        self.boxes = Sandboxes(root / "boxes", kept_max=9, age_max_ms=10**9)
+        self.boxes = Sandboxes(root / "boxes")
         self.events: list[ContainerEvent] = []
         self._changed = asyncio.Event()
         self.processes = self._make()

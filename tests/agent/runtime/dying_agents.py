@@ -32,7 +32,7 @@ LIFE_MAX_S = 0.4
 def containerizer(directory: Path, on_event: object = lambda _event: None) -> LauncherContainerizer:
     return LauncherContainerizer(
         directory / "launcher",
-        Sandboxes(directory / "boxes", kept_max=9, age_max_ms=10**9),
+        Sandboxes(directory / "boxes"),
         on_event,  # type: ignore[arg-type]
         idle_s=5,
         isolation=IsolationSettings(Isolation.AUTO, "trimast-test"),

@@ -82,7 +82,7 @@ Teller = Callable[[Story], None]
 def tell(request: pytest.FixtureRequest, tmp_path: Path) -> Teller:
     def tell(story: Story) -> None:
         async def main() -> None:
-            boxes = Sandboxes(tmp_path / "boxes", kept_max=9, age_max_ms=10**9)
+            boxes = Sandboxes(tmp_path / "boxes")
             machine = FakeMachine()
 
             def make(on_event: Callable[[ContainerEvent], None]) -> Containerizer:
@@ -99,7 +99,6 @@ def tell(request: pytest.FixtureRequest, tmp_path: Path) -> Teller:
                 await story(watched)
             finally:
                 await watched.containerizer.close(end=True)
-                boxes.close()
 
         asyncio.run(main())
 

@@ -60,7 +60,7 @@ def test_a_task_that_cannot_be_prepared_fails_alone(error: Exception, why: str) 
 class Node:
     def __init__(self, root: Path, rig: Rig) -> None:
         self.server = rig.server
-        self.boxes = Sandboxes(root / "boxes", kept_max=9, age_max_ms=10**9)
+        self.boxes = Sandboxes(root / "boxes")
         self.events: asyncio.Queue[ContainerEvent] = asyncio.Queue()
         uids = UidAllocator(root, range(900_000, 900_010))
         self.processes = LauncherContainerizer(
@@ -90,7 +90,6 @@ def tell(root: Path, story: Callable[[Node], Awaitable[None]]) -> None:
                 await story(node)
             finally:
                 await node.processes.close(end=True)
-                node.boxes.close()
 
     asyncio.run(main())
 

@@ -33,7 +33,7 @@ class Node:
     """One containerizer on a real directory."""
 
     def __init__(self, root: Path) -> None:
-        self.boxes = Sandboxes(root / "boxes", kept_max=9, age_max_ms=10**9)
+        self.boxes = Sandboxes(root / "boxes")
         self.events: asyncio.Queue[ContainerEvent] = asyncio.Queue()
         uids = UidAllocator(root, range(900_000, 900_010))
         self.processes = LauncherContainerizer(
@@ -100,7 +100,6 @@ def runner(tmp_path: Path) -> Callable[[Callable[[Node], Awaitable[None]]], None
                 await story(node)
             finally:
                 await node.processes.close(end=True)
-                node.boxes.close()
 
         tmp_path.chmod(0o755)
         asyncio.run(main())
@@ -121,7 +120,7 @@ def is_gone(pid: int) -> bool:
 
 def test_with_isolation_cgroup_and_no_cgroups_the_agent_does_not_start(tmp_path: Path) -> None:
     async def main() -> None:
-        boxes = Sandboxes(tmp_path / "boxes", kept_max=9, age_max_ms=10**9)
+        boxes = Sandboxes(tmp_path / "boxes")
         # The name of a cgroup cannot have two lines.
         isolation = IsolationSettings(Isolation.CGROUP, "two\nlines")
         processes = LauncherContainerizer(
@@ -130,7 +129,6 @@ def test_with_isolation_cgroup_and_no_cgroups_the_agent_does_not_start(tmp_path:
         with pytest.raises(LauncherUnusable, match="--isolation auto runs without"):
             await processes.open()
         await until(lambda: "launcher_ended" in (tmp_path / "launcher/log").read_text())
-        boxes.close()
 
     asyncio.run(main())
 

@@ -31,7 +31,7 @@ from trimast.model.resource_syntax import resources_from_text
 def prepared(
     directory: Path, settings: IsolationSettings, user: str = "", **command: Any
 ) -> StartTask:
-    boxes = Sandboxes(directory, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(directory)
     none = cast("Any", None)
     orders = LaunchPreparer(boxes, settings, lambda: False, none, none, Terminals(directory))
     task = replace(task_info(KEY), command=CommandInfo("true", **command))
@@ -50,7 +50,7 @@ def test_tasks_share_the_machines_memory_only_on_request(
 def test_other_gpus_are_closed_or_the_log_says_why(tmp_path: Path, but: str) -> None:
     gpus = MachineGpus(((195, 0), (195, 1)))
     settings = IsolationSettings(Isolation.CGROUP, gpus=gpus, share_gpu_devices=but == "shared")
-    boxes, none = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9), cast("Any", None)
+    boxes, none = Sandboxes(tmp_path), cast("Any", None)
     orders = LaunchPreparer(
         boxes, settings, lambda: True, none, none, none, None, lambda: but != "launcher cannot"
     )
@@ -102,7 +102,7 @@ def test_images_have_uids_of_their_own_unless_they_share_a_directory(
         return start, None
 
     orders = LaunchPreparer(
-        Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9),
+        Sandboxes(tmp_path),
         settings,
         lambda: False,
         for_container,

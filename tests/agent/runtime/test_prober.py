@@ -36,7 +36,7 @@ def order(probe: Probe, timeout_ms: int = 10_000, user: str = "") -> RunProbe:
 async def tried(
     directory: Path, probe: Probe, timeout_ms: int = 10_000, user: str = ""
 ) -> ProbeCompleted:
-    boxes = Sandboxes(directory / "boxes", kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(directory / "boxes")
     events: asyncio.Queue[ContainerEvent] = asyncio.Queue()
     uids = UidAllocator(directory, range(900_000, 900_010))
     tasks = LauncherContainerizer(
@@ -66,7 +66,6 @@ async def tried(
     finally:
         await probes.close()
         await tasks.close(end=True)
-        boxes.close()
 
 
 def command(line: str) -> Probe:

@@ -27,7 +27,7 @@ def test_a_task_that_exceeds_its_disk_is_reported(tmp_path: Path) -> None:
     state = agent_with_running_task().state
     task = state.tasks[KEY]
     task.metadata = replace(task.metadata, resources="cpus:1;disk:1")
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path)
     box = boxes.create(AGENT, KEY, 7)
     registry = CollectorRegistry()
     told: list[DiskExceeded] = []

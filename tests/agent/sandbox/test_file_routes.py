@@ -13,7 +13,7 @@ import pytest
 
 from agent.sandbox.file_routes import FilesApi
 from agent.sandbox.files import PathLookup
-from agent.sandbox.sandboxes import Sandboxes
+from agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from tests.agent.one_agent import AGENT, KEY
 from tests.agent.server.http_routes import showing
 from tests.other_user import own_name
@@ -23,7 +23,7 @@ BOX = "/frameworks/f/executors/t/latest"
 
 @pytest.fixture
 def box(tmp_path: Path) -> Path:
-    boxes = Sandboxes(tmp_path / "slaves", kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path / "slaves")
     path = boxes.create(AGENT, KEY, 7)
     (path / "stdout").write_bytes(b"0123456789")
     (path / "sub").mkdir()
@@ -44,8 +44,8 @@ class Answer:
 
 def get(box: Path, what: str, **query: str | int) -> Answer:
     work_dir = box.parents[7]
-    boxes = Sandboxes(work_dir / "slaves", kept_max=9, age_max_ms=10**9)
-    boxes._register(KEY, box)
+    boxes = Sandboxes(work_dir / "slaves")
+    boxes._register(SandboxRecord(KEY, int(box.name), box, ""))
     api = FilesApi(PathLookup(boxes, work_dir), threading.Lock())
     text = "&".join(f"{name}={quote(str(value), safe='')}" for name, value in query.items())
 

@@ -12,7 +12,7 @@ RUNS = "slaves/agent-1/frameworks/f/executors/t/runs"
 
 @pytest.fixture
 def places(tmp_path: Path) -> PathLookup:
-    boxes = Sandboxes(tmp_path / "slaves", kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path / "slaves")
     boxes.create(AGENT, KEY, 7)
     (tmp_path / RUNS / "8").mkdir()
     return PathLookup(boxes, tmp_path)
@@ -68,7 +68,7 @@ def test_all_other_paths_are_unknown(places: PathLookup, tmp_path: Path, path: s
 
 
 def test_all_sandboxes_are_listed_by_their_paths(tmp_path: Path) -> None:
-    boxes = Sandboxes(tmp_path / "slaves", kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path / "slaves")
     runs = [str(boxes.create(AGENT, KEY, fence)) for fence in (9, 7)]
     places = PathLookup(boxes, tmp_path)
     latest = "/frameworks/f/executors/t/runs/latest"

@@ -42,7 +42,7 @@ def answer(boxes: Sandboxes, path: str) -> tuple[int, bytes]:
 
 
 def test_the_newest_attempt_of_each_instance_is_sent(tmp_path: Path) -> None:
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path)
     (sandbox(boxes, 0, 0) / "stdout").write_text("old\n")
     (sandbox(boxes, 0, 1) / "stdout").write_text("new\n")
     sandbox(boxes, 1, 0)
@@ -58,7 +58,7 @@ def test_the_newest_attempt_of_each_instance_is_sent(tmp_path: Path) -> None:
 
 
 def test_patterns_and_numbers_select_files(tmp_path: Path) -> None:
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path)
     for number in range(3):
         directory = sandbox(boxes, number, 0) / "d"
         directory.mkdir()
@@ -71,7 +71,7 @@ def test_patterns_and_numbers_select_files(tmp_path: Path) -> None:
 
 
 def test_temporary_files_are_sent_only_if_they_are_named(tmp_path: Path) -> None:
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path)
     directory = sandbox(boxes, 0, 0) / ".tmp"
     directory.mkdir()
     (directory / "a").touch()
@@ -80,7 +80,7 @@ def test_temporary_files_are_sent_only_if_they_are_named(tmp_path: Path) -> None
 
 
 def test_only_regular_files_are_read(tmp_path: Path) -> None:
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path)
     (tmp_path / "secret").write_text("password")
     (sandbox(boxes, 0, 0) / "stdout").symlink_to(tmp_path / "secret")
     os.mkfifo(sandbox(boxes, 1, 0) / "stdout")
@@ -90,7 +90,7 @@ def test_only_regular_files_are_read(tmp_path: Path) -> None:
 
 
 def test_a_later_job_with_the_same_name_has_only_its_own_files(tmp_path: Path) -> None:
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path)
     (sandbox(boxes, 0, 7) / "stdout").write_text("old")
     (sandbox(boxes, 1, 0) / "stdout").write_text("new")
     assert b"}\nnew" in answer(boxes, "/jobs/job/files?since=8")[1]
@@ -100,7 +100,7 @@ def test_a_later_job_with_the_same_name_has_only_its_own_files(tmp_path: Path) -
 
 def test_a_client_gets_files_of_its_own_launches_only(tmp_path: Path) -> None:
     owners = {0: "ann", 1: "bob", 10: "bob"}
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9, owner_of=owners.__getitem__)
+    boxes = Sandboxes(tmp_path, owner_of=owners.__getitem__)
     for number, attempt in ((0, 0), (0, 1), (1, 0)):
         (sandbox(boxes, number, attempt) / "stdout").write_text("x")
     found = {}
@@ -116,7 +116,7 @@ def test_a_client_keeps_its_files_when_another_has_reused_the_names_of_its_tasks
     tmp_path: Path,
 ) -> None:
     owners = {1: "ann", 2: "bob"}
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9, owner_of=owners.__getitem__)
+    boxes = Sandboxes(tmp_path, owner_of=owners.__getitem__)
     for fence in owners:
         sandbox(boxes, 0, 0, fence=fence)
     with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))):
@@ -125,7 +125,7 @@ def test_a_client_keeps_its_files_when_another_has_reused_the_names_of_its_tasks
 
 
 def test_reading_files_of_others_and_refusals_are_in_the_access_log(tmp_path: Path) -> None:
-    boxes = Sandboxes(tmp_path / "boxes", kept_max=9, age_max_ms=10**9, owner_of=lambda _: "ann")
+    boxes = Sandboxes(tmp_path / "boxes", owner_of=lambda _: "ann")
     sandbox(boxes, 0, 0)
     log = AccessLog(tmp_path)
     levels = {"ann": Level.DEVELOPER, "bob": Level.DEVELOPER, "op": Level.OPERATOR}
@@ -151,7 +151,7 @@ def _box(tmp_path: Path) -> Iterator[int]:
 
 @pytest.fixture(name="logs")
 def _logs(tmp_path: Path) -> LogRotation:
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path)
     return LogRotation(boxes, bytes_max=BYTES_MAX, files_max=2, registry=CollectorRegistry())
 
 

@@ -16,7 +16,7 @@ from trimast.model.ids import TaskKey
 
 @pytest.fixture
 def boxes(tmp_path: Path) -> Sandboxes:
-    boxes = Sandboxes(tmp_path / "slaves", kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path / "slaves")
     path = boxes.create(AGENT, KEY, 7)
     (path / "stdout").write_bytes(b"0123456789")
     (path / "secret").write_bytes(b"secret")
@@ -149,7 +149,7 @@ def test_tasks_of_an_executor_have_its_output(tmp_path: Path) -> None:
     def host_of(key: TaskKey, _fence: int | None) -> tuple[TaskKey, int] | None:
         return (KEY, 7) if key.task_id == "served" else None
 
-    boxes = Sandboxes(tmp_path / "slaves", kept_max=9, age_max_ms=10**9, host_of=host_of)
+    boxes = Sandboxes(tmp_path / "slaves", host_of=host_of)
     (boxes.create(AGENT, KEY, 7) / "stderr").write_bytes(b"not found")
     assert get(boxes, "/sandbox/f/served/stderr?fence=12")[:2] == (200, b"not found")
     assert get(boxes, "/sandbox/f/other/stderr")[0] == 404

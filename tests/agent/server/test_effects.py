@@ -52,7 +52,7 @@ class Stage:
             link=unused,
             checkpoints=unused,
             containerizer=FakeContainerizer(self.told.append),
-            sandboxes=Sandboxes(tmp_path, kept_max=1, age_max_ms=1),
+            sandboxes=Sandboxes(tmp_path),
             metrics=AgentMetrics(self.registry, state),
             executors=ExecutorStreams(),
             prober=unused,

@@ -26,7 +26,7 @@ NO_BESIDES = ExecProcesses(lambda message: None)
 
 def post(root: Path, path: str, *, is_allowed: bool, **headers: str) -> tuple[int, str]:
     state = agent_with_running_task().state
-    boxes = Sandboxes(root, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(root)
     app = new_application()
     ExecHandler(ExecChecks(state, boxes, is_allowed=is_allowed), NO_BESIDES, print).mount(app)
 
@@ -64,7 +64,7 @@ def test_the_task_must_run_and_have_a_sandbox(tmp_path: Path, path: str) -> None
 def test_a_client_leaves_commands_for_others(tmp_path: Path) -> None:
     """It has begun many requests, and does not say which commands to run."""
     state = agent_with_running_task().state
-    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(tmp_path)
     boxes.create(AGENT, KEY, 7)
 
     @web.middleware

@@ -13,7 +13,7 @@ from trimast.model.ids import LaunchId
 
 
 def get(tmp_path: Path, path: str, used: Usage) -> tuple[int, Any]:
-    sandboxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    sandboxes = Sandboxes(tmp_path)
     (sandboxes.create(AGENT, KEY, 7) / "stdout").write_bytes(bytes(50_000))
 
     async def usage() -> Usage:

@@ -1,15 +1,17 @@
 """A leader's core with its real routes, and agents with real sandboxes. Tests play the tasks."""
 
 import asyncio
-import shutil
 import threading
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from aiohttp import web
 from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
 
+from agent.sandbox.collector.collector import Collector
+from agent.sandbox.collector.policy import Limits, Reason
 from agent.sandbox.job_files import add_job_files_route
 from agent.sandbox.sandboxes import Sandboxes
 from master.api.agent_routes import AgentRoutes
@@ -22,7 +24,7 @@ from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
-from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.api_client import ApiClient
@@ -52,6 +54,7 @@ class ServedCluster:
         Router(edge.leader_check, self.core.registry, edge).mount(app, routes)
         self.client: Final = JobApi(ApiClient((), 5, http=[self._serve(app)]))
         self.sandboxes: dict[AgentId, Sandboxes] = {}
+        self._collectors: dict[AgentId, Collector] = {}
         self._infos = {
             each: self._add_agent(each, directory) for each in map(AgentId, ("a1", "a2"))
         }
@@ -60,6 +63,8 @@ class ServedCluster:
 
     def close(self) -> None:
         self.client.api.close()
+        for collector in self._collectors.values():
+            collector.close()
         for server in self._servers:
             self._call(server.stop())
         self._loop.call_soon_threadsafe(self._loop.stop)
@@ -98,9 +103,19 @@ class ServedCluster:
         return sandbox
 
     def collect_garbage(self, agent_id: AgentId, sandbox: Path) -> None:
-        key = TaskKey(JOBS, TaskId(sandbox.parent.parent.name))
-        self.sandboxes[agent_id]._forget(key, sandbox)
-        shutil.rmtree(sandbox)
+        """Let the agent's collector delete a sandbox, as it does when the disk is full."""
+        boxes, collector = self.sandboxes[agent_id], self._collectors[agent_id]
+
+        async def collect() -> None:
+            key = TaskKey(JOBS, TaskId(sandbox.parent.parent.name))
+            boxes.release(agent_id, key, int(sandbox.name))
+            await collector.take_released()
+            await collector.delete({boxes._records[sandbox]: Reason.DISK})
+
+        self._call(collect())
+
+    async def _find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool]:
+        return [self.core.registry.jobs.is_producing(*each) for each in launches]
 
     async def _health(self, _request: web.Request) -> web.Response:
         return web.json_response({"id": "m1", "leader": "m1", "term": 1})
@@ -115,10 +130,12 @@ class ServedCluster:
                 response: web.StreamResponse = await handler(request)
                 return response
 
-        boxes = Sandboxes(directory / agent_id, kept_max=9, age_max_ms=10**9)
+        boxes = Sandboxes(directory / agent_id)
         self.sandboxes[agent_id] = boxes
+        collector = Collector(boxes, Limits(9, 10**9), self._find_running, CollectorRegistry())
+        self._collectors[agent_id] = collector
         app = web.Application(middlewares=[identify])
-        add_job_files_route(app, boxes, threading.Lock())
+        add_job_files_route(app, boxes, threading.Lock(), collector.deletions.explain)
         host, _, port = self._serve(app).partition(":")
         return replace(an_agent(), hostname=host, http_port=int(port))
 

@@ -117,7 +117,7 @@ def test_a_collected_sandbox_is_an_error(served: ServedCluster) -> None:
     agent_id = served.agent_of("job.0.0")
     served.collect_garbage(agent_id, served.finish("job.0.0"))
     result = run("logs", "job")
-    assert (result.exit_code, "no longer has its sandbox" in result.stderr) == (1, True)
+    assert (result.exit_code, "its sandbox: its disk was nearly full" in result.stderr) == (1, True)
 
 
 def test_an_instance_that_could_not_be_launched_has_empty_output(served: ServedCluster) -> None:

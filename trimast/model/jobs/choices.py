@@ -7,6 +7,8 @@ from enum import StrEnum
 from typing import Final
 
 COUNT_MAX: Final = 1_000_000
+DELETED_HEADER: Final = "Trimast-Deleted"
+"""The HTTP header in which an agent says why it has deleted sandboxes of a job."""
 LOST_MAX: Final = 2_000
 """The most lost results in one request to retry a job."""
 PORTS_MAX: Final = 20

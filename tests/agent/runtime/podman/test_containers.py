@@ -49,7 +49,6 @@ def play(root: Path, rules: PodmanRules, isolation: Isolation, image: str, story
             await story(node)
         finally:
             await node.processes.close(end=True)
-            node.boxes.close()
         assert node.left_cgroups() == []
 
     asyncio.run(main())
@@ -228,7 +227,6 @@ def test_agents_of_two_clusters_can_have_tasks_with_the_same_name(tell: Tell) ->
             assert (node.has_container(), other.has_container()) == (True, False)
         finally:
             await other.processes.close(end=True)
-            other.boxes.close()
 
     tell(story)
 

@@ -1,0 +1,1 @@
+"""Deletes what finished tasks have left on the disk, the least valuable files first."""

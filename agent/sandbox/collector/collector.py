@@ -1,0 +1,309 @@
+"""The garbage collector: see "Cleanup" in docs/agents.md for what it deletes first."""
+
+import asyncio
+import heapq
+import os
+from collections import Counter as Tally
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import Final, TypeVar
+
+import structlog
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from agent.sandbox import contents
+from agent.sandbox.collector.deletions import DeletionRecord
+from agent.sandbox.collector.policy import (
+    BATCH_MAX,
+    FinishedSandboxes,
+    Group,
+    Limits,
+    Reason,
+    Victims,
+)
+from agent.sandbox.collector.trash import delete_sandboxes, empty_trash
+from agent.sandbox.contents import Note, Size
+from agent.sandbox.sandboxes import Sandboxes, SandboxRecord
+from trimast.model.ids import JobName, TaskKey
+from trimast.model.jobs.info import JOBS
+from trimast.process.clock import wall_ms
+
+log = structlog.get_logger()
+
+INTERVAL_S: Final = 1.0
+ASK_AGAIN_MS: Final = 2_000
+"""How long the leader's statement about a job is used."""
+INPUTS_WAITING_MAX: Final = 32
+"""Starts slow down while more copies of input than this wait to be deleted."""
+UNLIMITED: Final = 2**62
+
+T = TypeVar("T")
+FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[bool] | None]]
+"""Asks the leader if the jobs with these names and fences are unfinished; None if it is away."""
+
+
+def read_disk(root: Path) -> tuple[Size, Size]:
+    """Return the free and the total room on the disk of a directory."""
+    try:
+        disk = os.statvfs(root)
+    except OSError as error:
+        log.warning("disk_not_measured", path=str(root), error=str(error))
+        return Size(UNLIMITED, UNLIMITED), Size()
+    free = Size(disk.f_bavail * disk.f_frsize, disk.f_favail if disk.f_files else UNLIMITED)
+    return free, Size(disk.f_blocks * disk.f_frsize, disk.f_files)
+
+
+class Collector:
+    """Deletes input, scratch and results of the sandboxes that were released.
+
+    A sandbox is released when the masters know that its task has terminated, and so only after
+    its results were uploaded.
+
+    Args:
+        is_full: Returns whether the agent has stopped accepting tasks for lack of space.
+        shrink_cache: Deletes about this many bytes from the fetcher's cache; False if it is empty.
+    """
+
+    def __init__(
+        self,
+        sandboxes: Sandboxes,
+        limits: Limits,
+        find_running: FindRunning,
+        registry: CollectorRegistry,
+        *,
+        is_full: Callable[[], bool] = lambda: False,
+        shrink_cache: Callable[[int], bool] = lambda _bytes: False,
+        disk: Callable[[Path], tuple[Size, Size]] = read_disk,
+        now_ms: Callable[[], int] = wall_ms,
+    ) -> None:
+        self._sandboxes = sandboxes
+        self._find_running = find_running
+        self._is_full = is_full
+        self._shrink_cache = shrink_cache
+        self._disk = partial(disk, sandboxes.root)
+        self._now_ms = now_ms
+        self._finished = FinishedSandboxes(limits)
+        self._unmeasured: dict[SandboxRecord, None] = {}
+        self._prunable: dict[SandboxRecord, Size] = {}
+        """The sandboxes with input or scratch, and the size of that."""
+        self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
+        self.deletions: Final = DeletionRecord(sandboxes.root / ".deletions.json")
+        self._deleted = Counter(
+            "trimast_agent_sandboxes_deleted_total",
+            "Deleted sandboxes, by reason. With disk_full, an unfinished job has lost results.",
+            ["reason"],
+            registry=registry,
+        )
+        for reason in Reason:
+            self._deleted.labels(reason)
+        Gauge(
+            "trimast_agent_sandboxes_kept",
+            "Sandboxes of terminated tasks. Those of unfinished jobs may exceed sandboxes_max.",
+            registry=registry,
+        ).set_function(lambda: len(self._finished.group_of))
+        Gauge(
+            "trimast_agent_collector_behind",
+            "1 while tasks start more slowly, because the disk cannot delete sandboxes as fast.",
+            registry=registry,
+        ).set_function(lambda: not sandboxes.may_start.is_set())
+
+    async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
+        """Find the sandboxes from before a restart, then collect until cancelled.
+
+        Args:
+            held: The tasks and executors that the agent still knows after a restart.
+        """
+        await self._run(self.deletions.load)
+        await self._sandboxes.recover(held)
+        await self._run(partial(empty_trash, self._sandboxes.root))
+        due_s, loop = 0.0, asyncio.get_running_loop()
+        while True:
+            if loop.time() < due_s:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(due_s):
+                        await self._sandboxes.input_released.wait()
+                self._throttle(await self.take_released() > INPUTS_WAITING_MAX)
+            else:
+                has_more = await self.collect()
+                due_s = loop.time() + (0 if has_more else INTERVAL_S)
+
+    def close(self) -> None:
+        self._sandboxes.may_start.set()
+        self._pool.shutdown(wait=False, cancel_futures=True)
+
+    async def take_released(self) -> int:
+        """Take over the newly released sandboxes, and delete the input of those of jobs.
+
+        Returns:
+            The number of sandboxes whose input was deleted.
+        """
+        released = self._sandboxes.take_released()
+        for number, sandbox in enumerate(released, 1):
+            self._finished.add(sandbox)
+            self._unmeasured[sandbox] = None
+            if number % BATCH_MAX == 0:
+                await asyncio.sleep(0)
+        # Frameworks expect to find fetched files afterwards, so theirs stay while there is room.
+        copies = [each for each in released if each.has_input and each.key.framework_id == JOBS]
+        if len(copies) > INPUTS_WAITING_MAX:
+            self._throttle(is_behind=True)
+        stored = [each for each in released if each.is_stored and not each.is_recovered]
+        if copies or stored:
+            await self._run(partial(_tidy, copies, stored))
+        return len(copies)
+
+    async def collect(self) -> bool:
+        """Delete one batch of whatever exceeds a limit, and return whether to go on at once."""
+        is_behind = await self.take_released() > INPUTS_WAITING_MAX
+        finished, victims = self._finished, Victims()
+        if await self._is_short_of_space():
+            if await self._prune():
+                return True
+            victims = await self._choose(self._choose_for_disk)
+            if victims and self._shrink_cache(finished.find_shortage(self._disk()[0]).bytes):
+                return True
+        if not victims and finished.has_expired(self._now_ms()):
+            victims = await self._choose(lambda: finished.choose_expired(self._now_ms()))
+        if not victims and len(finished.group_of) > finished.limits.kept_max:
+            victims = await self._choose(lambda: finished.choose_surplus(self._now_ms()))
+        before = self._sandboxes.released_count
+        await self.delete(victims)
+        has_more = len(victims) == BATCH_MAX
+        # A backlog that shrinks, as after a large job, is no reason to delay other work.
+        is_growing = has_more and self._sandboxes.released_count - before > len(victims)
+        self._throttle(is_behind or is_growing)
+        return has_more
+
+    async def delete(self, victims: Mapping[SandboxRecord, Reason]) -> None:
+        """Delete sandboxes. Readers cannot find them from before their first file is deleted."""
+        if not victims:
+            return
+        running = Tally[tuple[str, JobName]]()
+        for sandbox, reason in victims.items():
+            owner, job, _ = self._finished.group_of[sandbox].key
+            if job:
+                self.deletions.add(job, sandbox.fence, reason)
+            if reason is Reason.DISK_FULL:
+                running[owner, job] += 1
+            self._finished.remove(sandbox)
+            self._unmeasured.pop(sandbox, None)
+            self._prunable.pop(sandbox, None)
+            self._sandboxes.forget(sandbox)
+        for (owner, job), count in running.items():
+            remedy = "free some space, or give the job a result store with --results"
+            log.error("running_job_lost_results", job=job, owner=owner, count=count, remedy=remedy)
+        for reason, count in Tally(victims.values()).items():
+            self._deleted.labels(reason).inc(count)
+            log.info("sandboxes_deleted", count=count, reason=str(reason))
+        await self._run(partial(delete_sandboxes, self._sandboxes, list(victims)))
+        await self._run(self.deletions.save)
+
+    def _choose_for_disk(self) -> Victims:
+        return self._finished.choose_for_disk(self._disk()[0], is_full=self._is_full())
+
+    async def _is_short_of_space(self) -> bool:
+        """Compare the free space with the limits. Sandboxes are measured only if it may be low."""
+        limits = self._finished.limits
+        amounts = zip(*self._disk(), limits.reserve, strict=True)
+        if all(free >= max(limits.headroom * total, 2 * low) for free, total, low in amounts):
+            return False
+        while batch := list(islice(self._unmeasured, BATCH_MAX)):
+            await self._measure(batch)
+            self._throttle(self._sandboxes.released_count > BATCH_MAX)
+        return any(self._finished.find_shortage(self._disk()[0]))
+
+    async def _measure(self, batch: Sequence[SandboxRecord]) -> None:
+        sizes = await self._run(lambda: [_measure(each.path) for each in batch])
+        for sandbox, (total, prunable) in zip(batch, sizes, strict=True):
+            self._unmeasured.pop(sandbox, None)
+            self._finished.resize(sandbox, total)
+            if prunable.files:
+                self._prunable[sandbox] = prunable
+
+    async def _prune(self) -> bool:
+        """Delete as much input, or else scratch, as is needed. Return False if there is none."""
+        shortage = self._finished.find_shortage(self._disk()[0])
+        unit, prunable = 0 if shortage.bytes else 1, self._prunable
+        copies = [each for each in prunable if each.has_input]
+        chosen: list[SandboxRecord] = []
+        left = shortage[unit]
+        for sandbox in heapq.nlargest(BATCH_MAX, copies or prunable, lambda s: prunable[s][unit]):
+            if left > 0:
+                left -= prunable.pop(sandbox)[unit]
+                chosen.append(sandbox)
+        if not chosen:
+            return False
+        await self._run(partial(_tidy, chosen, ()) if copies else partial(_delete_scratch, chosen))
+        log.info("sandboxes_pruned", count=len(chosen), of="input" if copies else "scratch")
+        await self._measure(chosen)
+        for sandbox in () if copies else chosen:
+            prunable.pop(sandbox, None)  # What is left cannot be deleted.
+        return True
+
+    async def _choose(self, choose: Callable[[], Victims]) -> Victims:
+        """Choose victims, and make sure that no job of theirs was retried since it finished."""
+        finished = self._finished
+        await self._ask_leader([each for each in finished.groups.values() if each.is_running])
+        while True:
+            victims = choose()
+            groups = {finished.group_of[sandbox] for sandbox in victims}
+            if not await self._ask_leader(each for each in groups if not each.is_running):
+                return victims
+
+    async def _ask_leader(self, groups: Iterable[Group]) -> bool:
+        """Update which jobs are running, and return whether that has changed.
+
+        Without a leader, the last statement holds, and a job without one counts as running.
+        """
+        now_ms, has_changed = self._now_ms(), False
+        stale = [g for g in groups if g.key.job and abs(now_ms - g.asked_ms) >= ASK_AGAIN_MS]
+        for begin in range(0, len(stale), BATCH_MAX):
+            batch = stale[begin : begin + BATCH_MAX]
+            states = await self._find_running([(each.key.job, each.fence) for each in batch])
+            if states is None:
+                break
+            for group, is_running in zip(batch, states, strict=True):
+                has_changed |= group.is_running != is_running
+                group.is_running, group.asked_ms = is_running, now_ms
+                group.seen_running_ms = now_ms if is_running else group.seen_running_ms
+        return has_changed
+
+    def _throttle(self, is_behind: bool) -> None:
+        may_start = self._sandboxes.may_start
+        if is_behind:
+            may_start.clear()
+        else:
+            may_start.set()
+
+    async def _run(self, work: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._pool, work)
+
+
+def _tidy(with_input: Iterable[SandboxRecord], stored: Iterable[SandboxRecord]) -> None:
+    for sandbox in with_input:
+        sandbox.has_input = False
+        _try(contents.delete_input, sandbox.path)
+    for sandbox in stored:
+        with suppress(OSError):  # After a restart, its results are then merely kept for longer.
+            contents.write_note(sandbox.path, Note.STORED, b"")
+
+
+def _delete_scratch(sandboxes: Iterable[SandboxRecord]) -> None:
+    for sandbox in sandboxes:
+        _try(contents.delete_scratch, sandbox.path)
+
+
+def _measure(sandbox: Path) -> tuple[Size, Size]:
+    return _try(contents.measure, sandbox) or (Size(0, 1), Size())
+
+
+def _try(work: Callable[[Path], T], sandbox: Path) -> T | None:
+    try:
+        return work(sandbox)
+    except OSError as error:
+        log.warning("sandbox_not_collected", path=str(sandbox), error=error.strerror)
+        return None

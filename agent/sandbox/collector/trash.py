@@ -1,0 +1,83 @@
+"""Deletes whole sandboxes, so that none is ever found half deleted. All functions block."""
+
+import os
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from agent.sandbox.contents import Note
+from agent.sandbox.sandboxes import PRIVATE, Sandboxes, SandboxRecord
+
+log = structlog.get_logger()
+
+TRASH: Final = ".trash"
+"""The directory, among the sandboxes, to which they are moved before they are deleted."""
+
+
+def delete_sandboxes(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> None:
+    """Move sandboxes to the trash, and empty it."""
+    trash, batch = sandboxes.root / TRASH, os.urandom(4).hex()
+    for number, sandbox in enumerate(forgotten):
+        target = f"{trash}/{batch}.{number}"
+        with sandboxes.lock_task(sandbox.key) as has_other_runs:
+            # One rename is enough for the only run of a task, with its notes and parents.
+            path = sandbox.path if has_other_runs else sandbox.path.parent.parent
+            if not _try_move(path, target):
+                empty_trash(sandboxes.root)  # A full disk may have no room for another name.
+                if not _try_move(path, target):
+                    _remove_trees([str(path)])
+        for note in Note if has_other_runs else ():
+            with suppress(OSError):
+                os.unlink(f"{sandbox.path}{note}")
+    empty_trash(sandboxes.root)
+    for executors in {sandbox.path.parents[2] for sandbox in forgotten}:
+        with suppress(OSError):  # The framework has other tasks.
+            executors.rmdir()
+            executors.parent.rmdir()
+
+
+def empty_trash(root: Path) -> None:
+    """Delete all that is in the trash, and create the trash if there is none."""
+    trash = root / TRASH
+    try:
+        trash.mkdir(PRIVATE, exist_ok=True)
+        directory = os.open(trash, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            if names := os.listdir(directory):
+                # After a power failure, no file may be missing from a sandbox that is back.
+                os.fsync(directory)
+                _remove_trees([f"{trash}/{name}" for name in names])
+        finally:
+            os.close(directory)
+    except OSError as error:
+        log.warning("sandboxes_not_deleted", path=str(trash), error=error.strerror)
+
+
+def _try_move(path: Path, target: str) -> bool:
+    try:
+        os.rename(path, target)
+    except OSError:
+        return not os.path.lexists(path)
+    return True
+
+
+def _remove_trees(paths: list[str]) -> None:
+    """Run `rm`. In a thread, every system call would wait for the busy event loop's GIL."""
+    if _run(["rm", "-rf", "--", *paths]):
+        _run(["chmod", "-R", "u+rwX", "--", *paths])  # A task may leave read-only directories.
+        if error := _run(["rm", "-rf", "--", *paths]):
+            log.warning("sandboxes_not_deleted", error=error)
+
+
+def _run(command: list[str]) -> str:
+    """Run a command, and return its first error, or "" if it succeeds."""
+    try:
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    except OSError as error:
+        return str(error)
+    first_line = done.stderr.partition(b"\n")[0].decode(errors="replace")[:500]
+    return (first_line or f"{command[0]} has failed") if done.returncode else ""

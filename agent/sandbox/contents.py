@@ -1,0 +1,266 @@
+"""Tells the results in a sandbox from copies of its input and from scratch, and deletes those.
+
+What the agent knows about a sandbox is in notes next to it, where tasks cannot write. All functions
+block, and none follows a symlink.
+"""
+
+import os
+import stat
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, StrEnum, auto
+from pathlib import Path
+from typing import Final, NamedTuple, TypeVar
+
+from msgspec import DecodeError, msgpack
+
+from agent.sandbox.open_beneath import open_beneath
+from trimast.model.command import is_output_name
+from trimast.model.jobs.patterns import matches_output
+
+TMP: Final = ".tmp"
+"""The directory in a sandbox that is /tmp for tasks with an allocated uid."""
+DELETED_NAMES_MAX: Final = 100
+_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_BLOCK_BYTES: Final = 512
+_CLOCK_REALTIME_COARSE: Final = 5
+_TICK_NS_MAX: Final = 10_000_000
+
+T = TypeVar("T")
+_Stamp = tuple[int, int, float, float]
+"""The inode, size, mtime and ctime of a file. A task cannot change a file and keep all of them."""
+
+
+class Note(StrEnum):
+    """The suffixes of the files next to a sandbox."""
+
+    OWNER = ".owner"
+    OUTPUTS = ".outputs"
+    """The patterns of the job's `outputs`."""
+    INPUT = ".input"
+    """The stamp of each copy of input, until those are deleted."""
+    DELETED_INPUT = ".deleted"
+    """The paths of some deleted copies, for error messages."""
+    PRUNED = ".pruned"
+    """It exists if scratch was deleted."""
+    STORED = ".stored"
+    """It exists if the results are in a result store."""
+
+
+class FileKind(Enum):
+    RESULT = auto()
+    INPUT = auto()
+    SCRATCH = auto()
+
+
+class Size(NamedTuple):
+    """An amount of the two things that a disk can run out of."""
+
+    bytes: int = 0
+    files: int = 0
+
+    def plus(self, other: "Size", factor: int = 1) -> "Size":
+        return Size(self.bytes + factor * other.bytes, self.files + factor * other.files)
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """The rule that says which files of one sandbox are its results."""
+
+    outputs: Collection[str]
+    inputs: Mapping[bytes, _Stamp]
+
+    @classmethod
+    def load(cls, sandbox: Path) -> "Contents":
+        """Read the notes of a sandbox. Without them, all files are results. Raises OSError."""
+        outputs = _read_note(sandbox, Note.OUTPUTS, list[str])
+        return cls(outputs or (), _read_note(sandbox, Note.INPUT, dict[bytes, _Stamp]) or {})
+
+    def kind_of(self, path: str, info: os.stat_result) -> FileKind:
+        """Classify a file. An input that the task has changed is like any file that it wrote."""
+        is_result = self.is_result_name(path)
+        if is_result and self.outputs:
+            return FileKind.RESULT
+        if self.inputs.get(os.fsencode(path)) == _stamp(info):
+            return FileKind.INPUT
+        return FileKind.RESULT if is_result else FileKind.SCRATCH
+
+    def is_result_name(self, path: str) -> bool:
+        """Return whether a file is a result if the task writes it."""
+        if path.partition("/")[0] == TMP:
+            return False
+        is_named = any(matches_output(path, pattern) for pattern in self.outputs)
+        return is_named or not self.outputs or is_output_name(path)
+
+    def covers(self, pattern: str) -> bool:
+        """Return whether a reader's pattern asks only for results. `*` means all results."""
+        if pattern == "*" or pattern in self.outputs:
+            return not pattern.startswith(TMP)
+        # In a pattern of `outputs`, only `*` is sure to match whatever the reader's wildcard does.
+        exact = [each for each in self.outputs if not has_wildcard(each.replace("*", ""))]
+        if has_wildcard(pattern) and self.outputs:
+            return not pattern.startswith(TMP) and any(matches_output(pattern, o) for o in exact)
+        return self.is_result_name(pattern)
+
+
+def has_wildcard(pattern: str) -> bool:
+    return any(character in pattern for character in "*?[")
+
+
+def validate_not_deleted(sandbox: Path, pattern: str) -> str | None:
+    """Return an error if a reader's pattern may name files that the agent has deleted, or None.
+
+    Call this after reading, since the notes are written before anything is deleted. Raises OSError.
+    """
+    if os.fsencode(pattern) in (_read_note(sandbox, Note.DELETED_INPUT, list[bytes]) or ()):
+        return f"{pattern} was an unchanged copy of the job's input, and was deleted"
+    if os.path.exists(f"{sandbox}{Note.PRUNED}") and not Contents.load(sandbox).covers(pattern):
+        return (
+            "the files that are not results were deleted to free disk space; to keep"
+            f" {pattern}, name it with --outputs"
+        )
+    return None
+
+
+def record_outputs(sandbox: Path, outputs: Collection[str]) -> None:
+    """Record the patterns of a task's `outputs`. Raises OSError."""
+    write_note(sandbox, Note.OUTPUTS, msgpack.encode(list(outputs)))
+
+
+def record_input(sandbox: Path) -> None:
+    """Record all that is in a sandbox as input, before its task starts. Raises OSError."""
+    stamps: dict[bytes, _Stamp] = {}
+    newest_ns = 0
+    for _, path, info in _walk(sandbox):
+        if not is_output_name(path) and path != TMP:
+            stamps[os.fsencode(path)] = _stamp(info)
+            newest_ns = (
+                newest_ns if stat.S_ISDIR(info.st_mode) else max(newest_ns, info.st_mtime_ns)
+            )
+    write_note(sandbox, Note.INPUT, msgpack.encode(stamps))
+    # File times advance in ticks. A change within the tick of the copy would go unnoticed.
+    while 0 <= newest_ns - time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) <= _TICK_NS_MAX:
+        time.sleep(0.001)
+
+
+def delete_input(sandbox: Path) -> None:
+    """Delete the unchanged copies of input after the task has terminated. Raises OSError."""
+    contents = Contents.load(sandbox)
+    # Classify all files first: deleting one changes the ctime of its other hard links.
+    doomed, files = set[str](), list[bytes]()
+    for _, path, info in _walk(sandbox, lambda path: os.fsencode(path) in contents.inputs):
+        if stat.S_ISDIR(info.st_mode):
+            doomed.update([path] if os.fsencode(path) in contents.inputs else ())
+        elif contents.kind_of(path, info) is FileKind.INPUT:
+            doomed.add(path)
+            files.append(os.fsencode(path))
+    with suppress(OSError):  # The disk may be full.
+        write_note(sandbox, Note.DELETED_INPUT, msgpack.encode(files[:DELETED_NAMES_MAX]))
+    _delete(sandbox, lambda path, _: path in doomed, doomed.__contains__)
+    os.unlink(f"{sandbox}{Note.INPUT}")
+
+
+def delete_partial_input(sandbox: Path) -> None:
+    """Delete what was fetched for a task that will never start."""
+    with suppress(OSError):
+        _delete(sandbox, lambda path, _: not is_output_name(path))
+
+
+def delete_scratch(sandbox: Path) -> None:
+    """Delete all files that are not results. Raises OSError."""
+    contents = Contents.load(sandbox)
+    write_note(sandbox, Note.PRUNED, b"")
+    _delete(sandbox, lambda path, info: contents.kind_of(path, info) is not FileKind.RESULT)
+
+
+def measure(sandbox: Path) -> tuple[Size, Size]:
+    """Return the size of a sandbox, and of the files in it that are not results. Raises OSError."""
+    contents = Contents.load(sandbox)
+    # Two parent directories, a link and a note are deleted with the sandbox.
+    total, other = Size(3 * os.lstat(sandbox).st_blocks * _BLOCK_BYTES, 5), Size()
+    for _, path, info in _walk(sandbox):
+        is_directory = stat.S_ISDIR(info.st_mode)
+        size = Size(info.st_blocks * _BLOCK_BYTES // (1 if is_directory else info.st_nlink or 1), 1)
+        total = total.plus(size)
+        if not is_directory and contents.kind_of(path, info) is not FileKind.RESULT:
+            other = other.plus(size)
+    return total, other
+
+
+def write_note(sandbox: Path, note: Note, data: bytes) -> None:
+    """Write a note next to a sandbox. Raises OSError."""
+    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
+    with open(os.open(f"{sandbox}{note}", flags, 0o600), "wb") as file:
+        file.write(data)
+
+
+def _read_note(sandbox: Path, note: Note, kind: type[T]) -> T | None:
+    """Return a note, or None if it is missing or a power failure has truncated it."""
+    try:
+        with open(f"{sandbox}{note}", "rb") as file:
+            return msgpack.decode(file.read(), type=kind)
+    except (FileNotFoundError, DecodeError):
+        return None
+
+
+def _stamp(info: os.stat_result) -> _Stamp:
+    return info.st_ino, info.st_size, info.st_mtime, info.st_ctime
+
+
+def _walk(
+    sandbox: Path, enters: Callable[[str], bool] = lambda _path: True
+) -> Iterator[tuple[int, str, os.stat_result]]:
+    """Yield the open parent, path and status of all that can be read, parents first."""
+    root = os.open(sandbox, _DIRECTORY)
+    try:
+        pending = [""]
+        while pending:
+            prefix = pending.pop()
+            directory = None
+            with suppress(OSError):  # The task has closed it to the agent, or its path is too long.
+                directory = open_beneath(root, prefix, _DIRECTORY)
+            if directory is None:
+                continue
+            try:
+                for name in os.listdir(directory):
+                    try:
+                        info = os.lstat(name, dir_fd=directory)
+                    except OSError:
+                        continue
+                    if stat.S_ISDIR(info.st_mode) and enters(prefix + name):
+                        pending.append(f"{prefix}{name}/")
+                    yield directory, prefix + name, info
+            finally:
+                os.close(directory)
+    finally:
+        os.close(root)
+
+
+def _delete(
+    sandbox: Path,
+    is_doomed: Callable[[str, os.stat_result], bool],
+    enters: Callable[[str], bool] = lambda _path: True,
+) -> None:
+    """Delete the doomed files, and the doomed directories that are empty afterwards."""
+    directories: list[str] = []
+    for parent, path, info in _walk(sandbox, enters):
+        if not is_doomed(path, info):
+            continue
+        if stat.S_ISDIR(info.st_mode):
+            directories.append(path)
+        else:
+            with suppress(OSError):
+                os.unlink(path.rpartition("/")[2], dir_fd=parent)
+    root = os.open(sandbox, _DIRECTORY)
+    try:
+        for above, _, name in (path.rpartition("/") for path in reversed(directories)):
+            with suppress(OSError):
+                parent = open_beneath(root, above, _DIRECTORY)
+                try:
+                    os.rmdir(name, dir_fd=parent)
+                finally:
+                    os.close(parent)
+    finally:
+        os.close(root)

@@ -1,0 +1,31 @@
+"""The gRPC service that tells agents which jobs are unfinished, so that they spare the results."""
+
+from typing import Any, Final
+
+import grpc.aio
+
+from master.server.grpc_status import abort
+from master.server.leader_check import LeaderCheck
+from protos.trimast.v1 import agent_link_pb2 as pb
+from protos.trimast.v1 import agent_link_pb2_grpc
+from trimast.model.ids import JobName
+
+LAUNCHES_MAX: Final = 1_000
+
+
+class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
+    def __init__(self, leader_check: LeaderCheck) -> None:
+        self._leader_check = leader_check
+
+    async def FindRunning(  # noqa: N802 - gRPC's name
+        self, request: pb.FindRunningRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.FindRunningReply:
+        leader = await self._leader_check.leader_or_redirect(context)
+        if len(request.launches) > LAUNCHES_MAX:
+            message = f"launches: at most {LAUNCHES_MAX} are allowed"
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, message)
+        if not await self._leader_check.is_confirmed():  # A deposed leader may not know the job.
+            await self._leader_check.redirect(context)
+        jobs = leader.state.registry.jobs
+        states = [jobs.is_producing(JobName(each.job), each.fence) for each in request.launches]
+        return pb.FindRunningReply(is_running=states)

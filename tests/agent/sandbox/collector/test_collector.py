@@ -1,0 +1,286 @@
+"""The collector deletes real files from a disk whose size is simulated."""
+
+import asyncio
+import os
+import threading
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestClient, TestServer
+from prometheus_client import CollectorRegistry
+
+from agent.sandbox import file_routes
+from agent.sandbox.collector import collector as collector_module
+from agent.sandbox.collector import policy, trash
+from agent.sandbox.collector.collector import UNLIMITED, Collector
+from agent.sandbox.collector.deletions import DeletionRecord
+from agent.sandbox.collector.policy import READ_GRACE_MS, Limits
+from agent.sandbox.contents import Size, record_input, record_outputs
+from agent.sandbox.job_files import add_job_files_route, read_results
+from agent.sandbox.sandboxes import Sandboxes
+from tests.agent.one_agent import AGENT
+from tests.agent.sandbox.test_job_files import answer
+from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.process.clock import wall_ms
+
+UNIT = 256 * 1024
+"""Sizes are multiples of this, which is much more than the directories of a sandbox take."""
+
+
+class Rig:
+    """An agent with room for 100 units and a reserve of 8."""
+
+    def __init__(self, root: Path) -> None:
+        self.root, self.foreign, self.ahead_ms = root, 0, READ_GRACE_MS
+        self.running: set[str] | None = set()
+        self._owners: list[str] = []
+        self.restart(kept_max=100)
+
+    def restart(self, kept_max: int) -> None:
+        self.boxes = Sandboxes(self.root, owner_of=self._owners.__getitem__)
+        self.registry = CollectorRegistry()
+        self.collector = Collector(
+            self.boxes,
+            Limits(kept_max, 10**9, 0.1, Size(8 * UNIT, 0)),
+            self._find_running,
+            self.registry,
+            is_full=lambda: self._disk(self.root)[0].bytes < 8 * UNIT,
+            disk=self._disk,
+            now_ms=lambda: wall_ms() + self.ahead_ms,
+        )
+        asyncio.run(self.boxes.recover(()))
+
+    def start(self, job: str, owner: str = "ann", *, has_job: bool = True, **files: int) -> Path:
+        fence = len(self._owners)
+        self._owners.append(owner)
+        key = TaskKey(JOBS if has_job else FrameworkId("f"), task_id_of(JobName(job), fence, 0))
+        path = self.boxes.create(AGENT, key, fence)
+        if files:
+            write(path, **files)
+            record_input(path)
+            self.boxes.mark_input(path)
+        return path
+
+    def end(self, path: Path, *, is_stored: bool = False, **files: int) -> Path:
+        write(path, **files)
+        key = TaskKey(FrameworkId(path.parents[3].name), TaskId(path.parents[1].name))
+        self.boxes.release(AGENT, key, int(path.name), is_stored=is_stored)
+        return path
+
+    def run(self, job: str, owner: str = "ann", units: int = 0, *, is_stored: bool = False) -> Path:
+        return self.end(self.start(job, owner), is_stored=is_stored, stdout=units)
+
+    def collect(self) -> None:
+        async def rounds() -> None:
+            while await self.collector.collect():
+                pass
+
+        self.ahead_ms += collector_module.ASK_AGAIN_MS
+        asyncio.run(rounds())
+
+    async def _find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool] | None:
+        return None if self.running is None else [job in self.running for job, _ in launches]
+
+    def _disk(self, root: Path) -> tuple[Size, Size]:
+        used = sum(path.lstat().st_size // UNIT for path in root.rglob("*"))
+        free = (100 - self.foreign - used) * UNIT
+        return Size(free, UNLIMITED), Size(100 * UNIT, 0)
+
+
+def write(sandbox: Path, **files: int) -> None:
+    for name, units in files.items():
+        path = sandbox / name.replace("__", "/")
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(b"x" * (units * UNIT))
+
+
+def results_in(sandbox: Path, pattern: str = "*") -> list[object]:
+    return [fields["path"] for fields, _ in read_results(sandbox, pattern, threading.Lock())]
+
+
+def kept(*sandboxes: Path) -> str:
+    return "".join("x" if path.exists() else "-" for path in sandboxes)
+
+
+@pytest.fixture
+def rig(tmp_path: Path) -> Iterator[Rig]:
+    rig = Rig(tmp_path)
+    yield rig
+    rig.collector.close()
+
+
+def test_input_is_no_result_and_is_deleted_at_once_unless_the_task_changed_it(rig: Rig) -> None:
+    box = rig.start("job", ref=1, edited=1, data__a=1, mixed__a=0)
+    write(box, edited=1, mixed__new=0)
+    assert results_in(box) == ["edited", "mixed/new"]
+    assert (results_in(box, "r*"), results_in(box, "ref")) == ([], ["ref"])
+    rig.end(box)
+    assert rig.boxes.input_released.is_set()
+    asyncio.run(rig.collector.take_released())
+    assert sorted(path.name for path in box.rglob("*")) == ["edited", "mixed", "new"]
+    assert b"unchanged copy" in answer(rig.boxes, "/jobs/job/files?pattern=ref")[1]
+    assert b'"error": ""' in answer(rig.boxes, "/jobs/job/files?pattern=unwritten")[1]
+
+
+def test_an_input_that_is_named_as_an_output_stays(rig: Rig) -> None:
+    box = rig.start("job", model=1, ref=1)
+    record_outputs(box, ["model"])
+    rig.end(box)
+    rig.collect()
+    assert os.listdir(box) == results_in(box) == ["model"]
+
+
+def test_a_directory_of_input_that_became_a_link_is_not_followed(rig: Rig) -> None:
+    box = rig.start("job", data__a=1)
+    (box / "data").rename(rig.root / "outside")
+    (box / "data").symlink_to(rig.root / "outside")
+    rig.end(box)
+    rig.collect()
+    assert (rig.root / "outside/a").exists()
+
+
+def test_input_goes_before_scratch_and_scratch_before_results(rig: Rig) -> None:
+    fetched = rig.end(rig.start("task", has_job=False, ref=10), stdout=5)
+    box = rig.start("job")
+    record_outputs(box, ["out"])
+    rig.end(box, out__a=5, junk__a=10, stdout=0)
+    assert (results_in(box), results_in(box, "j*")) == (["stdout", "out/a"], ["junk/a"])
+    left = []
+    for rig.foreign in (50, 60, 70, 78):
+        rig.collect()
+        left.append(kept(fetched / "ref", box / "junk", fetched, box / "out/a"))
+    assert left[:3] == ["xxxx", "-xxx", "--xx"]
+    assert left[3] in ("---x", "--x-")
+
+
+def test_a_request_for_deleted_scratch_is_an_error(rig: Rig) -> None:
+    box = rig.start("job")
+    record_outputs(box, ["out", "?.csv"])
+    rig.end(box, junk=10)
+    rig.foreign = 80
+    rig.collect()
+    for pattern in ("junk", "j*", "*.csv", ".tmp/a"):
+        assert b"--outputs" in answer(rig.boxes, f"/jobs/job/files?pattern={pattern}")[1]
+    for pattern in ("*", "out/*.png", "out/a", "a.csv", "stdout"):
+        assert b'"error": ""' in answer(rig.boxes, f"/jobs/job/files?pattern={pattern}")[1]
+
+
+def test_the_user_who_holds_the_most_loses_the_oldest_and_no_more(rig: Rig) -> None:
+    boxes = [rig.run("a", "ann", 10), *(rig.run("b", "bob", 10) for _ in range(4))]
+    rig.foreign = 46
+    rig.collect()
+    assert kept(*boxes) == "x--xx"
+
+
+def test_a_disk_that_others_have_filled_keeps_its_output(rig: Rig) -> None:
+    box = rig.run("job", units=2)
+    rig.foreign = 97
+    rig.collect()
+    assert kept(box) == "x"
+
+
+def test_the_headroom_is_a_fraction_of_what_sandboxes_can_use() -> None:
+    finished = policy.FinishedSandboxes(Limits(9, 9, headroom=0.1))
+    finished.size = Size(100, 0)
+    assert finished.find_shortage(Size(50, 50)) == Size(0, 0)
+    assert finished.find_shortage(Size(0, 50)) == Size(10, 0)
+
+
+def test_stored_results_go_first_also_after_a_restart(rig: Rig) -> None:
+    boxes = [rig.run("a", "ann", 20), rig.run("b", "bob", 10, is_stored=True)]
+    rig.collect()
+    rig.restart(kept_max=100)
+    rig.foreign = 60
+    rig.collect()
+    assert kept(*boxes) == "x-"
+
+
+def test_a_running_job_loses_results_only_to_a_full_disk_and_that_is_recorded(rig: Rig) -> None:
+    rig.running = {"big"}
+    boxes = [*(rig.run("big", units=10) for _ in range(3)), rig.run("old", "bob", 2)]
+    small = rig.run("small", "carl")
+    rig.foreign = 58
+    rig.collect()
+    assert kept(*boxes, small) == "xxx-x"
+    rig.foreign = 63
+    rig.collect()
+    assert kept(*boxes, small) == "-xx-x"
+    deleted = "trimast_agent_sandboxes_deleted_total"
+    assert rig.registry.get_sample_value(deleted, {"reason": "disk_full"}) == 1
+    record = DeletionRecord(rig.root / ".deletions.json")
+    record.load()
+    assert "still running" in record.explain(JobName("big"), since=0)
+    assert record.explain(JobName("big"), since=9) == ""
+
+
+def test_one_user_cannot_push_out_the_results_of_another(rig: Rig) -> None:
+    rig.restart(kept_max=3)
+    rig.running = {"many"}
+    boxes = [rig.run("result", "ann"), *(rig.run("many", "carl") for _ in range(4))]
+    rig.collect()
+    rig.running = set()
+    rig.collect()
+    assert kept(*boxes) == "xxxxx"  # Its owner has time to read it.
+    rig.ahead_ms += READ_GRACE_MS
+    rig.collect()
+    assert kept(*boxes) == "x--xx"
+
+
+def test_a_job_counts_as_running_without_a_leader_and_after_a_retry(rig: Rig) -> None:
+    boxes = [rig.run("job") for _ in range(2)]
+    rig.restart(kept_max=1)
+    rig.running, rig.ahead_ms = None, 2 * 10**9
+    rig.collect()
+    assert kept(*boxes) == "xx"
+    rig.running, rig.ahead_ms = set(), 0
+    rig.collect()
+    rig.running, rig.ahead_ms = {"job"}, 2 * 10**9
+    rig.collect()
+    assert kept(*boxes) == "xx"
+
+
+def test_a_crash_leaves_no_half_of_a_sandbox(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    rig.restart(kept_max=0)
+    rig.run("job")
+    with monkeypatch.context() as patch:
+        patch.setattr(trash, "_remove_trees", lambda _paths: None)
+        rig.collect()
+    rig.restart(kept_max=0)
+    assert rig.boxes.all_launches() == []
+    trash.empty_trash(rig.root)
+    assert os.listdir(rig.root / trash.TRASH) == []
+
+
+def test_starts_slow_down_while_the_backlog_grows(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in (policy, collector_module):
+        monkeypatch.setattr(module, "BATCH_MAX", 1)
+    rig.restart(kept_max=0)
+    rig.run("job")
+    rig.ahead_ms += 1_000
+    with monkeypatch.context() as patch:
+        patch.setattr(trash, "_remove_trees", lambda _paths: [rig.run("job"), rig.run("job")])
+        assert asyncio.run(rig.collector.collect())
+    assert rig.registry.get_sample_value("trimast_agent_collector_behind") == 1
+    rig.collect()
+    assert (rig.boxes.may_start.is_set(), rig.boxes.all_launches()) == (True, [])
+
+
+def test_no_sandbox_is_missing_before_recovery(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(file_routes, "RECOVERY_WAIT_S", 0)
+    rig.run("job")
+
+    async def story() -> None:
+        boxes, app = Sandboxes(rig.root, needs_recovery=True), web.Application()
+        file_routes.wait_for_recovery(app, boxes)
+        add_job_files_route(app, boxes, threading.Lock())
+        async with TestClient(TestServer(app)) as client:
+            assert (await client.get("/jobs/job/files")).status == 503
+            await boxes.recover(())
+            assert b"stdout" in await (await client.get("/jobs/job/files")).read()
+
+    asyncio.run(story())
