@@ -74,6 +74,11 @@ CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
 .venv/%/installed: .venv/ready tests/conformance/%/install.py
 	-$(BIN)/python -m tests.conformance.$*.install
 
+.venv/moto/ready: | .venv/ready
+	$(PYTHON) -m venv .venv/moto
+	.venv/moto/bin/python -m pip install -q --disable-pip-version-check 'moto[s3]>=5.1,<6' flask flask-cors
+	@touch $@
+
 .venv/traefik: | .venv/ready
 	-micromamba create -qy -p $@ -c conda-forge traefik
 
@@ -125,7 +130,7 @@ test-unprivileged: setup
 	$(BIN)/python -m tests.unprivileged -q -n 3 -rfE -m "not long and not containers"
 
 # What would take CI over its time: tests marked `long`. Run them before a release, and after changes of their subject.
-test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/traefik
+test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/traefik .venv/moto/ready
 	@$(call install_tools,ip prometheus-alertmanager,iproute2 prometheus-alertmanager)
 	@$(call install,-e '.[mpi]')
 	$(BIN)/pytest -q -n 2 --no-loadscope-reorder -m long

@@ -1,0 +1,84 @@
+"""A task with outputs or a result store succeeds only after its upload."""
+
+import pytest
+
+from agent.core.dispatch import Agent
+from agent.core.effects import LimitUpload, UploadResults
+from agent.core.events import KillTasks, ProcessExited, RunTasks, UploadEnded
+from agent.core.recovery import recover
+from agent.core.tasks.uploads import STOPPED_UPLOAD_MS
+from agent.core.write_ahead import records_of
+from tests.agent.one_agent import AGENT, feed, on_disk, said, started, task_info, welcomed_agent
+from trimast.model.agent_link import KillTask, RunTask
+from trimast.model.ids import JOBS, TaskId, TaskKey
+from trimast.model.jobs.results import ResultPlan
+from trimast.model.status_update import StatusUpdate, Upload
+from trimast.model.task_lifecycle import TaskState
+
+KEY = TaskKey(JOBS, TaskId("j.0.0"))
+PLAN = ResultPlan(("out",), "s3://bucket", "ann/j.1.0/0/0")
+UPLOAD = UploadResults(AGENT, KEY, 7, PLAN)
+KILL = KillTasks((KillTask(JOBS, KEY.task_id, 500),))
+
+
+def running(plan: ResultPlan = PLAN) -> Agent:
+    agent = welcomed_agent()
+    said(agent, RunTasks((RunTask(JOBS, task_info(KEY), 7, "", results=plan),)))
+    on_disk(agent)
+    feed(agent, started(KEY))
+    return agent
+
+
+def latest(agent: Agent) -> StatusUpdate:
+    return agent.state.tasks[KEY].stream.unacknowledged[-1]
+
+
+@pytest.mark.parametrize(
+    ("exit_code", "error", "missing", "state", "upload", "ending"),
+    [
+        (0, "", (), TaskState.FINISHED, Upload.STORED, "status 0"),
+        (0, "full", (), TaskState.FAILED, Upload.FAILED, "not be uploaded to s3://bucket: full"),
+        (0, "", ("out",), TaskState.FAILED, Upload.STORED, "or correct --outputs"),
+        (3, "", ("out",), TaskState.FAILED, Upload.STORED, "status 3"),
+        (3, "full", (), TaskState.FAILED, Upload.FAILED, "s3://bucket: full"),
+    ],
+)
+def test_the_report_waits_for_the_upload(
+    exit_code: int,
+    error: str,
+    missing: tuple[str, ...],
+    state: TaskState,
+    upload: Upload,
+    ending: str,
+) -> None:
+    agent = running()
+    assert agent.handle(ProcessExited(KEY, 7, exit_code, None), 0) == [UPLOAD]
+    assert latest(agent).state is TaskState.RUNNING
+    agent.handle(UploadEnded(KEY, 7, error, missing), 0)
+    report = latest(agent)
+    assert report.summary is not None
+    assert (report.state, report.exit_code, report.summary.upload) == (state, exit_code, upload)
+    assert report.message.endswith(ending)
+
+
+@pytest.mark.parametrize(("error", "state"), [("", TaskState.FINISHED), ("x", TaskState.KILLED)])
+def test_a_kill_gives_an_upload_the_grace_period(error: str, state: TaskState) -> None:
+    agent = running()
+    agent.handle(ProcessExited(KEY, 7, 0, None), 0)
+    assert said(agent, KILL) == [LimitUpload(KEY, 7, 500)]
+    agent.handle(UploadEnded(KEY, 7, error), 0)
+    assert latest(agent).state is state
+
+
+def test_a_killed_task_has_little_time_for_its_upload() -> None:
+    agent = running()
+    said(agent, KILL)
+    effects = agent.handle(ProcessExited(KEY, 7, None, 15), 0)
+    assert effects == [UPLOAD, LimitUpload(KEY, 7, STOPPED_UPLOAD_MS)]
+
+
+def test_a_restarted_agent_repeats_the_upload() -> None:
+    agent = running()
+    agent.handle(ProcessExited(KEY, 7, 0, None), 0)
+    state, _ = recover(records_of(agent.state), agent.state.rules, agent.state.info)
+    assert UPLOAD in feed(Agent(state, agent.stamps), started(KEY), ProcessExited(KEY, 7, 0, None))

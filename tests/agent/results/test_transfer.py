@@ -1,0 +1,178 @@
+"""An agent stores exactly the results, and only where the job may write."""
+
+import asyncio
+import os
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
+
+from agent.core.effects import UploadResults
+from agent.core.events import UploadEnded
+from agent.results import uploader
+from agent.results.access import locate_object
+from agent.results.directory import ConfinedReader, DirectoryWriter
+from agent.results.transfer import Transfer, find_missing
+from agent.results.uploader import THREADS_PER_QUEUE, Uploader
+from tests.agent.one_agent import AGENT, KEY
+from trimast.model.jobs.results import ResultPlan, normalize_store, owner_directory
+from trimast.net.result_store import Bucket, StoreError, open_store, read_manifest, read_verified
+
+JOB = "j.5.1700000000000"
+PREFIX = f"ann/{JOB}/0/0"
+
+
+@pytest.fixture
+def sandbox(tmp_path: Path) -> Path:
+    (tmp_path / "store").mkdir()
+    (tmp_path / "sandbox" / "out").mkdir(parents=True)
+    for name, text in {"stdout": "42", "stderr": "", "out/a": "a", "scratch": "x"}.items():
+        (tmp_path / "sandbox" / name).write_text(text)
+    return tmp_path / "sandbox"
+
+
+def plan_for(sandbox: Path, **changes: Any) -> ResultPlan:
+    return replace(ResultPlan(("out",), f"file://{sandbox.parent}/store", PREFIX), **changes)
+
+
+def upload(sandbox: Path, stores: tuple[str, ...] = (), **changes: Any) -> None:
+    Transfer(plan_for(sandbox, **changes), sandbox, stores, threading.Lock()).run()
+
+
+def test_the_results_are_stored_in_private_without_following_links(sandbox: Path) -> None:
+    (sandbox / "out/a").chmod(0o755)
+    (sandbox / "out/link").symlink_to("/etc/passwd")
+    upload(sandbox)
+    upload(sandbox)
+    store = open_store(plan_for(sandbox).store)
+    files = read_manifest(store, PREFIX).files
+    assert {e.path: (b"".join(read_verified(store, PREFIX, e)), e.mode, e.link) for e in files} == {
+        "stdout": (b"42", 0o644, ""),
+        "stderr": (b"", 0o644, ""),
+        "out/a": (b"a", 0o755, ""),
+        "out/link": (b"", 0o644, "/etc/passwd"),
+    }
+    assert (sandbox.parent / "store/ann").stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.parametrize("link", ["ann", f"ann/{JOB}", PREFIX])
+def test_a_link_in_the_store_does_not_lead_the_agent_out_of_it(sandbox: Path, link: str) -> None:
+    (outside := sandbox.parent / "outside").mkdir()
+    (sandbox.parent / "store" / link).parent.mkdir(parents=True, exist_ok=True)
+    (sandbox.parent / "store" / link).symlink_to(outside)
+    with pytest.raises(StoreError):
+        upload(sandbox)
+    assert not os.listdir(outside)
+    (outside / "secret").touch()
+    with pytest.raises(StoreError):
+        list(ConfinedReader(f"{sandbox.parent}/store").read(f"{link}/secret"))
+
+
+def test_only_an_operator_lets_a_job_write_where_its_task_could_not(sandbox: Path) -> None:
+    with pytest.raises(StoreError, match="may not write to it"):
+        DirectoryWriter(f"{sandbox.parent}/store", "ann", os.geteuid() + 1)
+    with pytest.raises(StoreError, match="may not write to it"):
+        upload(sandbox, has_image=True)
+    with pytest.raises(StoreError, match="only the stores in its --result-stores"):
+        upload(sandbox, (f"file://{sandbox.parent}/sto",))
+    upload(sandbox, (f"file://{sandbox.parent}",), has_image=True)
+    upload(sandbox, ("s3://other",), has_image=True, is_default_store=True)
+
+
+def test_a_link_is_an_output_only_if_it_leads_to_a_result() -> None:
+    links = {"a": "", "d/b": "", "to-a": "./a", "to-d": "d", "away": "/a"}
+    assert find_missing(["to-a", "to-d", "away", "d", "*b", "c*"], links) == ("away", "c*")
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        f"s3://b/bob/{JOB}/0/0/stdout",
+        f"s3://b/ann/{JOB}/../../bob/x",
+        f"az://b/bob\\{JOB}/x",
+        f"gs://b/ann/{JOB}/bob/{JOB}/x",
+        f"/store/bob//./{JOB}/x",
+        f"file:///store/bob/{JOB.replace('.', '%2E')}/x",
+        f"/store/ann/{JOB}/../../../etc/passwd",
+        "s3://unlisted/x",
+    ],
+)
+def test_a_job_cannot_fetch_the_results_of_others(source: str) -> None:
+    with pytest.raises(StoreError):
+        locate_object(source, "ann", ("s3://b", "az://b", "gs://b"))
+
+
+def test_a_job_can_fetch_its_owners_results_and_plain_objects() -> None:
+    assert locate_object("s3://b/data/x", "ann", ()) == ("s3://b", "data/x")
+    assert locate_object(f"file:///s/{PREFIX}/x", "ann", ()) == ("file:///s", f"{PREFIX}/x")
+    assert locate_object("/etc/passwd", "ann", ()) is None
+
+
+@pytest.mark.parametrize(
+    "url", ["results", "file://a/b", "file:///", "s3://k:secret@b", "s3://b/..", f"s3://b/a/{JOB}"]
+)
+def test_an_invalid_store_is_refused_without_showing_a_password(url: str) -> None:
+    with pytest.raises(ValueError, match="store") as refused:
+        normalize_store(url)
+    assert "secret" not in str(refused.value)
+
+
+def test_users_have_different_directories_in_the_store() -> None:
+    names = ["", "_", ".", "..", "a/b", "a=2f=b", "a.b"]
+    directories = set(map(owner_directory, names))
+    assert len(directories) == len(names)
+    assert not any("/" in each or each.startswith(".") for each in directories)
+
+
+def test_a_bucket_names_the_missing_extra(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "obstore.store", None)
+    with pytest.raises(StoreError, match=r"pip install 'trimast\[results\]'"):
+        Bucket("s3://bucket")
+
+
+@pytest.fixture
+def hang() -> Iterator[threading.Event]:
+    yield (event := threading.Event())
+    event.set()
+
+
+def test_uploads_are_retried_and_a_hanging_store_delays_no_other(
+    sandbox: Path, monkeypatch: pytest.MonkeyPatch, hang: threading.Event
+) -> None:
+    tries: list[str] = []
+
+    def run(transfer: Transfer) -> None:
+        tries.append(store := transfer._plan.store)
+        if store == "hanging":
+            hang.wait()
+        if store == "denied" or (store == "flaky" and tries.count(store) < 5):
+            raise StoreError(store, is_permanent=store == "denied")
+
+    async def story() -> list[str]:
+        ended = asyncio.Queue[UploadEnded]()
+        uploads = Uploader(
+            ended.put_nowait,
+            stores=(),
+            timeout_ms=3_600_000,
+            rotation=threading.Lock(),
+            registry=registry,
+            backoff_first_s=0,
+        )
+        for fence, store in enumerate(["hanging"] * 9 + ["flaky", "denied"]):
+            uploads.start(UploadResults(AGENT, KEY, fence, plan_for(sandbox, store=store)), sandbox)
+        errors = sorted([(await ended.get()).error for _ in range(2)])
+        uploads._timeout_s = 0
+        return errors + [(await ended.get()).error[:20] for _ in range(9)]
+
+    registry = CollectorRegistry()
+    monkeypatch.setattr(Transfer, "run", run)
+    monkeypatch.setattr(uploader, "CHECK_INTERVAL_S", 0.001)
+    assert asyncio.run(story()) == ["", "denied", *["it has not responded"] * 9]
+    assert tries.count("hanging") <= THREADS_PER_QUEUE
+    assert registry.get_sample_value("trimast_agent_uploads_total", {"result": "failed"}) == 10
+    assert registry.get_sample_value("trimast_agent_upload_retries_total") == 6

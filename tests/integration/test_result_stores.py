@@ -1,0 +1,190 @@
+"""Results outlive their agents in a store, on a cluster with certificates and several users."""
+
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
+from tests.integration.s3_server import BUCKET, FlakyProxy, flaky_s3
+from tests.integration.small_disks import fill_up, needs_small_disks, small_disk
+from trimast.cli.machines import directories
+from trimast.local.processes import keepers_under, launchers_under, stop
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+STORE = f"s3://{BUCKET}/team"
+COUNT = 1_000
+
+
+@pytest.fixture(scope="module")
+def s3() -> Iterator[FlakyProxy]:
+    with flaky_s3() as proxy, pytest.MonkeyPatch.context() as patch:
+        for name, value in proxy.environment.items():
+            patch.setenv(name, value)
+        yield proxy
+
+
+@pytest.fixture(scope="module")
+def cluster(s3: FlakyProxy) -> Iterator[JoinedCluster]:
+    """Three masters and two agents. The last test deletes the agents."""
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        directory.chmod(0o755)
+        cluster = JoinedCluster(directory)
+        stack.callback(cluster.close)
+        for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+        for token in (for_masters, for_masters, for_agents, for_agents):
+            cluster.set_up("join", token)
+        for user in ("ann", "bob"):
+            cluster.log_in(user, "developer")
+        yield cluster
+
+
+def agents_of(cluster: JoinedCluster) -> list[Path]:
+    return cluster.machines[3:]
+
+
+def row_of(cluster: JoinedCluster, name: str) -> Any:
+    return json.loads(cluster.run("job", "show", name, "--json"))["job"]
+
+
+def run(cluster: JoinedCluster, options: str, script: str, user: str = "ann", code: int = 0) -> str:
+    return cluster.run("run", *options.split(), "--", "sh", "-c", script, user=user, code=code)
+
+
+def fail_upload(cluster: JoinedCluster, name: str, store: str) -> str:
+    """Run a command that succeeds, and return why its job has failed."""
+    message = run(cluster, f"--name {name} --results {store}", "echo 42", code=1)
+    [attempt] = json.loads(cluster.run("job", "attempts", name, "--json"))
+    assert (attempt["reason"], attempt["exit_code"]) == ("upload_failed", 0)
+    assert (row_of(cluster, name)["state"], attempt["is_stored"]) == ("failed", False)
+    return message
+
+
+@pytest.mark.parametrize("kind", ["s3", "file"])
+def test_a_job_takes_the_results_of_another_of_the_same_user(
+    cluster: JoinedCluster, kind: str
+) -> None:
+    store = STORE
+    if kind == "file":
+        (shared := cluster.directory / "shared").mkdir()
+        shared.chmod(0o1777)
+        store = f"file://{shared}"
+    name, options = f"{kind}-parts", f"--count 3 --results {store} --outputs out/"
+    script = "mkdir out; yes {} | head -c 12000000 > 'out/50% a'; touch scratch; echo {}"
+    cluster.run("submit", "--name", name, *options.split(), "--", "sh", "-c", script, user="ann")
+
+    found = run(cluster, f"--input-from {name}", "cd inputs/*; cat */stdout */out/* | wc -c; ls 2")
+
+    assert found.split() == ["36000006", "out", "stderr", "stdout"]
+    stdout = f"{row_of(cluster, name)['results']}/1/0/stdout"
+    assert run(cluster, "--uri " + stdout.replace("/stdout", ".manifest.json"), "ls *.json")
+    assert "belongs to another user" in run(cluster, f"--input-from {name}", ":", "bob", code=1)
+    uri = stdout.replace("stdout", "out/x")
+    assert "a result of another user" in run(cluster, f"--uri {uri}", ":", "bob", code=1)
+    assert "there is no such file" in run(cluster, f"--uri {uri}", ":", code=1)
+
+
+def test_a_missing_output_fails_the_attempt(cluster: JoinedCluster) -> None:
+    message = run(cluster, "--name lazy --outputs model.pt", "ln -s /etc/passwd model.pt", code=1)
+    assert "no file in its sandbox matches the output 'model.pt'" in message
+    assert "output_missing" in cluster.run("job", "attempts", "lazy")
+    assert "has no result store" in run(cluster, "--input-from lazy", ":", code=1)
+
+
+@needs_small_disks
+def test_a_directory_that_cannot_be_written_fails_the_attempt(cluster: JoinedCluster) -> None:
+    disk = cluster.directory / "disk"
+    restart_agents(cluster, "upload_timeout_ms = 4000")
+    assert "create the directory, or mount it" in fail_upload(cluster, "absent", f"file://{disk}")
+    assert "may not write to it" in fail_upload(cluster, "etc", "file:///etc")
+    with small_disk(disk, 1):
+        fill_up(disk)
+        assert "no space left on device" in fail_upload(cluster, "full", f"file://{disk}")
+        subprocess.run(["mount", "-o", "remount,ro", disk], check=True)
+        assert "read-only file system" in fail_upload(cluster, "fixed", f"file://{disk}")
+
+
+def restart_agents(cluster: JoinedCluster, setting: str = "") -> None:
+    """Restart the agents with this process's environment, and with this as their only addition."""
+    for machine in agents_of(cluster):
+        settings = directories.machine(machine, "agent").settings
+        lines = [each for each in settings.read_text().splitlines() if "upload_" not in each]
+        settings.write_text("\n".join([*lines, setting, ""]))
+        cluster.restart(machine, "agent")
+
+
+def test_a_bucket_that_cannot_be_written_fails_the_attempt(
+    cluster: JoinedCluster, s3: FlakyProxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    restart_agents(cluster, "upload_timeout_ms = 8000")
+    assert "the bucket does not exist" in fail_upload(cluster, "no-bucket", "s3://other")
+    for s3.fault, reason in (
+        ("full", "507 Insufficient Storage, StorageFull"),
+        ("read-only", "access is denied (403 Forbidden, AccessDenied)"),
+        ("hanging", "it has not responded for 8 s"),
+    ):
+        assert reason in fail_upload(cluster, f"s3-{s3.fault}", STORE)
+    s3.fault = ""
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "wrong")
+    restart_agents(cluster)
+    assert "InvalidAccessKeyId); check the credentials" in fail_upload(cluster, "key", STORE)
+
+
+def test_all_results_outlive_killed_processes_and_deleted_agents(
+    cluster: JoinedCluster, s3: FlakyProxy, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    s3.fault = ""
+    restart_agents(cluster)
+    run(cluster, f"--name bad --results {STORE}", "echo oops; exit 3", code=3)
+    options = f"--name all --count {COUNT} --results {STORE} --outputs n.txt --retries 3"
+    script = "seq {} > n.txt; echo {}"
+    cluster.run("submit", *options.split(), "--", "sh", "-c", script, user="ann")
+    for step in range(1, 9):
+        assert until(lambda: row_of(cluster, "all")["done"] >= step * 80)  # noqa: B023
+        if step % 3:
+            cluster.restart(agents_of(cluster)[step % 2], "agent")
+        else:
+            cluster.restart_leader()
+    assert row_of(cluster, "all")["state"] == "running"
+    assert until(lambda: row_of(cluster, "all")["ended_at_ms"] is not None, or_s=300)
+    assert row_of(cluster, "all")["done"] == COUNT
+
+    for machine in agents_of(cluster):
+        cluster.kill(machine, "agent")
+        stop([*launchers_under(machine), *keepers_under(machine)], 5)
+        shutil.rmtree(machine)
+
+    expected = "".join(f"{number}\n" for number in range(COUNT))
+    assert cluster.run("logs", "all", user="ann") == expected
+    cluster.run("job", "fetch", "all", str(tmp_path), "--file", "n.txt", user="ann")
+    for number in range(COUNT):
+        lines = (tmp_path / str(number) / "n.txt").read_text().split()
+        assert lines == [str(each + 1) for each in range(number)]
+    assert cluster.run("logs", "-f", "all.7", user="ann") == "7\n"
+    assert cluster.run("logs", "bad", user="ann") == "oops\n"
+    program = "from trimast.jobs import Job; print(Job('all')[5].logs, end='')"
+    assert cluster.python(program, user="ann") == "5\n"
+    with cluster.begin("job", "wait", "bad", user="ann") as waiting:
+        waiting.communicate()
+        assert waiting.returncode == 3
+
+    for row in json.loads(cluster.run("agents", "--json")):
+        cluster.run("agent", "remove", row["agent_id"], "--force")
+    attempt = json.loads(cluster.run("job", "attempts", "all.3", "--json"))[-1]["attempt"]
+    path = row_of(cluster, "all")["results"].removeprefix("s3:/")
+    assert s3.forward("PUT", f"{path}/3/{attempt}/stdout", b"4\n")[0] == 200
+    message = cluster.run("logs", "all.3", user="ann", code=1)
+    assert "stdout does not match its checksum" in message
+    assert "job retry --lost" in message
+    monkeypatch.setitem(os.environ, "AWS_ACCESS_KEY_ID", "wrong")
+    message = cluster.run("logs", "all", user="ann", code=1)
+    assert "check the credentials" in message
+    assert "--lost" not in message
