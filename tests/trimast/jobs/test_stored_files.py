@@ -16,6 +16,7 @@ from master.registry.jobs.dependencies import locate_input, validate_inputs
 from tests.trimast.jobs.served_cluster import ServedCluster
 from tests.trimast.jobs.test_outputs import A1, A2, JOB, NAME, run
 from trimast.jobs import ResultsMissing
+from trimast.model.ids import TaskId
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task_lifecycle import TaskState
@@ -28,7 +29,9 @@ def finish(served: ServedCluster, task_id: str, state: TaskState = TaskState.FIN
     [plan] = [each.results for each in served.core.started if each.task.task_id == task_id]
     assert plan is not None
     Transfer(plan, sandbox, (), threading.Lock()).run()
-    served.core.end(task_id, state=state, summary=RunSummary(upload=Upload.STORED))
+    report = served.core.ended(TaskId(task_id), state, agent_id)
+    served.core.report_from(agent_id, replace(report, summary=RunSummary(upload=Upload.STORED)))
+    served.core.wait(30)
     served.collect_garbage(agent_id, sandbox)
 
 
