@@ -13,11 +13,13 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from agent.launcher.durable_files import write_all
+from agent.results.syncfs import can_sync_whole, sync_whole
 from agent.sandbox.open_beneath import open_beneath
 from trimast.net.result_store import DirectoryReader, StoreError
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+_SMALL_BYTES: Final = 1024 * 1024
 _FIRST_LOGIN_UID: Final = 1_000
 _REMEDIES: Final = {
     errno.ENOSPC: "free some space in it",
@@ -50,9 +52,10 @@ class DirectoryWriter:
         with _translate_errors():
             store = os.open(root, _DIRECTORY) if task_uid is None else _open_as(root, task_uid)
             try:
-                self._directories[owner] = self._open_own(store, owner, task_uid)
+                self._own = self._directories[owner] = self._open_own(store, owner, task_uid)
             finally:
                 os.close(store)
+            self._syncs_whole = can_sync_whole(os.fstat(self._own).st_dev)
 
     def write(self, key: str, size: int, chunks: Iterable[bytes]) -> None:
         path, _, name = key.rpartition("/")
@@ -69,7 +72,8 @@ class DirectoryWriter:
                 self._give_away(file)
                 for chunk in chunks:
                     write_all(file, chunk)
-                os.fsync(file)
+                if size > _SMALL_BYTES or not self._syncs_whole:
+                    os.fsync(file)
             except BaseException:
                 with suppress(OSError):
                     os.unlink(name, dir_fd=parent)  # It would keep a full store full.
@@ -79,6 +83,8 @@ class DirectoryWriter:
 
     def sync(self) -> None:
         with _translate_errors():
+            if self._syncs_whole:
+                sync_whole(self._own)
             self._sync(list(self._directories))
 
     def close(self) -> None:
@@ -87,7 +93,8 @@ class DirectoryWriter:
 
     def _sync(self, paths: list[str]) -> None:
         for path in reversed(paths):
-            os.fsync(self._directories[path])
+            if not self._syncs_whole:
+                os.fsync(self._directories[path])
             os.close(self._directories.pop(path))
 
     def _open(self, path: str) -> int:

@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from agent.core.effects import UploadResults
 from agent.core.events import UploadEnded
-from agent.results import uploader
+from agent.results import directory, uploader
 from agent.results.access import locate_object
 from agent.results.directory import ConfinedReader, DirectoryWriter
 from agent.results.transfer import Transfer, find_missing
@@ -58,6 +58,18 @@ def test_the_results_are_stored_in_private_without_following_links(sandbox: Path
         "out/link": (b"", 0o644, "/etc/passwd"),
     }
     assert (sandbox.parent / "store/ann").stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.parametrize("is_whole", [False, True])
+def test_everything_in_a_directory_is_synced(
+    sandbox: Path, monkeypatch: pytest.MonkeyPatch, is_whole: bool
+) -> None:
+    store, synced = sandbox.parent / "store", set[Path]()
+    monkeypatch.setattr(directory, "can_sync_whole", lambda _device: is_whole)
+    monkeypatch.setattr(directory, "sync_whole", lambda _file: synced.update(store.rglob("*")))
+    monkeypatch.setattr(os, "fsync", lambda file: synced.add(Path(f"/dev/fd/{file}").readlink()))
+    upload(sandbox)
+    assert synced == {store, *store.rglob("*")}
 
 
 @pytest.mark.parametrize("link", ["ann", f"ann/{JOB}", PREFIX])

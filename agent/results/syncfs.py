@@ -1,0 +1,44 @@
+"""Syncs a whole local file system, which is cheaper than syncing five small files and directories.
+
+That holds only while little else waits to be written. On NFS and FUSE, syncfs(2) is no substitute
+for fsync(2), and before Linux 5.8 it does not report errors.
+"""
+
+import ctypes
+import os
+import re
+import time
+from functools import lru_cache
+from pathlib import Path
+from typing import Final
+
+_DIRTY_KIB_MAX: Final = 64 * 1024
+_LOCAL: Final = ("ext4", "xfs", "tmpfs")
+_libc: Final = ctypes.CDLL(None, use_errno=True)
+
+
+def can_sync_whole(device: int) -> bool:
+    """Return whether `sync_whole` is safe and quick for the file system with this device number."""
+    return device in _find_devices(int(time.monotonic()))
+
+
+def sync_whole(file: int) -> None:
+    """Sync the file system of a file. Raises OSError for any write error since that was opened."""
+    if _libc.syncfs(file) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+
+
+@lru_cache(1)
+def _find_devices(_second: int) -> frozenset[int]:
+    if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 8):
+        return frozenset()
+    try:
+        memory = Path("/proc/meminfo").read_text()
+        mounts = Path("/proc/self/mountinfo").read_bytes()
+    except OSError:
+        return frozenset()
+    if sum(map(int, re.findall(r"^(?:Dirty|Writeback): +(\d+)", memory, re.M))) > _DIRTY_KIB_MAX:
+        return frozenset()
+    found = re.findall(r"^\d+ \d+ (\d+):(\d+) .*? - (\S+)", os.fsdecode(mounts), re.M)
+    return frozenset(os.makedev(int(a), int(b)) for a, b, kind in found if kind in _LOCAL)
