@@ -83,7 +83,7 @@ class _Handler(BaseHTTPRequestHandler):
             if not self.close_connection:
                 self._respond(*response)
 
-    do_GET = do_PUT = do_POST = do_DELETE = _handle
+    do_GET = do_PUT = do_POST = do_DELETE = _handle  # noqa: N815
 
     def _fail(self, status: int, code: str) -> None:
         self._respond(status, [], f"<Error><Code>{code}</Code></Error>".encode())

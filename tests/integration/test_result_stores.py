@@ -12,10 +12,12 @@ from typing import Any
 
 import pytest
 
+from tests.integration.conftest import StartCluster
 from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
 from tests.integration.s3_server import BUCKET, FlakyProxy, flaky_s3
 from tests.integration.small_disks import fill_up, needs_small_disks, small_disk
 from trimast.cli.machines import directories
+from trimast.jobs import submit as submit_job
 from trimast.local.processes import keepers_under, launchers_under, stop
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
@@ -59,13 +61,33 @@ def run(cluster: JoinedCluster, options: str, script: str, user: str = "ann", co
     return cluster.run("run", *options.split(), "--", "sh", "-c", script, user=user, code=code)
 
 
+def submit(cluster: JoinedCluster, options: str, script: str, code: int) -> str:
+    command = ("submit", "--wait", *options.split(), "--", "sh", "-c", script)
+    return cluster.run(*command, user="ann", code=code)
+
+
 def fail_upload(cluster: JoinedCluster, name: str, store: str) -> str:
     """Run a command that succeeds, and return why its job has failed."""
-    message = run(cluster, f"--name {name} --results {store}", "echo 42", code=1)
+    message = submit(cluster, f"--name {name} --results {store}", "echo 42", code=1)
     [attempt] = json.loads(cluster.run("job", "attempts", name, "--json"))
     assert (attempt["reason"], attempt["exit_code"]) == ("upload_failed", 0)
     assert (row_of(cluster, name)["state"], attempt["is_stored"]) == ("failed", False)
     return message
+
+
+def test_a_local_cluster_uses_its_default_store(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    (store := tmp_path / "store").mkdir()
+    local = start_cluster(masters=1, settings=f'[master]\nresults = "file://{store}"\n')
+    masters = ",".join(local.master_addresses)
+    parts = submit_job("echo {} > n", name="parts", count=2, outputs=["n"], masters=masters)
+    total = submit_job(
+        "cat inputs/parts/*/n", input_from=["parts"], results="none", masters=masters
+    )
+    total.wait()
+    assert total.outputs() == {0: b"0\n1\n"}
+    assert [each.name.partition(".")[0] for each in store.glob("*/*")] == [parts.name]
 
 
 @pytest.mark.parametrize("kind", ["s3", "file"])
@@ -84,19 +106,21 @@ def test_a_job_takes_the_results_of_another_of_the_same_user(
     found = run(cluster, f"--input-from {name}", "cd inputs/*; cat */stdout */out/* | wc -c; ls 2")
 
     assert found.split() == ["36000006", "out", "stderr", "stdout"]
-    stdout = f"{row_of(cluster, name)['results']}/1/0/stdout"
-    assert run(cluster, "--uri " + stdout.replace("/stdout", ".manifest.json"), "ls *.json")
-    assert "belongs to another user" in run(cluster, f"--input-from {name}", ":", "bob", code=1)
-    uri = stdout.replace("stdout", "out/x")
+    uri = f"{row_of(cluster, name)['results']}/1/0/stdout"
+    assert run(cluster, "--uri " + uri.replace("/stdout", ".manifest.json"), "ls *.json")
+    assert "belongs to another user" in run(cluster, f"--input-from {name}", ":", "bob", code=2)
+    uri = uri.replace("stdout", "out/x")
     assert "a result of another user" in run(cluster, f"--uri {uri}", ":", "bob", code=1)
     assert "there is no such file" in run(cluster, f"--uri {uri}", ":", code=1)
 
 
 def test_a_missing_output_fails_the_attempt(cluster: JoinedCluster) -> None:
-    message = run(cluster, "--name lazy --outputs model.pt", "ln -s /etc/passwd model.pt", code=1)
+    message = submit(
+        cluster, "--name lazy --outputs model.pt", "ln -s /etc/passwd model.pt", code=1
+    )
     assert "no file in its sandbox matches the output 'model.pt'" in message
     assert "output_missing" in cluster.run("job", "attempts", "lazy")
-    assert "has no result store" in run(cluster, "--input-from lazy", ":", code=1)
+    assert "has no result store" in run(cluster, "--input-from lazy", ":", code=2)
 
 
 @needs_small_disks
@@ -143,7 +167,7 @@ def test_all_results_outlive_killed_processes_and_deleted_agents(
 ) -> None:
     s3.fault = ""
     restart_agents(cluster)
-    run(cluster, f"--name bad --results {STORE}", "echo oops; exit 3", code=3)
+    submit(cluster, f"--name bad --results {STORE}", "echo oops; exit 3", code=3)
     options = f"--name all --count {COUNT} --results {STORE} --outputs n.txt --retries 3"
     script = "seq {} > n.txt; echo {}"
     cluster.run("submit", *options.split(), "--", "sh", "-c", script, user="ann")
