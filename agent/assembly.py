@@ -143,7 +143,7 @@ class RunningAgent:
         self._disk_space = DiskSpaceMonitor(
             work_dir.path,
             reserve_bytes=config.disk_reserve_bytes,
-            on_change=self.submit,
+            on_change=self._on_disk_space_changed,
             registry=registry,
         )
         self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
@@ -393,6 +393,10 @@ class RunningAgent:
                 self.submit(replace(event, order=part))
         else:
             self.submit(event)
+
+    def _on_disk_space_changed(self, event: ev.DiskSpaceChanged) -> None:
+        self._collector.wake()
+        self.submit(event)
 
     def _on_written(self, batch_id: int, took_s: float) -> None:
         self._metrics.fsync.observe(took_s)

@@ -63,7 +63,7 @@ class Sandboxes:
 
     Attributes:
         is_complete: Set when all sandboxes are known. Until then, none may be reported as missing.
-        input_released: Set when a released sandbox has copies of input.
+        has_work: Wakes the garbage collector, as when a released sandbox has copies of input.
         may_start: Cleared by the garbage collector while it is behind.
     """
 
@@ -89,7 +89,7 @@ class Sandboxes:
         self._newly_released: list[Path] = []
         self._live: dict[tuple[TaskKey, int], Path] = {}
         self.is_complete: Final = asyncio.Event()
-        self.input_released: Final = asyncio.Event()
+        self.has_work: Final = asyncio.Event()
         self.may_start: Final = threading.Event()
         self.may_start.set()
         if not needs_recovery:
@@ -204,7 +204,7 @@ class Sandboxes:
         record.since_ms, record.is_stored = wall_ms(), is_stored
         self._released.append(record)
         if record.has_input:
-            self.input_released.set()
+            self.has_work.set()
 
     @property
     def released_count(self) -> int:
@@ -214,7 +214,7 @@ class Sandboxes:
     def take_released(self) -> list[SandboxRecord]:
         """Return the sandboxes that were released since the last call, oldest first."""
         released, self._released = self._released, []
-        self.input_released.clear()
+        self.has_work.clear()
         return released
 
     async def recover(self, held: Collection[tuple[TaskKey, int]]) -> None:

@@ -32,6 +32,15 @@ job = trimast.jobs.submit("cat hello > copy", files=["hello"])
 job.wait()
 print(job.files("copy"))
 """
+STEAL = """
+import trimast.jobs
+
+uri = {"value": "trimast:%s#sha256=%s", "output_file": "files.tar.gz", "cache": True}
+try:
+    print(trimast.jobs.submit("cat secret", uris=[uri]).wait())
+except Exception as error:
+    print(error)
+"""
 HELD = ("--name", "held", "--", "sleep", "600")
 
 
@@ -133,6 +142,18 @@ def test_python_uses_the_last_login_and_sends_files(cluster: JoinedCluster) -> N
     cluster.log_in("ada", "developer")
     (cluster.directory / "hello").write_text("hello")
     assert cluster.python(FROM_PYTHON, user="ada") == "{0: b'hello'}\n"
+
+
+@pytest.mark.long
+def test_the_hash_of_a_file_gives_another_user_no_access(cluster: JoinedCluster) -> None:
+    for user in ("owner", "thief"):
+        cluster.log_in(user, "developer")
+    (secret := cluster.directory / "secret").write_text("password")
+    printed = cluster.run("run", "--file", str(secret), "--", "cat", "secret", user="owner")
+    assert printed == "password"
+    sha256 = next(cluster.machines[0].rglob("content/*.owner")).stem
+    assert "no master has it" in cluster.python(STEAL % ("", sha256), user="thief")
+    assert "may not use files of owner" in cluster.python(STEAL % ("owner", sha256), user="thief")
 
 
 def test_clients_without_a_certificate_are_refused(cluster: JoinedCluster) -> None:

@@ -90,6 +90,7 @@ class Collector:
         self._unmeasured: dict[SandboxRecord, None] = {}
         self._prunable: dict[SandboxRecord, Size] = {}
         """The sandboxes with input or scratch, and the size of that."""
+        self._due_s = 0.0
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
         self.deletions: Final = DeletionRecord(sandboxes.root / ".deletions.json")
         self._deleted = Counter(
@@ -120,16 +121,22 @@ class Collector:
         await self._run(self.deletions.load)
         await self._sandboxes.recover(held)
         await self._run(partial(empty_trash, self._sandboxes.root))
-        due_s, loop = 0.0, asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
         while True:
-            if loop.time() < due_s:
+            if loop.time() < self._due_s:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout_at(due_s):
-                        await self._sandboxes.input_released.wait()
+                    async with asyncio.timeout_at(self._due_s):
+                        await self._sandboxes.has_work.wait()
                 self._throttle(await self.take_released() > INPUTS_WAITING_MAX)
             else:
-                has_more = await self.collect()
-                due_s = loop.time() + (0 if has_more else INTERVAL_S)
+                self._due_s = loop.time() + INTERVAL_S
+                if await self.collect():
+                    self._due_s = 0.0
+
+    def wake(self) -> None:
+        """Collect at once, because the disk has become full."""
+        self._due_s = 0.0
+        self._sandboxes.has_work.set()
 
     def close(self) -> None:
         self._sandboxes.may_start.set()

@@ -11,11 +11,10 @@ from trimast.model.ids import JobName
 
 JOBS_MAX: Final = 5_000
 _EXPLANATIONS: Final = {
-    Reason.DISK_FULL: "its disk was full while the job was still running; use --results, or free"
-    " space on the agent",
-    Reason.DISK: "its disk was nearly full; see --gc-disk-headroom",
-    Reason.COUNT: "it had too many sandboxes, and most were of this user; see --sandboxes-max",
-    Reason.AGE: "it was too old; see --sandbox-age-max-ms",
+    Reason.DISK_FULL: "its disk was full while the job was still running (see --results)",
+    Reason.DISK: "its disk was nearly full (see --gc-disk-headroom)",
+    Reason.COUNT: "it had too many sandboxes, and most were of this user (see --sandboxes-max)",
+    Reason.AGE: "it was too old (see --sandbox-age-max-ms)",
 }
 _Jobs = dict[JobName, dict[Reason, int]]
 """The highest fence of a deleted sandbox, by job and reason."""

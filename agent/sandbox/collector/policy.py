@@ -186,6 +186,11 @@ class FinishedSandboxes:
                     break
                 victims[sandbox] = reason
                 freed += sandbox.size[unit]
+        # The last one may be large enough to make the deletion of older, small ones pointless.
+        for sandbox in sorted(victims, key=lambda each: each.size[unit]):
+            if not sandbox.is_stored and freed - sandbox.size[unit] >= shortage:
+                freed -= sandbox.size[unit]
+                del victims[sandbox]
         return victims
 
     def _finished(self) -> list[Group]:

@@ -3,6 +3,7 @@
 import os
 import subprocess
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -16,6 +17,8 @@ log = structlog.get_logger()
 
 TRASH: Final = ".trash"
 """The directory, among the sandboxes, to which they are moved before they are deleted."""
+PROCESSES_MAX: Final = 16
+PATHS_PER_PROCESS: Final = 32
 
 
 def delete_sandboxes(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> None:
@@ -66,6 +69,13 @@ def _try_move(path: Path, target: str) -> bool:
 
 
 def _remove_trees(paths: list[str]) -> None:
+    """Delete in parallel, since a disk may wait for a discard after each directory."""
+    count = min(PROCESSES_MAX, -(-len(paths) // PATHS_PER_PROCESS))
+    with ThreadPoolExecutor(count, thread_name_prefix="rm") as pool:
+        list(pool.map(_run_rm, (paths[number::count] for number in range(count))))
+
+
+def _run_rm(paths: list[str]) -> None:
     """Run `rm`. In a thread, every system call would wait for the busy event loop's GIL."""
     if _run(["rm", "-rf", "--", *paths]):
         _run(["chmod", "-R", "u+rwX", "--", *paths])  # A task may leave read-only directories.

@@ -15,7 +15,7 @@ from agent.core.limits import Isolation
 from agent.runtime.command_line import CannotStart
 from agent.runtime.containerizer import ContainerEvent
 from agent.runtime.isolation import IsolationSettings
-from agent.runtime.launch_pipeline import LaunchPreparerPool
+from agent.runtime.launch_pipeline import LaunchPreparerPool, permitted_uris
 from agent.runtime.launcher_containerizer import LauncherContainerizer
 from agent.runtime.uids import UidAllocator
 from agent.sandbox.fetcher.fetcher import Fetcher
@@ -55,6 +55,15 @@ def test_a_task_that_cannot_be_prepared_fails_alone(error: Exception, why: str) 
         assert prepared == "prepared"
 
     asyncio.run(main())
+
+
+def test_a_framework_gets_only_the_stored_files_of_its_owner(tmp_path: Path) -> None:
+    sandbox = Sandboxes(tmp_path, owner_of=lambda _: "bob").create(AGENT, KEY, 7)
+    uris = tuple(Uri(f"trimast:{user}#sha256={'0' * 64}") for user in ("", "ann"))
+    order = StartProcess(
+        AGENT, KEY, 7, replace(task_info(), command=CommandInfo("", uris=uris)), ""
+    )
+    assert [uri.uploader for uri in permitted_uris(order, sandbox)] == ["bob"] * 2
 
 
 class Node:

@@ -118,7 +118,7 @@ def test_input_is_no_result_and_is_deleted_at_once_unless_the_task_changed_it(ri
     assert results_in(box) == ["edited", "mixed/new"]
     assert (results_in(box, "r*"), results_in(box, "ref")) == ([], ["ref"])
     rig.end(box)
-    assert rig.boxes.input_released.is_set()
+    assert rig.boxes.has_work.is_set()
     asyncio.run(rig.collector.take_released())
     assert sorted(path.name for path in box.rglob("*")) == ["edited", "mixed", "new"]
     assert b"unchanged copy" in answer(rig.boxes, "/jobs/job/files?pattern=ref")[1]
@@ -173,6 +173,13 @@ def test_the_user_who_holds_the_most_loses_the_oldest_and_no_more(rig: Rig) -> N
     rig.foreign = 46
     rig.collect()
     assert kept(*boxes) == "x--xx"
+
+
+def test_small_results_stay_if_a_large_one_frees_enough(rig: Rig) -> None:
+    boxes = [rig.run("a", units=1), rig.run("b", units=30)]
+    rig.foreign = 60
+    rig.collect()
+    assert kept(*boxes) == "x-"
 
 
 def test_a_disk_that_others_have_filled_keeps_its_output(rig: Rig) -> None:
