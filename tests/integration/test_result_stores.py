@@ -128,7 +128,11 @@ def test_a_directory_that_cannot_be_written_fails_the_attempt(cluster: JoinedClu
     disk = cluster.directory / "disk"
     restart_agents(cluster, "upload_timeout_ms = 4000")
     assert "create the directory, or mount it" in fail_upload(cluster, "absent", f"file://{disk}")
-    assert "may not write to it" in fail_upload(cluster, "etc", "file:///etc")
+    disk.mkdir(0o755)
+    assert "may not write to it" in fail_upload(cluster, "closed", f"file://{disk} --user nobody")
+    assert not os.listdir(disk)
+    disk.chmod(0o1777)
+    submit(cluster, f"--results file://{disk} --user nobody", "echo 42", code=0)
     with small_disk(disk, 1):
         fill_up(disk)
         assert "no space left on device" in fail_upload(cluster, "full", f"file://{disk}")
@@ -172,7 +176,7 @@ def test_all_results_outlive_killed_processes_and_deleted_agents(
     script = "seq {} > n.txt; echo {}"
     cluster.run("submit", *options.split(), "--", "sh", "-c", script, user="ann")
     for step in range(1, 9):
-        assert until(lambda: row_of(cluster, "all")["done"] >= step * 80)  # noqa: B023
+        assert until(lambda: row_of(cluster, "all")["done"] >= step * COUNT // 12)  # noqa: B023
         if step % 3:
             cluster.restart(agents_of(cluster)[step % 2], "agent")
         else:
@@ -200,8 +204,7 @@ def test_all_results_outlive_killed_processes_and_deleted_agents(
         waiting.communicate()
         assert waiting.returncode == 3
 
-    for row in json.loads(cluster.run("agents", "--json")):
-        cluster.run("agent", "remove", row["agent_id"], "--force")
+    assert until(lambda: '"active"' not in cluster.run("agents", "--json"), or_s=120)
     attempt = json.loads(cluster.run("job", "attempts", "all.3", "--json"))[-1]["attempt"]
     path = row_of(cluster, "all")["results"].removeprefix("s3:/")
     assert s3.forward("PUT", f"{path}/3/{attempt}/stdout", b"4\n")[0] == 200
