@@ -18,6 +18,8 @@ from trimast.model.task_lifecycle import TaskState
 
 STOPPED_UPLOAD_MS: Final = 10_000
 """The time for the upload of a task that was stopped, since somebody waits for its resources."""
+HELD_ROUNDS: Final = 25
+"""How much longer RUNNING is held, so that a short task needs one report despite its upload."""
 
 
 def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:
@@ -28,6 +30,8 @@ def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[A
     assert state.agent_id is not None
     task.phase, task.exit, task.kill = Phase.UPLOADING, end, None
     cancel_timers(state, task)
+    if (held := state.held_reports.get(task.key)) is not None:
+        held.rounds -= HELD_ROUNDS
     effects: list[AgentEffect] = [UploadResults(state.agent_id, task.key, task.fence, plan)]
     if end.state not in (TaskState.FINISHED, TaskState.FAILED):
         effects.append(LimitUpload(task.key, task.fence, STOPPED_UPLOAD_MS))

@@ -4,7 +4,7 @@ import pytest
 
 from agent.core.dispatch import Agent
 from agent.core.effects import LimitUpload, UploadResults
-from agent.core.events import KillTasks, ProcessExited, RunTasks, UploadEnded
+from agent.core.events import DeadlinePassed, KillTasks, ProcessExited, RunTasks, UploadEnded
 from agent.core.recovery import recover
 from agent.core.tasks.uploads import STOPPED_UPLOAD_MS
 from agent.core.write_ahead import records_of
@@ -75,6 +75,17 @@ def test_a_killed_task_has_little_time_for_its_upload() -> None:
     said(agent, KILL)
     effects = agent.handle(ProcessExited(KEY, 7, None, 15), 0)
     assert effects == [UPLOAD, LimitUpload(KEY, 7, STOPPED_UPLOAD_MS)]
+
+
+def test_a_short_task_reports_once_despite_its_upload() -> None:
+    agent = welcomed_agent()
+    said(agent, RunTasks((RunTask(JOBS, task_info(KEY), 7, "", results=PLAN),)))
+    on_disk(agent)
+    agent.handle(started(KEY), 0)
+    agent.handle(ProcessExited(KEY, 7, 0, None), 0)
+    assert not any(agent.handle(DeadlinePassed(), now_ms) for now_ms in range(20, 200, 20))
+    agent.handle(UploadEnded(KEY, 7), 200)
+    assert latest(agent).sequence == 1
 
 
 def test_a_restarted_agent_repeats_the_upload() -> None:
