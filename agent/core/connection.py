@@ -58,7 +58,7 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
         then = [IdWritten(link.link_id)] if order.send_inventory else []
         effects.append(write(state, [AgentRegistered(order.agent_id)], then))
     link.master_id = order.master_id
-    link.link_timeout_ms = order.link_timeout_ms
+    link.link_timeout_ms, link.next_ping_ms = order.link_timeout_ms, order.ping_ms
     state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), now_ms + order.link_timeout_ms)
     effects.append(LogRegistered(order.agent_id, order.master_id, epoch, order.distrusted))
     if order.send_inventory and not is_new:
@@ -82,10 +82,9 @@ def on_master_timeout(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
     if link is None:
         return []
     idle_ms = now_ms - link.last_message_ms
-    if idle_ms < link.link_timeout_ms:
-        state.timers.set(
-            Timer(TimerKind.MASTER_TIMEOUT), link.last_message_ms + link.link_timeout_ms
-        )
+    timeout_ms = max(link.link_timeout_ms, link.next_ping_ms + link.link_timeout_ms // 2)
+    if idle_ms < timeout_ms:
+        state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), link.last_message_ms + timeout_ms)
         return []
     return close_link(state, f"the master has been unresponsive for {idle_ms} ms")
 

@@ -328,7 +328,8 @@ def _execute(
         return []
     is_registered = link.master_id is not None
     match event.order:
-        case Ping():
+        case Ping() as order:
+            link.next_ping_ms = order.next_ms
             return [agent_link.Pong(link.link_id)]
         case Welcome() as order:
             return on_welcome(state, order, event.epoch, now_ms)

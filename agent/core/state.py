@@ -60,12 +60,14 @@ class Link:
     Attributes:
         last_message_ms: When the last message from the master arrived.
         master_id: Set once the master has registered the agent.
+        next_ping_ms: The announced time between pings, which is long in a large cluster.
     """
 
     link_id: LinkId
     last_message_ms: int
     link_timeout_ms: int
     master_id: MasterId | None = None
+    next_ping_ms: int = 0
 
 
 @dataclass(slots=True)

@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 from typing import assert_never
 
 from master.leader import events as ev
+from master.leader.agents import brake
 from master.leader.agents.capacity import on_broken_gpus, on_disk_pressure_changed
 from master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
 from master.leader.agents.registration import on_agent_connected, on_inventory_received
@@ -121,6 +122,9 @@ class Leader:
                 return on_command_requested(state, event, now_ms)
             case ev.RequestRefused():
                 return on_request_refused(state, event, now_ms)
+            case ev.BrakeReleased():
+                brake.release(state)
+                return []
             case ev.PauseRequested():
                 return on_pause_requested(state, event)
             case ev.ConversionRequested():

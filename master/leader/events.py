@@ -224,6 +224,11 @@ class CommandRequested:
 
 
 @dataclass(frozen=True, slots=True)
+class BrakeReleased:
+    """An operator confirms that the agents which are missing now are lost."""
+
+
+@dataclass(frozen=True, slots=True)
 class PauseRequested:
     """An operator pauses or resumes a task.
 
@@ -309,6 +314,7 @@ LeaderEvent = (
     | TeardownRequested
     | CommandRequested
     | PauseRequested
+    | BrakeReleased
     | ConversionRequested
     | CommandDecided
     | RequestRefused

@@ -1,11 +1,12 @@
 """Tracks which agents and frameworks are connected, and their failover deadlines."""
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, NewType
 
+from master.leader.settings import MS_PER_AGENT
 from trimast.model.agent import AgentInfo, BrokenGpu
 from trimast.model.agent_link import LinkId
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
@@ -26,8 +27,7 @@ class AgentLink:
 
     Attributes:
         last_message_ms: When the last message of any kind arrived.
-        pinged_ms, ping_after_ms: The time of the last ping, and the announced interval until the
-            next one. An agent that misses a ping asks the masters who the leader is.
+        ping_at_ms: The time of the next ping, which has been announced to the agent.
         was_unreachable: Whether frameworks were told that its tasks are unreachable, in which case
             they must also be told that the tasks are back.
         is_short_of_space: Whether its disk is nearly full, so that it accepts no new tasks.
@@ -45,8 +45,7 @@ class AgentLink:
     digest: bytes
     stage: LinkStage
     last_message_ms: int
-    pinged_ms: int
-    ping_after_ms: int = 0
+    ping_at_ms: int
     was_unreachable: bool = False
     is_short_of_space: bool = False
     ip_address: str = ""
@@ -62,17 +61,27 @@ class AgentPresence:
     """The connections and disconnection deadlines of all agents.
 
     Attributes:
-        links: All connected agents, least recently pinged first.
-        lost_at_ms: The deadline after which each disconnected agent becomes unreachable.
+        links: All connected agents, in the order of their next pings.
+        unanswered: The monotonic time and the listening time of the first ping that each link
+            may not have answered.
+        lost_at_ms: The listening time at which each disconnected agent becomes unreachable.
+        awaited: Those of them that have not connected to this leader yet.
+        past_brake, confirmed_lost, next_give_up_ms: The state of `brake.py`.
         to_exclude: Unreachable agents whose tasks still count in the fair shares.
         marking: Agents with a pending `MarkAgentUnreachable` proposal.
     """
 
-    links: dict[LinkId, AgentLink] = field(default_factory=dict)
+    links: OrderedDict[LinkId, AgentLink] = field(default_factory=OrderedDict)
     link_of: dict[AgentId, AgentLink] = field(default_factory=dict)
     lost_at_ms: dict[AgentId, int] = field(default_factory=dict)
     to_exclude: dict[AgentId, None] = field(default_factory=dict)
     marking: set[AgentId] = field(default_factory=set)
+    unanswered: dict[LinkId, tuple[int, int]] = field(default_factory=dict)
+    awaited: set[AgentId] = field(default_factory=set)
+    past_brake: set[AgentId] = field(default_factory=set)
+    confirmed_lost: set[AgentId] = field(default_factory=set)
+    next_give_up_ms: int = -(1 << 62)
+    _last_ping_ms: int = -(1 << 62)
 
     def connect(self, link: AgentLink) -> AgentLink | None:
         """Make this the agent's link, and return the link that it replaces."""
@@ -82,7 +91,12 @@ class AgentPresence:
         self.links[link.link_id] = link
         self.link_of[link.agent_id] = link
         self.lost_at_ms.pop(link.agent_id, None)
+        self.forget_absence(link.agent_id)
         return former
+
+    def forget_absence(self, agent_id: AgentId) -> None:
+        for agents in (self.awaited, self.past_brake, self.confirmed_lost):
+            agents.discard(agent_id)
 
     def disconnect(self, link_id: LinkId, lost_at_ms: int) -> AgentLink | None:
         """Remove a link and return it, or return None if another link has replaced it."""
@@ -93,14 +107,16 @@ class AgentPresence:
         self.lost_at_ms[link.agent_id] = lost_at_ms
         return link
 
-    def move_to_end(self, link: AgentLink) -> None:
-        """Move a link to the end of `links`, which is ordered by the time of the last ping."""
-        del self.links[link.link_id]
-        self.links[link.link_id] = link
+    def schedule_ping(self, link: AgentLink, earliest_ms: int) -> None:
+        """Give a link the next free time for a ping. So intervals grow, and the rate does not."""
+        latest_ms = earliest_ms + MS_PER_AGENT * len(self.links)  # Closed links leave gaps.
+        free_ms = max(earliest_ms, min(self._last_ping_ms + MS_PER_AGENT, latest_ms))
+        link.ping_at_ms = self._last_ping_ms = max(self._last_ping_ms, free_ms)
+        self.links.move_to_end(link.link_id)
 
-    def lost_by(self, now_ms: int) -> list[AgentId]:
+    def lost_by(self, listening_ms: int) -> list[AgentId]:
         """Return the agents that did not reconnect in time."""
-        return [agent_id for agent_id, due_ms in self.lost_at_ms.items() if due_ms <= now_ms]
+        return [agent_id for agent_id, due_ms in self.lost_at_ms.items() if due_ms <= listening_ms]
 
     def short_of_space(self) -> frozenset[AgentId]:
         """Return the agents that accept no new tasks because their disk is nearly full."""
@@ -195,7 +211,7 @@ class FrameworkPresence:
     Attributes:
         streams: All open streams, including those that are still subscribing.
         stream_of: The current stream of each subscribed framework.
-        removed_at_ms: The deadline after which each disconnected framework is removed.
+        removed_at_ms: The listening time at which each disconnected framework is removed.
         backoffs: The frameworks that ignore offers. An entry survives a reconnection.
         answered: The frameworks that have ever responded to an offer from this leader.
     """

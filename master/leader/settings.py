@@ -1,8 +1,13 @@
 """The settings of a leader. Timeouts and intervals are milliseconds of a monotonic clock."""
 
 from dataclasses import dataclass
+from typing import Final
 
 from master.leader.jobs.queue import QueuePolicy
+
+MS_PER_AGENT: Final = 5
+"""Pings are at least this far apart, and deadlines grow by this much with each agent."""
+PONG_TIMEOUT_MS: Final = 4_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -12,7 +17,7 @@ class LeaderSettings:
     Attributes:
         offer_interval_ms: The interval between two rounds of offers.
         offer_timeout_ms: How long a framework may hold an offer without responding.
-        agent_ping_ms: The interval between pings to an agent.
+        agent_ping_ms: The interval between pings to an agent, in a small cluster.
         agent_timeout_ms: The time without messages after which an agent is unreachable.
         agent_reregister_timeout_ms: How long a new leader waits for agents to reconnect.
         framework_reregister_timeout_ms: The minimum time that a new leader waits for frameworks,
@@ -53,10 +58,9 @@ class LeaderSettings:
     report_retry_first_ms: int = 10_000
     report_retry_max_ms: int = 600_000
 
-    def ping_interval_ms(self, agents: int) -> int:
-        """Return an interval for at most 500 pings a second, but three per agent timeout."""
-        spread_ms = min(agents * 2, self.agent_timeout_ms // 3)
-        return max(self.agent_ping_ms, spread_ms)
+    def pong_timeout_ms(self, agents: int) -> int:
+        """Return how long a ping may stay unanswered before the leader closes the link."""
+        return min(self.agent_timeout_ms, max(PONG_TIMEOUT_MS, self.agent_ping_ms) + 2 * agents)
 
     @property
     def tick_ms(self) -> int:

@@ -13,7 +13,7 @@ from master.leader.jobs.queue import JobQueue
 from master.leader.jobs.scheduler import JobScheduler
 from master.leader.periodic import PeriodicTask
 from master.leader.presence import AgentPresence, FrameworkPresence, StreamId
-from master.leader.settings import LeaderSettings
+from master.leader.settings import MS_PER_AGENT, LeaderSettings
 from master.leader.steps import Step
 from master.registry.command import Command
 from master.registry.records import Participant
@@ -84,6 +84,7 @@ class LeaderState:
         wall_offset_ms: The wall clock minus the monotonic clock at election. It is fixed, so the
             leader's timestamps never go backwards.
         calendar_offset_ms: The current offset, including clock adjustments, for cron jobs.
+        deaf_ms: The time during which this leader could not hear its clients. The server sets it.
         launching: The launches that the log has not decided yet.
         accepts: The ACCEPT calls that wait for the log, by correlation id.
         accepted: The tasks of queued launches, and whether each should be killed instead.
@@ -123,6 +124,7 @@ class LeaderState:
     round_began_ms: int = -1_000_000
     offers_in_round: int = 0
     allocation_runs: int = 0
+    deaf_ms: int = 0
     calendar_offset_ms: int = field(init=False)
     jobs: JobScheduler = field(init=False)
     _ids_given: int = 0
@@ -141,6 +143,14 @@ class LeaderState:
             self.allocator.order.set_used(holder, self.ledger.held_by(holder))
         for role in self.ledger.take_changed_idle():
             self.allocator.order.set_idle(role, self.ledger.idle.get(role, NOTHING))
+
+    def listening_ms(self, now_ms: int) -> int:
+        """Return the time on the clock of all deadlines that can end in the loss of a task."""
+        return now_ms - self.deaf_ms
+
+    def agent_deadline_ms(self, since_ms: int, timeout_ms: int) -> int:
+        """Return the end of a timeout for an agent. The agents of a large cluster get more time."""
+        return since_ms + timeout_ms + MS_PER_AGENT * len(self.registry.agents)
 
     def wall_ms(self, now_ms: int) -> int:
         return now_ms + self.wall_offset_ms

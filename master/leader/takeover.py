@@ -41,12 +41,14 @@ def take_over(
     for periodic_task in PeriodicTask:
         state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
     _resume_shares(state)
+    lost_at_ms = state.agent_deadline_ms(now_ms, settings.agent_reregister_timeout_ms)
     for agent in registry.agents.values():
         used = registry.used_on(agent.agent_id)
         state.ledger.add_agent(agent.agent_id, registry.total_on(agent.agent_id), used)
         continue_removal(state, agent.agent_id, now_ms)
         if agent.state is AgentState.ACTIVE:
-            state.agents.lost_at_ms[agent.agent_id] = now_ms + settings.agent_reregister_timeout_ms
+            state.agents.lost_at_ms[agent.agent_id] = lost_at_ms
+            state.agents.awaited.add(agent.agent_id)
         else:
             state.agents.to_exclude[agent.agent_id] = None
     for framework in registry.frameworks.values():

@@ -22,6 +22,7 @@ from master.leader.jobs.reservations import maintain_reservations
 from master.leader.jobs.rolling_updates import advance_rolling_updates
 from master.leader.jobs.stops import replace_lost_instances, stop_instances
 from master.leader.periodic import PeriodicTask
+from master.leader.presence import LinkStage
 from master.leader.restore_hold import resolve_differences
 from master.leader.roles import count_past_usage
 from master.leader.state import LeaderState
@@ -29,8 +30,8 @@ from master.registry.frameworks import RemoveFramework
 from master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.model.agent_link import Ping
 
-PINGS_MAX: Final = 50
-PINGS_APART_MS: Final = 20
+PINGS_MAX: Final = 25
+PINGS_APART_MS: Final = 50
 PROPOSED_AGAIN_MAX: Final = 100
 RULES_AGAIN_MS: Final = 3_000
 
@@ -54,18 +55,21 @@ def next_deadline_ms(state: LeaderState) -> int:
 
 def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Ping a batch of the agents that are due."""
-    interval_ms = state.settings.ping_interval_ms(len(state.agents.links))
+    agents, interval_ms = state.agents, state.settings.agent_ping_ms
     effects: list[LeaderEffect] = []
-    for link in list(islice(state.agents.links.values(), PINGS_MAX)):
-        if now_ms < link.pinged_ms + link.ping_after_ms:
+    for link in list(islice(agents.links.values(), PINGS_MAX)):
+        if now_ms < link.ping_at_ms:
             break
-        link.pinged_ms, link.ping_after_ms = now_ms, interval_ms
-        state.agents.move_to_end(link)
-        effects.append(SendOrder(link.link_id, Ping(interval_ms)))
-    first = next(iter(state.agents.links.values()), None)
+        agents.schedule_ping(link, now_ms + interval_ms)
+        if link.stage is not LinkStage.ADMITTING:
+            asked_ms, _ = agents.unanswered.get(link.link_id, (link.last_message_ms, 0))
+            if link.last_message_ms >= asked_ms:
+                agents.unanswered[link.link_id] = now_ms, state.listening_ms(now_ms)
+            effects.append(SendOrder(link.link_id, Ping(link.ping_at_ms - now_ms)))
+    first = next(iter(agents.links.values()), None)
     due_ms = now_ms + interval_ms // 2
     if first is not None:
-        due_ms = min(due_ms, first.pinged_ms + first.ping_after_ms)
+        due_ms = min(due_ms, first.ping_at_ms)
     state.schedule_by(PeriodicTask.PING_AGENTS, max(due_ms, now_ms + PINGS_APART_MS), now_ms)
     return effects
 
@@ -90,7 +94,7 @@ def propose_postponed(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def remove_absent_frameworks(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     removed_at_ms = state.frameworks.removed_at_ms
-    overdue = [f for f, due_ms in removed_at_ms.items() if due_ms <= now_ms]
+    overdue = [f for f, due_ms in removed_at_ms.items() if due_ms <= state.listening_ms(now_ms)]
     effects: list[LeaderEffect] = []
     for framework_id in overdue:
         oldest = next(state.registry.tasks_of_framework(framework_id), None)

@@ -8,6 +8,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from master.leader.agents import brake
 from master.leader.jobs.explanations import (
     Queue,
     explain,
@@ -25,7 +26,7 @@ from master.leader.jobs.feasibility import (
 )
 from master.leader.jobs.scheduler import WAITING_CHECKED
 from master.leader.jobs.starts import avoids_until_ms
-from master.leader.jobs.stops import is_partition_likely, number_to_restart
+from master.leader.jobs.stops import number_to_restart
 from master.leader.roles import limits_against
 from master.leader.state import LeaderState
 from master.registry.jobs.attempts import Attempt
@@ -399,9 +400,9 @@ def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
         )
     ]
     patience_ms = job.info.lost_after_ms
-    if not since_ms or patience_ms is None or is_partition_likely(state):
+    if not since_ms or patience_ms is None or brake.is_engaged(state):
         return None
-    return state.wall_ms(min(since_ms) + patience_ms)
+    return state.wall_ms(min(since_ms) + patience_ms + state.deaf_ms)
 
 
 def _open_row(

@@ -89,7 +89,8 @@ def reasons(
     """
     if framework_id not in state.frameworks.stream_of:
         due_ms = state.frameworks.removed_at_ms.get(framework_id)
-        end = "" if due_ms is None else f" until it is removed in {_seconds(due_ms - now_ms)}"
+        left_ms = (due_ms or 0) - state.listening_ms(now_ms)
+        end = "" if due_ms is None else f" until it is removed in {_seconds(left_ms)}"
         return [f"It is not connected, so it gets no offers. Its tasks continue{end}."]
     if not state.registry.frameworks[framework_id].info.roles:
         return ["It has no role, and gets no offers until it names one."]

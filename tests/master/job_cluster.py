@@ -15,7 +15,7 @@ from master.registry.records import TaskRecord
 from tests.master.led_cluster import AGENT_INFO, LedCluster, a_report
 from trimast.model import agent_link
 from trimast.model.agent import AgentInfo, HeldTask
-from trimast.model.agent_link import KillTask, LinkId, Ping, ReportsTaken, RunTask
+from trimast.model.agent_link import KillTask, LinkId, ReportsTaken, RunTask
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
@@ -66,12 +66,12 @@ class JobCluster(LedCluster):
                     self.killed.add(kill.task_id)
                 case SendOrder(_, ReportsTaken(uuids)):
                     self.confirmed.update(uuids)
-                case SendOrder(link_id, Ping()) if link_id in self.leader.state.agents.links:
-                    if self._links[link_id] not in self.silent:
-                        self.feed(agent_link.Pong(link_id))
                 case _:
                     pass
         return seen
+
+    def _answer_ping(self, link_id: LinkId) -> list[LeaderEffect]:
+        return [] if self._links.get(link_id) in self.silent else super()._answer_ping(link_id)
 
     def _run(self, agent_id: AgentId, run: RunTask) -> None:
         task_id, tasks = run.task.task_id, self.running[agent_id]

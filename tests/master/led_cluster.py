@@ -18,7 +18,7 @@ from master.registry.roles import change_from_fields
 from master.registry.state import RegistryState
 from trimast.model import agent_link
 from trimast.model.agent import AgentInfo, HeldTask, inventory_digest
-from trimast.model.agent_link import LinkId, Welcome
+from trimast.model.agent_link import LinkId, Ping, Pong, Welcome
 from trimast.model.command import CommandInfo
 from trimast.model.framework import FrameworkInfo, Offer
 from trimast.model.ids import AgentId, FrameworkId, MasterId, OfferId, TaskId, TaskKey
@@ -93,6 +93,7 @@ class LedCluster:
     elected_ms: int = 0
     holds_log: bool = False
     holds_reading: bool = False
+    answers_pings: bool = True
     held_back: list[fx.Propose] = field(default_factory=list)
     log: list[Entry] = field(default_factory=list)
 
@@ -123,11 +124,16 @@ class LedCluster:
                     effects += self.leader.handle(ev.StreamDrained(effect.stream_id), self.now_ms)
             elif not isinstance(effect, fx.Propose):
                 seen.append(effect)
+                if isinstance(effect, fx.SendOrder) and isinstance(effect.order, Ping):
+                    effects += self._answer_ping(effect.link_id)
             elif self.holds_log:
                 self.held_back.append(effect)
             else:
                 effects += self._decide(effect)
         return seen
+
+    def _answer_ping(self, link_id: LinkId) -> list[fx.LeaderEffect]:
+        return self.leader.handle(Pong(link_id), self.now_ms) if self.answers_pings else []
 
     def release_log(self) -> list[fx.LeaderEffect]:
         """Commit in order what was held back."""

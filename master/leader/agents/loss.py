@@ -7,6 +7,7 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
+from master.leader.agents import brake
 from master.leader.agents.capacity import record_broken_gpus
 from master.leader.agents.missing_tasks import report_task_removed
 from master.leader.effects import (
@@ -64,16 +65,20 @@ def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEf
     if link is None:
         return [CloseAgentLink(event.link_id, "the agent has stopped")]
     effects = _disconnect(state, link, "it has stopped, and left its tasks running", now_ms)
-    state.jobs.lost_since_ms[link.agent_id] = now_ms + RESTART_GRACE_MS
+    state.jobs.lost_since_ms[link.agent_id] = state.listening_ms(now_ms) + RESTART_GRACE_MS
     return [*effects, CloseAgentLink(link.link_id, f"{link.agent_id} has stopped")]
 
 
 def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Disconnect agents that have sent nothing within the timeout."""
-    link_timeout_ms = state.settings.agent_timeout_ms
+    """Disconnect agents that have not answered a ping within the timeout."""
+    agents, listening_ms = state.agents, state.listening_ms(now_ms)
+    timeout_ms = state.settings.pong_timeout_ms(len(state.registry.agents))
     effects: list[LeaderEffect] = []
-    for link in list(state.agents.links.values()):
-        if now_ms - link.last_message_ms >= link_timeout_ms:
+    for link_id, (asked_ms, asked_listening_ms) in list(agents.unanswered.items()):
+        link = agents.links.get(link_id)
+        if link is None or link.last_message_ms >= asked_ms:
+            del agents.unanswered[link_id]
+        elif listening_ms - asked_listening_ms >= timeout_ms:
             reason = f"no message for {now_ms - link.last_message_ms} ms"
             effects += _disconnect(state, link, reason, now_ms)
             effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {reason}"))
@@ -91,12 +96,17 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         exclude_from_shares(state, agent_id)
     messages = 0
     due_ms = now_ms + (MARKED_AGAIN_MS if state.agents.to_exclude else state.settings.tick_ms)
-    for agent_id in state.agents.lost_by(now_ms):
-        messages += state.registry.number_holding_on(agent_id) + len(state.frameworks.stream_of)
+    is_held = brake.holds_marking(state)
+    for agent_id in state.agents.lost_by(state.listening_ms(now_ms)):
+        tasks = state.registry.number_holding_on(agent_id)
+        if tasks and (is_held or not brake.try_to_give_up(state, agent_id, now_ms)):
+            continue
+        messages += tasks + len(state.frameworks.stream_of)
         if effects and (messages > MARKED_TASKS_MAX or len(effects) >= MARKED_AGENTS_MAX):
             due_ms = now_ms + MARKED_AGAIN_MS
             break
         del state.agents.lost_at_ms[agent_id]
+        state.agents.awaited.discard(agent_id)
         if agent_id in state.registry.agents:
             state.agents.marking.add(agent_id)
             effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
@@ -113,7 +123,8 @@ def on_agent_marked_unreachable(
         return []
     effects: list[LeaderEffect] = []
     agent = state.registry.agents.get(agent_id)
-    state.jobs.lost_since_ms.setdefault(agent_id, now_ms)
+    if agent_id not in state.agents.link_of:
+        state.jobs.lost_since_ms.setdefault(agent_id, state.listening_ms(now_ms))
     exclude_from_shares(state, agent_id)
     if agent is not None:
         reason = "it has not reconnected in time"
@@ -130,7 +141,8 @@ def on_agent_marked_unreachable(
         now_ms,
         TaskState.UNREACHABLE,
     )
-    forget_accounts(state)
+    if len(state.ledger.accounts) > len(state.registry.agents):
+        forget_accounts(state)
     return effects
 
 
@@ -148,9 +160,14 @@ def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
 def _disconnect(
     state: LeaderState, link: AgentLink, reason: str, now_ms: int
 ) -> list[LeaderEffect]:
-    lost_at_ms = max(now_ms + 1, link.last_message_ms + state.settings.agent_timeout_ms)
+    # A large cluster pings rarely, and an agent that was not asked has not been silent.
+    asked_ms, since_ms = state.agents.unanswered.pop(link.link_id, (link.last_message_ms, 0))
+    if link.last_message_ms >= asked_ms:
+        asked_ms, since_ms = now_ms, state.listening_ms(now_ms)
+    since_ms -= min(state.settings.agent_ping_ms, asked_ms - link.last_message_ms)
+    lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
     state.agents.disconnect(link.link_id, lost_at_ms)
-    state.jobs.lost_since_ms.setdefault(link.agent_id, link.last_message_ms)
+    state.jobs.lost_since_ms.setdefault(link.agent_id, since_ms)
     state.allocator.remove_agent(link.agent_id)
     loss = _log_loss(state, link.agent_id, link.info, reason)
     return [loss, *withdraw_offers_of_agent(state, link.agent_id)]

@@ -56,6 +56,8 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
     link.broken_gpus = event.broken_gpus
     effects: list[LeaderEffect] = []
     former = state.agents.connect(link)
+    state.agents.schedule_ping(link, now_ms + state.settings.agent_ping_ms)
+    state.jobs.clear_lost_agent(agent_id)
     if former is not None:
         state.allocator.remove_agent(agent_id)
         effects += withdraw_offers_of_agent(state, agent_id)
@@ -77,7 +79,7 @@ def on_agent_admitted(
     if isinstance(event.outcome, Refused):
         if link is None:
             return []
-        state.agents.disconnect(link.link_id, now_ms + state.settings.agent_timeout_ms)
+        state.agents.disconnect(link.link_id, _reconnect_deadline_ms(state, now_ms))
         if event.outcome.reason is RefusalReason.OVERLOADED:
             return [CloseAgentLink(link.link_id, event.outcome.detail)]
         return [SendOrder(link.link_id, AgentRejected(f"{link.agent_id}: {event.outcome.detail}"))]
@@ -85,7 +87,7 @@ def on_agent_admitted(
     state.agents.to_exclude.pop(command.agent_id, None)
     state.ledger.mark_reachable(command.agent_id)
     if link is None:  # It has disconnected in the meantime, and may reconnect.
-        lost_at_ms = now_ms + state.settings.agent_timeout_ms
+        lost_at_ms = _reconnect_deadline_ms(state, now_ms)
         if command.agent_id not in state.agents.link_of:
             state.agents.lost_at_ms.setdefault(command.agent_id, lost_at_ms)
         return effects
@@ -106,7 +108,7 @@ def on_agent_trusted(
     link = state.agents.link_of.get(agent_id)
     if link is None:
         return effects
-    state.agents.disconnect(link.link_id, now_ms + state.settings.agent_timeout_ms)
+    state.agents.disconnect(link.link_id, _reconnect_deadline_ms(state, now_ms))
     state.allocator.remove_agent(agent_id)
     reason = "an operator has changed what it is trusted with"
     effects += withdraw_offers_of_agent(state, agent_id)
@@ -146,14 +148,16 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
     return effects + _activate(state, link, now_ms)
 
 
+def _reconnect_deadline_ms(state: LeaderState, now_ms: int) -> int:
+    return state.agent_deadline_ms(state.listening_ms(now_ms), state.settings.agent_timeout_ms)
+
+
 def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
     expected = inventory_digest(_held_task(t) for t in _expected_tasks(state, link.agent_id))
     # A new agent sends its inventory once its id is on disk. Until then it could crash and return
     # with another id, and tasks that were sent to it would be lost.
     differs = link.is_new or link.digest != expected
     link.stage = LinkStage.AWAITING_INVENTORY
-    link.pinged_ms = now_ms
-    link.ping_after_ms = state.settings.ping_interval_ms(len(state.agents.links))
     effects: list[LeaderEffect] = [
         SendOrder(
             link.link_id,
@@ -162,7 +166,7 @@ def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEff
                 state.registry.leader_id or MasterId(""),
                 state.settings.agent_timeout_ms,
                 differs,
-                link.ping_after_ms,
+                max(state.settings.agent_ping_ms, link.ping_at_ms - now_ms),
                 state.registry.agents[link.agent_id].distrusted,
             ),
         )

@@ -157,7 +157,7 @@ def _start_failover_timeout(
     timeout_ms = state.registry.frameworks[framework_id].info.failover_timeout_ms
     if timeout_ms == 0:
         return [propose(state, RemoveFramework(framework_id, subscription), now_ms)]
-    state.frameworks.removed_at_ms[framework_id] = now_ms + timeout_ms
+    state.frameworks.removed_at_ms[framework_id] = state.listening_ms(now_ms) + timeout_ms
     return [propose(state, MarkFrameworkDisconnected(framework_id, subscription), now_ms)]
 
 

@@ -218,7 +218,8 @@ class JobScheduler:
         stopping: The instances to stop because their job was cancelled or restarted.
         cancelling: The jobs whose instances all are, or were, in `stopping`.
         replaced_at_ms: When to check each unreachable agent for instances to replace.
-        lost_since_ms: The last contact with each unresponsive agent, or this leader's start.
+        lost_since_ms: The listening time of the last contact with each unresponsive agent.
+        unexamined: Those of them that are next to be examined for `given_up`.
         given_up: The unresponsive agents that have no wanted tasks left.
         wake_at_ms: The wall-clock time of each job's earliest retry.
         waiting_since_ms: The wall-clock time at which each queued job was enqueued, last started
@@ -270,6 +271,7 @@ class JobScheduler:
     cancelling: set[JobName] = field(default_factory=set)
     replaced_at_ms: dict[AgentId, int] = field(default_factory=dict)
     lost_since_ms: dict[AgentId, int] = field(default_factory=dict)
+    unexamined: dict[AgentId, None] = field(default_factory=dict)
     given_up: set[AgentId] = field(default_factory=set)
     wake_at_ms: dict[JobName, int] = field(default_factory=dict)
     waiting_since_ms: dict[JobName, int] = field(default_factory=dict)
@@ -405,7 +407,7 @@ class JobScheduler:
 
     def clear_lost_agent(self, agent_id: AgentId) -> None:
         """Stop tracking an agent that responds again or was removed."""
-        del self.lost_since_ms[agent_id]
+        self.lost_since_ms.pop(agent_id, None)
         self.replaced_at_ms.pop(agent_id, None)
         self.given_up.discard(agent_id)
 

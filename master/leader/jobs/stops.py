@@ -2,8 +2,10 @@
 
 from collections import deque
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Final
 
+from master.leader.agents import brake
 from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
@@ -23,8 +25,8 @@ from trimast.model.refusal import Refused
 
 STOPPED_MAX: Final = 500
 """The most instances to stop in one event loop iteration."""
-PINGS_MISSED: Final = 4
-"""An agent that misses this many pings counts as unresponsive since its last message."""
+EXAMINED_MAX: Final = 500
+"""The most unresponsive agents to examine in one event loop iteration."""
 
 
 def on_job_action_decided(
@@ -118,18 +120,24 @@ def kill_tasks(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEf
 
 
 def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Reschedule instances whose agents have been unresponsive for too long."""
+    """Reschedule instances whose agents have been unresponsive for too long.
+
+    This does not wait until an agent is marked unreachable. Unlike most frameworks, a job tolerates
+    two concurrent attempts for a while.
+    """
     state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=False)
-    lost = state.jobs.lost_since_ms
-    _track_unresponsive(state, now_ms)
     _record_given_up(state)
-    if is_partition_likely(state):
+    if brake.is_engaged(state):
         return []
     numbers: dict[JobName, list[int]] = {}
-    for agent_id, since_ms in lost.items():
-        if agent_id in state.jobs.given_up or state.jobs.replaced_at_ms.get(agent_id, 0) > now_ms:
+    listening_ms, replaced_at_ms = state.listening_ms(now_ms), state.jobs.replaced_at_ms
+    for agent_id, since_ms in state.jobs.lost_since_ms.items():
+        if agent_id in state.jobs.given_up or replaced_at_ms.get(agent_id, 0) > listening_ms:
             continue
-        for name, number in _overdue(state, agent_id, now_ms - since_ms, now_ms):
+        overdue = list(_overdue(state, agent_id, listening_ms - since_ms, listening_ms))
+        if overdue and not brake.try_to_give_up(state, agent_id, now_ms):
+            break
+        for name, number in overdue:
             numbers.setdefault(name, []).append(number)
         if sum(map(len, numbers.values())) >= STOPPED_MAX:
             state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=True)
@@ -140,43 +148,21 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     ]
 
 
-def _track_unresponsive(state: LeaderState, now_ms: int) -> None:
-    """Update the set of unresponsive agents.
-
-    Rescheduling does not wait until an agent is marked unreachable. Unlike most frameworks, a job
-    tolerates two concurrent attempts for a while.
-    """
-    lost, links = state.jobs.lost_since_ms, state.agents.link_of
-    patience_ms = PINGS_MISSED * state.settings.ping_interval_ms(len(links))
-    for agent_id, link in links.items():
-        if now_ms - link.last_message_ms >= patience_ms:
-            lost.setdefault(agent_id, link.last_message_ms)
-        elif agent_id in lost:
-            state.jobs.clear_lost_agent(agent_id)
-    for agent_id in [each for each in lost if each not in state.registry.agents]:
-        state.jobs.clear_lost_agent(agent_id)
-
-
-def is_partition_likely(state: LeaderState) -> bool:
-    """Return whether unresponsive agents with tasks outnumber the connected agents.
-
-    That indicates a network partition. The tasks are probably running, so none is replaced.
-    """
-    lost = state.jobs.lost_since_ms
-    return len(lost) - len(state.jobs.given_up) > len(state.agents.link_of.keys() - lost.keys())
-
-
 def _record_given_up(state: LeaderState) -> None:
     """Record unresponsive agents that have no wanted tasks left.
 
     They may never return, so they are no evidence of a partition.
     """
-    given_up = state.jobs.given_up
-    for agent_id in state.jobs.lost_since_ms:
-        if agent_id not in given_up and not any(
-            is_awaited(state.registry, task) for task in state.registry.tasks_of_agent(agent_id)
-        ):
-            given_up.add(agent_id)
+    jobs, registry = state.jobs, state.registry
+    jobs.unexamined = jobs.unexamined or dict.fromkeys(jobs.lost_since_ms)
+    for agent_id in list(islice(jobs.unexamined, EXAMINED_MAX)):
+        del jobs.unexamined[agent_id]
+        if agent_id not in registry.agents:
+            jobs.clear_lost_agent(agent_id)
+            state.agents.forget_absence(agent_id)
+        elif agent_id in jobs.lost_since_ms and agent_id not in jobs.given_up:
+            is_needed = any(is_awaited(registry, t) for t in registry.tasks_of_agent(agent_id))
+            jobs.given_up.update(() if is_needed else [agent_id])
 
 
 def _overdue(

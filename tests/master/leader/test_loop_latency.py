@@ -58,6 +58,8 @@ class TimedLeader(LedCluster):
                     waiting.append(ev.CommandDecided(command, self.index, outcome, correlation_id))
                 elif isinstance(effect, fx.NotifyWhenDrained):
                     waiting.append(ev.StreamDrained(effect.stream_id))
+                elif isinstance(effect, fx.SendOrder) and isinstance(sent, agent_link.Ping):
+                    waiting.append(agent_link.Pong(effect.link_id))
                 elif isinstance(effect, fx.SendOffers):
                     offers.append(effect)
         return list(offers)

@@ -13,7 +13,7 @@ from trimast.model.agent_link import LinkId
 
 
 def a_link(number: int, stage: LinkStage = LinkStage.ACTIVE) -> AgentLink:
-    return AgentLink(LinkId(number), AGENT, AGENT_INFO, b"", stage, last_message_ms=0, pinged_ms=0)
+    return AgentLink(LinkId(number), AGENT, AGENT_INFO, b"", stage, last_message_ms=0, ping_at_ms=0)
 
 
 def test_a_newer_link_replaces_the_older() -> None:

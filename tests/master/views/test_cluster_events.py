@@ -66,6 +66,7 @@ def test_tasks_change_with_the_reachability_of_their_agent() -> None:
     [back] = updated
     assert isinstance(back, TaskUpdated)
     assert (back.update.state, back.update.timestamp_ms) == (TaskState.RUNNING, 7)
+    cluster.answers_pings = False
     cluster.wait(40_000)
     away, removed = of(cluster, MarkAgentUnreachable(AGENT))
     assert isinstance(away, TaskUpdated)

@@ -48,13 +48,13 @@ def test_an_agent_is_pinged_and_keeps_its_link_as_long_as_it_answers() -> None:
     cluster.agent_connects()
     for _ in range(20):
         assert cluster.wait(6_000).count(fx.SendOrder(LINK, Ping(SETTINGS.agent_ping_ms))) >= 1
-        cluster.feed(Pong(LINK))
     assert cluster.leader.state.agents.active_link(AGENT) is not None
 
 
 def test_a_silent_agent_is_disconnected_and_then_unreachable() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
+    cluster.answers_pings = False
     effects = cluster.wait(cluster.settings.agent_timeout_ms + 3_000)
     assert [e.link_id for e in effects if isinstance(e, fx.CloseAgentLink)] == [LINK]
     assert fx.AnnounceAgentFailure(STREAM, AGENT) in effects
@@ -78,7 +78,7 @@ def test_lost_agents_are_logged_when_disconnected_and_when_unreachable() -> None
 
 
 def test_silent_agents_are_logged() -> None:
-    cluster = LedCluster()
+    cluster = LedCluster(answers_pings=False)
     cluster.agent_connects()
     seen = cluster.wait(cluster.settings.agent_timeout_ms + 3_000)
     [silent, _] = [effect for effect in seen if isinstance(effect, fx.LogAgentLoss)]

@@ -57,6 +57,7 @@ def test_an_unchanged_agent_reconnects_without_a_log_command() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
     cluster.feed(AgentDisconnected(LINK))
+    cluster.wait(100)
     index = cluster.index
     assert cluster.agent_connects(link_id=AGAIN) == [
         SendOrder(AGAIN, a_welcome(AGENT, send_inventory=False, ping_ms=2_000))

@@ -1,0 +1,59 @@
+"""The brake against mass loss: it limits how fast the leader gives up on agents with tasks.
+
+Giving up means replacing the instances of jobs, and telling frameworks that their tasks are
+unreachable. If most agents are unresponsive at once, the cause is more likely the network or the
+masters, and their tasks still run. Source: the node eviction limits of Kubernetes.
+"""
+
+from typing import Final
+
+from master.leader.state import LeaderState
+from trimast.model.ids import AgentId
+
+MASS_LOSS_MIN: Final = 10
+"""Fewer agents than this are always marked unreachable, so that small clusters report losses."""
+BURST_MIN: Final = 20
+BURST_PERCENT: Final = 2
+RATE_MIN: Final = 2
+RATE_PERMILLE: Final = 5
+"""The leader gives up on 2 % of the agents at once, and then on 0.5 % each second."""
+
+
+def count_unresponsive(state: LeaderState) -> int:
+    """Return the number of agents that are missing, and whose work somebody may be waiting for."""
+    lost, given_up, agents = state.jobs.lost_since_ms, state.jobs.given_up, state.agents
+    confirmed = sum(each in lost and each not in given_up for each in agents.confirmed_lost)
+    awaited = len(agents.awaited) if len(agents.awaited) >= MASS_LOSS_MIN else 0
+    return len(lost) - len(given_up) - confirmed + awaited
+
+
+def is_engaged(state: LeaderState) -> bool:
+    """Return whether the unresponsive agents outnumber the connected ones."""
+    return count_unresponsive(state) > len(state.agents.link_of)
+
+
+def holds_marking(state: LeaderState) -> bool:
+    """Return whether no further agent with tasks may be marked unreachable."""
+    return len(state.agents.lost_at_ms) >= MASS_LOSS_MIN and is_engaged(state)
+
+
+def try_to_give_up(state: LeaderState, agent_id: AgentId, now_ms: int) -> bool:
+    """Return whether the rate limit lets the leader give up on an agent. Each agent counts once."""
+    agents, size = state.agents, len(state.registry.agents)
+    if agent_id in agents.past_brake or agent_id in agents.confirmed_lost:
+        return True
+    gap_ms = max(1, 1000 // max(RATE_MIN, size * RATE_PERMILLE // 1000))
+    burst = max(BURST_MIN, size * BURST_PERCENT // 100)
+    next_ms = max(agents.next_give_up_ms, now_ms - (burst - 1) * gap_ms)
+    if next_ms > now_ms:
+        return False
+    agents.next_give_up_ms = next_ms + gap_ms
+    agents.past_brake.add(agent_id)
+    return True
+
+
+def release(state: LeaderState) -> None:
+    """Give up on all agents that are missing now, because an operator has confirmed their loss."""
+    agents = state.agents
+    agents.confirmed_lost |= agents.lost_at_ms.keys() | state.jobs.lost_since_ms.keys()
+    agents.awaited.clear()

@@ -1,0 +1,116 @@
+"""Overload and mass loss make the leader slower, and never make it give up on healthy agents."""
+
+from master.leader import effects as fx
+from master.leader.agents import brake
+from master.leader.events import BrakeReleased, FrameworkDisconnected
+from master.leader.settings import MS_PER_AGENT
+from master.registry.records import AgentState
+from tests.master.job_cluster import JobCluster, an_agent
+from tests.master.led_cluster import (
+    FRAMEWORK,
+    SETTINGS,
+    STREAM,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+    orders_in,
+)
+from trimast.model.agent_link import LinkId, Ping
+from trimast.model.ids import AgentId
+
+LONG_MS = 2 * SETTINGS.agent_reregister_timeout_ms
+
+
+def a_busy_cluster(size: int) -> tuple[JobCluster, list[AgentId]]:
+    """Each agent runs one instance, and has room for others."""
+    cluster = JobCluster()
+    agents = [cluster.connect(f"a{number}", an_agent(cpus=9)) for number in range(size)]
+    cluster.submit(count=size, strategy="spread", lost_after="5s")
+    return cluster, agents
+
+
+def unreachable(cluster: LedCluster) -> int:
+    return sum(each.state is AgentState.UNREACHABLE for each in cluster.registry.agents.values())
+
+
+def replaced(cluster: JobCluster) -> int:
+    return sum(task.kill is not None for task in cluster.registry.tasks.values())
+
+
+def wait_deaf(cluster: LedCluster, ms: int) -> list[fx.LeaderEffect]:
+    """Let time pass in which the leader hears nobody."""
+    seen = []
+    for _ in range(ms // 500):
+        cluster.leader.state.deaf_ms += 500
+        seen += cluster.wait(500)
+    return seen
+
+
+def test_no_deadline_passes_while_the_leader_cannot_listen() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    cluster.answers_pings = False
+    cluster.feed(FrameworkDisconnected(STREAM))
+    seen = wait_deaf(cluster, LONG_MS)
+    assert not any(isinstance(effect, fx.CloseAgentLink) for effect in seen)
+    cluster.elect("m2")
+    wait_deaf(cluster, LONG_MS)
+    assert (unreachable(cluster), FRAMEWORK in cluster.registry.frameworks) == (0, True)
+    cluster.wait(LONG_MS)
+    assert (unreachable(cluster), FRAMEWORK in cluster.registry.frameworks) == (1, False)
+
+
+def test_a_machine_that_dies_during_an_overload_is_replaced_afterwards() -> None:
+    cluster, [dead, *_] = a_busy_cluster(3)
+    cluster.silent.add(dead)
+    wait_deaf(cluster, LONG_MS)
+    assert replaced(cluster) == 0
+    cluster.wait(9_000)
+    assert replaced(cluster) == 1
+
+
+def test_nothing_is_given_up_while_most_agents_are_missing() -> None:
+    cluster, agents = a_busy_cluster(24)
+    for agent_id in agents[:13]:
+        cluster.disconnect(agent_id)
+    cluster.wait(LONG_MS)
+    assert brake.is_engaged(cluster.leader.state)
+    assert (unreachable(cluster), replaced(cluster)) == (0, 0)
+    for agent_id in agents[:2]:
+        cluster.connect(agent_id, an_agent(cpus=9))
+    cluster.wait(2_000)
+    assert (unreachable(cluster), replaced(cluster)) == (11, 11)
+
+
+def test_the_brake_holds_after_a_failover_until_an_operator_releases_it() -> None:
+    cluster, agents = a_busy_cluster(14)
+    cluster.elect("m2")
+    for agent_id in agents[:3]:
+        cluster.connect(agent_id, an_agent(cpus=9))
+    cluster.wait(LONG_MS)
+    assert (unreachable(cluster), brake.count_unresponsive(cluster.leader.state)) == (0, 11)
+    cluster.feed(BrakeReleased())
+    cluster.wait(8_000)
+    assert (unreachable(cluster), replaced(cluster)) == (11, 11)
+    assert not brake.is_engaged(cluster.leader.state)
+
+
+def test_a_large_minority_is_given_up_at_a_limited_rate() -> None:
+    cluster, agents = a_busy_cluster(64)
+    for agent_id in agents[:30]:
+        cluster.disconnect(agent_id)
+    counts = []
+    for _ in range(12):
+        cluster.wait(1_000)
+        counts.append(replaced(cluster))
+    assert [count for count in counts if count][:6] == [20, 22, 24, 26, 28, 30]
+
+
+def test_pings_per_second_do_not_grow_with_the_cluster() -> None:
+    cluster, size = LedCluster(), 1_000
+    for number in range(size):
+        cluster.agent_connects(AgentId(f"a{number}"), link_id=LinkId(number))
+    cluster.wait(2_000)
+    seconds = [orders_in(cluster.wait(1_000), Ping) for _ in range(7)]
+    assert all(190 <= len(pings) <= 210 for pings in seconds)
+    assert all(abs(ping.next_ms - size * MS_PER_AGENT) <= 60 for ping in seconds[-1])
+    assert len(cluster.leader.state.agents.links) == size
