@@ -54,7 +54,9 @@ from master.mesos.zookeeper import LeaderPublisher
 from master.metrics.counters import MasterMetrics
 from master.metrics.gauges import QuorumCollector, StateCollector
 from master.recovery.archive import CONTENT_DIRECTORY
+from master.server.admission import Admission
 from master.server.agent_service import AgentService
+from master.server.deaf_time import DeafTime
 from master.server.failover_recorder import FailoverRecorder
 from master.server.health import CONTACT_AGO_MAX_MS, MasterHealth, add_health_routes
 from master.server.leader_changes import LeaderChanges
@@ -91,7 +93,7 @@ from trimast.net.http_server import (
 from trimast.net.metrics import add_metrics_route, new_registry
 from trimast.net.open_files import raise_open_files_limit, share_open_files
 from trimast.net.origin_checks import CrossSiteGuard, HostNames
-from trimast.process.clock import wall_ms
+from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.event_loop import LoopWatch, Throttle
 from trimast.process.fatal import abort_process, make_failed_asserts_fatal, start_critical_task
 from trimast.process.garbage_collector import enable_incremental_gc
@@ -170,7 +172,12 @@ async def run_master(config: MasterConfig) -> None:
     backup_sender = BackupSender(backup_source)
     add_backup_metrics(prometheus, registry_log.state)
     operator_requests = OperatorRequests()
-    cluster = ClusterService(leader_check, registry_log, backup_sender, operator_requests)
+    admission = Admission(lambda: leadership.leader is not None, prometheus)
+    deaf_time = DeafTime(monotonic_ms, lambda: bool(admission.backlog), prometheus)
+    leadership.began, leadership.deaf_ms = admission.advance, deaf_time.total_ms
+    cluster = ClusterService(
+        leader_check, registry_log, backup_sender, operator_requests, admission
+    )
     failovers = FailoverRecorder(
         leadership, registry_log.state, lambda: replicated_log.status().election
     )
@@ -241,7 +248,15 @@ async def run_master(config: MasterConfig) -> None:
         ContentService(content, prometheus, replicator.may_get), server
     )
     agent_link_pb2_grpc.add_AgentLinkServicer_to_server(
-        AgentService(leader_check, links, limits.idle_agents), server
+        AgentService(
+            leader_check,
+            links,
+            limits.idle_agents,
+            admission,
+            cluster.describe_master,
+            lambda: len(registry_log.state.agents),
+        ),
+        server,
     )
     agent_link_pb2_grpc.add_RunningJobsServicer_to_server(RunningJobsService(leader_check), server)
     scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(
@@ -344,9 +359,10 @@ async def run_master(config: MasterConfig) -> None:
             write_ready_file(config.ready_file, id=own_id, http=http.address, grpc=grpc_address)
         systemd.ready()
         background_tasks = [
-            start_critical_task(transfer_when_partitioned(leader_check)),
+            start_critical_task(transfer_when_partitioned(leader_check, admission)),
             start_critical_task(access.run(leadership.submit)),
             start_critical_task(replicator.run()),
+            start_critical_task(deaf_time.run(throttle)),
         ]
         if config.identity is not None:
             background_tasks.append(

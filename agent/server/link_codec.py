@@ -98,7 +98,7 @@ def _decode_order(message: pb.MasterMessage) -> ev.Order:
             return _with_errors(KeepVolumes(kept), errors)
         case "access":
             return _decode_access_rules(message.access)
-        case None:
+        case None | "greeting":
             raise BadMessage("the order is empty, or requires a newer version of the agent")
         case _:
             return _sanitize(SINGLE_ORDERS[name].read(getattr(message, name)))

@@ -1,19 +1,21 @@
-"""Connects the agent to the leading master, and reconnects when the link breaks."""
+"""Serves the agent's link to the leading master, and replaces it when another one leads."""
 
 import asyncio
 import secrets
 import time
 from collections import deque
-from collections.abc import AsyncIterable, Callable, Sequence
+from collections.abc import Callable, Sequence
+from itertools import count
 from random import Random
 from typing import Final
 
 import grpc.aio
 import structlog
 
-from agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
+from agent.core.events import LinkClosed, LinkOpened, Order, OrderReceived, UnreadableOrder
 from agent.core.tasks.unsent_reports import UnsentReports
 from agent.server.link_codec import message_to_protos, order_from_proto, reports_to_protos
+from agent.server.standby_streams import Call, Invitation, StandbyStreams
 from agent.server.tls_diagnosis import diagnose_tls
 from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 from trimast.model.addresses import host_in
@@ -22,13 +24,13 @@ from trimast.model.agent_link import (
     Goodbye,
     LinkId,
     MessageFromExecutor,
+    Pong,
     StatusReports,
     Welcome,
 )
-from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import JobName
-from trimast.net.failover import Heartbeats, next_leader
-from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
+from trimast.net.failover import Heartbeats
+from trimast.net.leader_finder import QUERY_TIMEOUT_S, LeaderFinder, NoLeader
 from trimast.net.messages import BadMessage
 from trimast.process.fatal import start_critical_task
 
@@ -42,15 +44,20 @@ OUTBOX_MESSAGES_MAX: Final = 1_000
 """Limit for unsent messages of executors, which may be dropped."""
 REPORTS_PER_MESSAGE_MAX: Final = 500
 FIRST_HEARTBEAT_S: Final = 5.0
-"""How long a leader may take to welcome the agent before the agent looks for a newer leader."""
+"""How long a leader may take to welcome the agent before the agent tests the connection."""
 GOODBYE_TIMEOUT_S: Final = 1.0
-BACKOFF_INITIAL_MS: Final = 50
-QUERY_TIMEOUT_S: Final = 2.0
-BACKOFF_MAX_MS: Final = 2_000
+REQUEST_TIMEOUT_S: Final = 2.0
+SEARCH_AFTER_S: Final = 0.5
+SEARCH_AFTER_PER_AGENT_S: Final = 0.005
+SEARCH_AFTER_MAX_S: Final = 20.0
+"""An agent without an invitation asks the masters for the leader after one to two times this."""
+SMALL_CLUSTER: Final = 100
+"""Up to this size, agents without a leader ask all the time."""
+CONNECTING_ATTEMPTS: Final = 10
+"""How many searches are left out while the first connections are still being established."""
 NO_LEADER_LOG_INTERVAL_S: Final = 10.0
 TLS_LOG_INTERVAL_S: Final = 60.0
-
-_Call = grpc.aio.StreamStreamCall[agent_link_pb2.AgentMessage, agent_link_pb2.MasterMessage]
+_NOT_PROTOBUF: Final[Order] = UnreadableOrder(("a message that is not valid protobuf",))
 
 
 class _Outbox:
@@ -100,18 +107,23 @@ class MasterLink:
         self._submit = submit
         self._link_id = LinkId(0)
         self._outbox: _Outbox | None = None
-        self._task: asyncio.Task[None] | None = None
-        self._failures = 0
+        self._task: asyncio.Task[bool] | None = None
+        self._invitation: Invitation | None = None
+        self._standby = StandbyStreams(finder, random, self._accept)
+        self._search: asyncio.Task[None] | None = None
+        self._epoch_min: int | None = None
         self._is_leaving = False
         self._quiet_until_s = 0.0
-        self._leader_address = ""
         self.leader_host = ""
-        """The host of the most recently dialed leader."""
+        """The host of the most recent leader."""
 
     def open(self, epoch_min: int) -> None:
-        """Find the leader and connect to it, retrying until a link opens or `stop` is called."""
+        """Accept the next invitation to this epoch or a later one, until `stop` is called."""
         self._drop()
-        self._task = start_critical_task(self._run_link(epoch_min))
+        self._epoch_min = epoch_min
+        self._standby.start()
+        if self._search is None:
+            self._search = start_critical_task(self._search_for_leader())
 
     def close(self, link_id: LinkId, reason: str) -> None:
         if link_id == self._link_id and self._outbox is not None:
@@ -129,14 +141,14 @@ class MasterLink:
 
     async def find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool] | None:
         """Ask the leader whether each launch is of an unfinished job; None if there is no link."""
-        if self._outbox is None:
+        if self._invitation is None:
             return None
         request = agent_link_pb2.FindRunningRequest()
         for job, fence in launches:
             request.launches.add(job=job, fence=fence)
-        stub = agent_link_pb2_grpc.RunningJobsStub(self._finder.channel(self._leader_address))
+        stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
         try:
-            reply = await stub.FindRunning(request, timeout=QUERY_TIMEOUT_S)
+            reply = await stub.FindRunning(request, timeout=REQUEST_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
             log.debug("running_jobs_unknown", error=error.code().name)
             return None
@@ -144,7 +156,7 @@ class MasterLink:
             task = asyncio.current_task()
             if task is not None and task.cancelling():
                 raise
-            return None  # gRPC cancels the call when the finder closes its channel.
+            return None  # gRPC cancels the call when the link's channel is closed.
         return list(reply.is_running) if len(reply.is_running) == len(launches) else None
 
     async def say_goodbye(self) -> None:
@@ -155,61 +167,99 @@ class MasterLink:
             await asyncio.wait([self._task], timeout=GOODBYE_TIMEOUT_S)
 
     async def stop(self) -> None:
-        task = self._task
+        tasks = [task for task in (self._task, self._search) if task is not None]
+        self._is_leaving = True
         self._drop()
-        if task is not None:
-            await asyncio.wait([task])
+        self._stop_searching()
+        if tasks:
+            await asyncio.wait(tasks)
+        await self._standby.stop()
         await self._finder.close()
 
     def _drop(self) -> None:
-        self._outbox = None
         if self._task is not None:
             self._task.cancel()
-        self._task = None
+        self._outbox = self._task = self._invitation = None
+        self._standby.is_linked = False
 
     def _on_lost(self, link_id: LinkId, reason: str) -> None:
         log.warning("link_lost", link_id=link_id, reason=reason)
         self._drop()
         self._submit(LinkClosed(link_id, reason))
 
-    async def _run_link(self, epoch_min: int) -> None:
-        if self._failures:
-            wait_ms = retry_delay_ms(
-                self._failures - 1,
-                self._random,
-                first_ms=BACKOFF_INITIAL_MS,
-                max_ms=BACKOFF_MAX_MS,
-            )
-            await asyncio.sleep(wait_ms / 1000)
-        leader = await self._find(epoch_min)
-        self._link_id = LinkId(self._link_id + 1)
-        link_id = self._link_id
-        outbox = self._outbox = _Outbox()
-        self._leader_address, self.leader_host = leader.grpc, host_in(leader.grpc)
-        log.info("link_opened", link_id=link_id, master_id=leader.master_id, grpc=leader.grpc)
-        call = agent_link_pb2_grpc.AgentLinkStub(self._finder.channel(leader.grpc)).Connect()
-        self._submit(LinkOpened(link_id))
-        # Reset once a master registers the agent, so that the next attempt after that is immediate.
-        self._failures += 1
-        heartbeats = Heartbeats(FIRST_HEARTBEAT_S)
-        writer = start_critical_task(_write_all(call, outbox))
-        watcher = start_critical_task(self._watch_for_new_leader(link_id, heartbeats, leader))
-        try:
-            reason = await self._read_all(call, link_id, heartbeats, leader.grpc)
-        finally:
-            call.cancel()
-            writer.cancel()
-            watcher.cancel()
-        # Do not await after this point: `_on_lost` cancels the task that runs this code.
-        if self._outbox is outbox and not self._is_leaving:
-            self._on_lost(link_id, reason)
+    def _accept(self, invitation: Invitation) -> "asyncio.Task[bool] | None":
+        """Make this stream the link, unless the agent knows of a later epoch."""
+        epoch_min = self._epoch_min if self._invitation is None else self._invitation.epoch + 1
+        if self._is_leaving or epoch_min is None or invitation.epoch < epoch_min:
+            return None
+        if self._invitation is not None:  # A frozen leader keeps its connections open.
+            self._on_lost(self._link_id, f"{invitation.master_id} is now the leader")
+        self._stop_searching()
+        self._link_id = link_id = LinkId(self._link_id + 1)
+        self._invitation, self._outbox, self._standby.is_linked = invitation, _Outbox(), True
+        self.leader_host = host_in(invitation.address)
+        log.info(
+            "link_opened", link_id=link_id, master_id=invitation.master_id, grpc=invitation.address
+        )
+        self._task = start_critical_task(self._serve(invitation, link_id, self._outbox))
+        return self._task
 
-    async def _find(self, epoch_min: int) -> LeaderAddress:
+    async def _serve(self, invitation: Invitation, link_id: LinkId, outbox: _Outbox) -> bool:
+        """Serve a link. Return whether it had registered the agent when the master closed it."""
+        self._submit(LinkOpened(link_id))
+        heartbeats = Heartbeats(FIRST_HEARTBEAT_S)
+        writer = start_critical_task(_write_all(invitation.call, outbox))
+        prober = start_critical_task(self._probe_when_silent(link_id, heartbeats))
+        try:
+            reason, is_registered = await self._read_all(invitation, link_id, heartbeats)
+        finally:
+            writer.cancel()
+            prober.cancel()
+        if self._outbox is outbox and not self._is_leaving:
+            self._task = None
+            self._on_lost(link_id, reason)
+        return is_registered
+
+    async def _probe_when_silent(self, link_id: LinkId, heartbeats: Heartbeats) -> None:
+        """Send data if a heartbeat is overdue, so that TCP notices a broken connection.
+
+        The kernel of a master that is merely busy acknowledges it, and the link stays.
+        """
         while True:
+            await heartbeats.overdue()
+            self.send(Pong(link_id))
+            heartbeats.received()
+
+    def _stop_searching(self) -> None:
+        if self._search is not None:
+            self._search.cancel()
+        self._search = None
+
+    async def _search_for_leader(self) -> None:
+        """Ask the masters for the leader while no invitation arrives; rarely in a large cluster.
+
+        This finds new masters and dead streams, reports a partition, and explains other failures.
+        """
+        for attempt in count():
+            size = self._standby.cluster_size
+            is_small = size <= SMALL_CLUSTER
+            pause_s = SEARCH_AFTER_S + SEARCH_AFTER_PER_AGENT_S * size
+            pause_s *= 1 if is_small else 2 ** min(attempt, 8)
+            await asyncio.sleep(min(pause_s, SEARCH_AFTER_MAX_S) * self._random.uniform(1, 2))
+            is_connecting = not self._standby.has_heard and attempt < CONNECTING_ATTEMPTS
+            if is_connecting or self._standby.cluster_size > 2 * max(size, SMALL_CLUSTER):
+                continue
             try:
-                return await self._finder.find(NO_LEADER_LOG_INTERVAL_S, epoch_min=epoch_min)
+                timeout_s = NO_LEADER_LOG_INTERVAL_S if is_small else QUERY_TIMEOUT_S
+                leader = await self._finder.find(timeout_s, epoch_min=self._epoch_min or 0)
             except NoLeader as error:
+                self._standby.start()
                 await self._log_no_leader(error)
+                continue
+            self._standby.start()
+            await asyncio.sleep(SEARCH_AFTER_S)  # Its invitation may be under way.
+            if not leader.backlog:
+                self._standby.restart(leader.master_id, leader.grpc)
 
     async def _log_no_leader(self, error: NoLeader) -> None:
         if time.monotonic() < self._quiet_until_s:
@@ -221,43 +271,26 @@ class MasterLink:
         self._quiet_until_s = time.monotonic() + TLS_LOG_INTERVAL_S
         log.error("tls_failed", master=failure.master, cause=failure.cause, remedy=failure.remedy)
 
-    async def _watch_for_new_leader(
-        self, link_id: LinkId, heartbeats: Heartbeats, leader: LeaderAddress
-    ) -> None:
-        later = await next_leader(self._finder, heartbeats, leader)
-        if link_id == self._link_id and self._outbox is not None:
-            self._on_lost(link_id, f"{later.master_id} is now the leader")
-
     async def _read_all(
-        self, call: _Call, link_id: LinkId, heartbeats: Heartbeats, address: str
-    ) -> str:
-        """Submit incoming orders until the link closes, and return why it closed."""
-        # gRPC logs why a message is not valid protobuf, and returns None instead.
-        messages: AsyncIterable[agent_link_pb2.MasterMessage | None] = call
-        epoch = 0
+        self, invitation: Invitation, link_id: LinkId, heartbeats: Heartbeats
+    ) -> tuple[str, bool]:
+        """Submit orders until the link closes. Return why, and whether the agent was registered."""
+        is_registered = False
         try:
-            async for message in messages:
-                if not epoch:
-                    # Now that the peer has sent data, the kernel knows who owns the connection.
-                    reason = self._finder.validate_port_owner(address, is_connected=True)
-                    if reason is not None:
-                        return f"{address} {reason}"
+            async for message in invitation.messages:
                 heartbeats.received()
-                if message is not None:
-                    _record_next_heartbeat(message, heartbeats)
-                    order, epoch = order_from_proto(message), message.epoch
-                elif epoch:
-                    order = UnreadableOrder(("a message that is not valid protobuf",))
+                if message is None:  # gRPC logs why it is not valid.
+                    epoch, order = invitation.epoch, _NOT_PROTOBUF
                 else:
-                    return "its first message is not valid protobuf"
+                    _record_next_heartbeat(message, heartbeats)
+                    epoch, order = message.epoch, order_from_proto(message)
                 self._submit(OrderReceived(link_id, epoch, order))
-                if isinstance(order, Welcome) and self._outbox is not None:
-                    self._failures = 0  # The core has accepted the registration.
+                is_registered = is_registered or isinstance(order, Welcome)
         except BadMessage as error:
-            return f"invalid message from the master: {error}"
+            return f"invalid message from the master: {error}", False
         except grpc.aio.AioRpcError as error:
-            return f"{error.code().name}: {error.details()}"
-        return "the master closed the link"
+            return f"{error.code().name}: {error.details()}", is_registered
+        return "the master closed the link", is_registered
 
 
 def _record_next_heartbeat(message: agent_link_pb2.MasterMessage, heartbeats: Heartbeats) -> None:
@@ -269,7 +302,7 @@ def _record_next_heartbeat(message: agent_link_pb2.MasterMessage, heartbeats: He
         heartbeats.received(message.ping.next_ms / 1000)
 
 
-async def _write_all(call: _Call, outbox: _Outbox) -> None:
+async def _write_all(call: Call, outbox: _Outbox) -> None:
     try:
         while True:
             await call.write(await outbox.take())

@@ -13,6 +13,7 @@ import grpc.aio
 from master.api.backups import BackupSender
 from master.leader.events import CommandRequested
 from master.registry.frameworks import RemoveFramework
+from master.server.admission import Admission
 from master.server.grpc_status import abort, status_of
 from master.server.leader_check import LeaderCheck
 from master.server.operator_requests import LeadershipLost, OperatorRequests
@@ -36,7 +37,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         registry_log: RegistryLog,
         backup_sender: BackupSender,
         operator_requests: OperatorRequests,
+        admission: Admission,
     ) -> None:
+        self._admission = admission
         self._leader_check = leader_check
         self._registry_log = registry_log
         self._backup_sender = backup_sender
@@ -47,11 +50,14 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     async def GetLeader(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.GetLeaderRequest, context: _Context
     ) -> cluster_pb2.GetLeaderReply:
+        if agent := partitioned_agent(current_principal(), request.partitioned_agent):
+            leader_id = self._leader_check.replicated_log.status().leader_id
+            self._partitioned_agents.record(agent, leader_id or "")
+        return self.describe_master()
+
+    def describe_master(self) -> cluster_pb2.GetLeaderReply:
         leader_check = self._leader_check
         status = leader_check.replicated_log.status()
-        agent = partitioned_agent(current_principal(), request.partitioned_agent)
-        if agent:
-            self._partitioned_agents.record(agent, status.leader_id or "")
         leader = leader_check.directory.find(status.leader_id)
         return cluster_pb2.GetLeaderReply(
             master_id=leader_check.directory.own_id,
@@ -70,6 +76,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
             short_of_space=status.is_short_of_space,
             partitioned_agents=self._partitioned_agents.count(status.leader_id or ""),
             authorities=_digest(self._registry_log.state.access.rules.authorities_pem),
+            registration_backlog=self._admission.backlog,
         )
 
     async def WatchLeader(  # noqa: N802 - gRPC's name

@@ -14,10 +14,12 @@ from msgspec.structs import replace
 from master.auth.grpc_users import ip_address_of
 from master.leader import events as ev
 from master.leader.events import AgentDisconnected
+from master.server.admission import HELLO_WITHIN_S, WELCOME_WITHIN_S, Admission
+from master.server.grpc_status import abort
 from master.server.leader_check import LeaderCheck
 from master.server.leadership import ActiveLeader
 from master.server.streams import IdleStreams, Streams
-from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
+from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, cluster_pb2
 from protos.trimast.v1 import agent_link_pb2 as pb
 from trimast.auth.codec import access_rules_to_proto
 from trimast.auth.principal import Principal, current_principal
@@ -56,40 +58,91 @@ from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
 from trimast.net.message_map import Converter, MessageMap
 from trimast.net.messages import BATCH_BYTES_MAX, BadMessage, check_text, reads_a_message
-from trimast.process.clock import wall_ms
+from trimast.process.clock import monotonic_ms, wall_ms
 
 log = structlog.get_logger()
 
 REPORTS_PER_BATCH_MAX: Final = 100
+GREETING_CACHED_MS: Final = 20
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
+    """Keeps agents waiting until this master leads and has time for them, and then serves them.
+
+    Args:
+        describe_master: Returns what this master knows about the others and the leader.
+        cluster_size: Returns the number of agents in the registry.
+    """
+
     def __init__(
-        self, leader_check: LeaderCheck, links: Streams[Order], idle_streams: IdleStreams
+        self,
+        leader_check: LeaderCheck,
+        links: Streams[Order],
+        idle_streams: IdleStreams,
+        admission: Admission,
+        describe_master: Callable[[], cluster_pb2.GetLeaderReply],
+        cluster_size: Callable[[], int],
     ) -> None:
         self._leader_check = leader_check
         self._links = links
         self._idle_streams = idle_streams
+        self._admission = admission
+        self._describe_master = describe_master
+        self._cluster_size = cluster_size
+        self._greetings: dict[int, tuple[int, pb.MasterMessage]] = {}
 
     async def Connect(  # noqa: N802 - gRPC's name
         self, request_iterator: AsyncIterator[agent_link_pb2.AgentMessage], context: _Context
     ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
-        leader = await self._leader_check.leader_or_redirect(context)
-        link_id = LinkId(self._links.new_number())
-        receiver = _Receiver(leader, link_id, ip_address_of(context.peer()))
-        messages = _in_parts(self._idle_streams.with_deadline(request_iterator))
-        exchange = self._leader_check.exchange(
-            self._links, link_id, leader, messages, receiver.receive, context
-        )
+        admission, leadership = self._admission, self._leader_check.leadership
+        ticket = admission.enqueue()
         try:
-            async with aclosing(exchange) as batches:
-                async for batch in batches:
-                    for message in self._messages(leader, link_id, batch):
-                        yield message
+            if not ticket.invited.done():
+                yield self._greeting(0)
+                await ticket.invited
+            leader = leadership.leader
+            if leader is not None:
+                yield self._greeting(leader.state.epoch)
+            if leader is None or leadership.leader is not leader:
+                await abort(context, grpc.StatusCode.UNAVAILABLE, "the leader has changed")
+            admission.expect(ticket, HELLO_WITHIN_S)
+            link_id = LinkId(self._links.new_number())
+            receiver = _Receiver(
+                leader,
+                link_id,
+                ip_address_of(context.peer()),
+                on_hello=partial(admission.expect, ticket, WELCOME_WITHIN_S),
+            )
+            messages = _in_parts(self._idle_streams.with_deadline(request_iterator))
+            exchange = self._leader_check.exchange(
+                self._links, link_id, leader, messages, receiver.receive, context
+            )
+            try:
+                async with aclosing(exchange) as batches:
+                    async for batch in batches:
+                        if ticket.timer is not None:  # This is the response to the hello.
+                            admission.release(ticket)
+                        for message in self._messages(leader, link_id, batch):
+                            yield message
+            finally:
+                leader.submit(AgentDisconnected(link_id))
         finally:
-            leader.submit(AgentDisconnected(link_id))
+            admission.release(ticket)
+
+    def _greeting(self, epoch: int) -> pb.MasterMessage:
+        """Return an invitation to this epoch, or with 0 a mere greeting. Thousands share one."""
+        made_ms, message = self._greetings.get(epoch, (0, None))
+        if message is None or monotonic_ms() - made_ms > GREETING_CACHED_MS:
+            agents = max(self._cluster_size(), self._admission.waiting + len(self._links))
+            greeting = pb.Greeting(
+                master=self._describe_master(), agents=agents, is_invitation=bool(epoch)
+            )
+            message = pb.MasterMessage(epoch=epoch, greeting=greeting)
+            self._greetings = {e: each for e, each in self._greetings.items() if not (e and epoch)}
+            self._greetings[epoch] = monotonic_ms(), message
+        return message
 
     def _messages(
         self, leader: ActiveLeader, link_id: LinkId, orders: list[Order]
@@ -142,8 +195,11 @@ class _Receiver:
     agent resends them when it reconnects. The agent may also be newer than its masters.
     """
 
-    def __init__(self, leader: ActiveLeader, link_id: LinkId, ip_address: str) -> None:
+    def __init__(
+        self, leader: ActiveLeader, link_id: LinkId, ip_address: str, on_hello: Callable[[], None]
+    ) -> None:
         self._leader = leader
+        self._on_hello = on_hello
         self._ip_address = ip_address
         self._link_id = link_id
         self._has_received_hello = False
@@ -158,6 +214,7 @@ class _Receiver:
             return
         if isinstance(event, Hello):
             event = _apply_certificate_id(event, current_principal())
+            self._on_hello()
         is_hello = isinstance(event, Hello)
         if is_hello is self._has_received_hello:
             raise BadMessage("an agent sends its hello first, and only once")

@@ -203,6 +203,8 @@ class Leadership:
 
     Attributes:
         leader: None while this master is not the leader.
+        deaf_ms: Returns the total of the time that deadlines do not count; see `DeafTime`.
+        began: Called whenever `leader` has been set.
     """
 
     master_id: MasterId
@@ -211,6 +213,8 @@ class Leadership:
     settings: LeaderSettings
     metrics: MasterMetrics
     leader: ActiveLeader | None = None
+    deaf_ms: Callable[[int], int] = lambda _now_ms: 0
+    began: Callable[[], None] = lambda: None
     refused_requests: RefusedRequests = field(default_factory=RefusedRequests)
     _log: ReplicatedLog | None = None
     _handler: EffectHandler | None = None
@@ -290,11 +294,15 @@ class Leadership:
             self._restart_core(ev.DeadlinePassed(), error)
             return
 
+        deaf_before_ms = self.deaf_ms(started_ms)
+
         def now_ms() -> int:
-            state.calendar_offset_ms = wall_ms() - monotonic_ms()
+            at_ms = monotonic_ms()
+            state.deaf_ms = self.deaf_ms(at_ms) - deaf_before_ms
+            state.calendar_offset_ms = wall_ms() - at_ms
             if abs(state.calendar_offset_ms - state.wall_offset_ms) > CLOCK_CHANGE_MAX_MS:
                 asyncio.get_running_loop().call_soon(self._on_clock_step, state)
-            return monotonic_ms()
+            return at_ms
 
         runner: CoreRunner[ev.LeaderEvent, LeaderEffect] = CoreRunner(
             TimedAllocation(Leader(state), self.metrics.allocation.observe),
@@ -320,6 +328,7 @@ class Leadership:
             frameworks=len(registry.frameworks),
             tasks=len(registry.tasks),
         )
+        self.began()
         while self._to_record:
             self.submit(ev.CommandRequested(0, self._to_record.popleft()))
 

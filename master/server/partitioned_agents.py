@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import grpc.aio
 import structlog
 
+from master.server.admission import Admission
 from master.server.leader_check import LeaderCheck, transfer_leadership
 from master.server.leadership import ActiveLeader
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
@@ -82,16 +83,16 @@ def partitioned_agent(principal: Principal, named: str) -> str:
     return principal.name if principal.kind is IdentityKind.AGENT else ""
 
 
-async def transfer_when_partitioned(leader_check: LeaderCheck) -> None:
+async def transfer_when_partitioned(leader_check: LeaderCheck, admission: Admission) -> None:
     """Transfer leadership whenever more agents reach a follower. Run until cancelled.
 
-    Nothing happens on a follower, or while all agents are connected.
+    Nothing happens on a follower, while all agents are connected, or while some wait their turn.
     """
     better, checks, reached = "", 0, 0
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
         leader = leader_check.leadership.leader
-        if leader is None or not _has_missing_agents(leader):
+        if leader is None or admission.backlog or not _has_missing_agents(leader):
             checks = 0
             continue
         before, reached = reached, len(leader.state.agents.link_of)

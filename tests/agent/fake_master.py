@@ -29,9 +29,10 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
         reports: all reports, also repeated ones.
     """
 
-    def __init__(self, *, epoch: int = 1, takes_reports: bool = True) -> None:
+    def __init__(self, *, epoch: int = 1, takes_reports: bool = True, name: str = "m-1") -> None:
         self.epoch = epoch
-        self.is_leading = True
+        self.name = name
+        self.is_leading = bool(epoch)
         self.takes_reports = takes_reports
         self.send_inventory = False
         self.link_timeout_ms = 10_000
@@ -68,6 +69,13 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
         request_iterator: AsyncIterator[agent_link_pb2.AgentMessage],
         context: _Context,
     ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
+        master = cluster_pb2.GetLeaderReply(master_id=self.name, leading=self.is_leading)
+        greeting = agent_link_pb2.Greeting(master=master, is_invitation=self.is_leading)
+        yield agent_link_pb2.MasterMessage(epoch=self.epoch, greeting=greeting)
+        if not greeting.is_invitation:
+            await self.until(lambda: self.is_leading)
+            greeting.is_invitation = True
+            yield agent_link_pb2.MasterMessage(epoch=self.epoch, greeting=greeting)
         self.links += 1
         outbox: asyncio.Queue[agent_link_pb2.MasterMessage | None] = asyncio.Queue()
         self._outbox = outbox
@@ -77,6 +85,12 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
                 yield message
         finally:
             reading.cancel()
+
+    async def lead(self, epoch: int) -> None:
+        """Invite the agent that waits at this master, which was created with epoch 0."""
+        self.epoch, self.is_leading = epoch, True
+        async with self._changed:
+            self._changed.notify_all()
 
     def order(self, **what: Any) -> None:
         """Send an order over the present link, for example `run=...`."""
@@ -151,7 +165,7 @@ class _GetLeader(cluster_pb2_grpc.ClusterServicer):
     ) -> cluster_pb2.GetLeaderReply:
         master = self._master
         return cluster_pb2.GetLeaderReply(
-            master_id="m-1", leading=master.is_leading, epoch=master.epoch, term=master.epoch
+            master_id=master.name, leading=master.is_leading, epoch=master.epoch, term=master.epoch
         )
 
 

@@ -5,9 +5,10 @@ import socket
 import time
 import urllib.request
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import grpc
 import grpc.aio
@@ -56,13 +57,20 @@ def test_silent_connections_do_not_use_up_the_open_files_of_a_leader(tmp_path: P
         assert asyncio.run(leader(address)) == "m1"
 
 
-async def first_displaced(streams: Sequence[grpc.aio.Call]) -> str:
-    """The status of the first stream that is closed."""
-    ending = {asyncio.ensure_future(stream.code()): stream for stream in streams}
-    ended, _ = await asyncio.wait(ending, return_when=asyncio.FIRST_COMPLETED)
-    first = ended.pop()
-    assert first.result() is grpc.StatusCode.RESOURCE_EXHAUSTED
-    return await ending[first].details()
+async def first_displaced(streams: Sequence[grpc.aio.StreamStreamCall[Any, Any]]) -> str:
+    """The status of the first stream that is closed for a newer one."""
+
+    async def read_status(stream: grpc.aio.StreamStreamCall[Any, Any]) -> str:
+        with suppress(grpc.aio.AioRpcError):
+            async for _ in stream:
+                pass
+        assert await stream.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+        return await stream.details()
+
+    for status in asyncio.as_completed(map(read_status, streams)):
+        if "the limit is reached" not in (details := await status):
+            return details
+    raise AssertionError("no stream was displaced")
 
 
 def test_streams_without_a_hello_lock_out_neither_agents_nor_operators(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
 """Opens gRPC channels that detect dead peers, and reads streamed responses from them."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import grpc
@@ -9,7 +9,7 @@ import grpc.aio
 
 from trimast.auth.known_clusters import identity_for
 from trimast.model.identity import MASTER_HOST
-from trimast.net.grpc_server import MESSAGE_BYTES_MAX
+from trimast.net.grpc_server import KEEPALIVE_MS, MESSAGE_BYTES_MAX, UNACKNOWLEDGED_MAX_MS
 
 if TYPE_CHECKING:  # See `http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity
@@ -32,20 +32,34 @@ CHANNEL_OPTIONS: Final = (
     # Ignore proxies in the environment.
     ("grpc.enable_http_proxy", 0),
 )
+AGENT_OPTIONS: Final = {
+    # Thousands of agents must neither ping a busy master nor give up their handshakes with it.
+    "grpc.keepalive_time_ms": KEEPALIVE_MS + 20_000,
+    "grpc.keepalive_timeout_ms": UNACKNOWLEDGED_MAX_MS,
+    "grpc.min_reconnect_backoff_ms": 10_000,
+    "grpc.http2.bdp_probe": 0,
+    "grpc.use_local_subchannel_pool": 1,
+}
 
 
-def open_channel(address: str, identity: "OwnIdentity | None") -> grpc.aio.Channel:
+def open_channel(
+    address: str, identity: "OwnIdentity | None", overrides: Mapping[str, int] | None = None
+) -> grpc.aio.Channel:
     """Open a channel to `host:port`. It connects on first use, and reconnects automatically.
 
     Args:
         identity: The identity of this process, or None to use this user's login to that cluster.
             Without either, the connection is not encrypted.
+        overrides: Options that replace those in `CHANNEL_OPTIONS`.
     """
     own = identity or identity_for(address)
+    options: tuple[tuple[str, int | str], ...] = (
+        *{**dict(CHANNEL_OPTIONS), **(overrides or {})}.items(),
+    )
     if own is None:
-        return grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
+        return grpc.aio.insecure_channel(address, options=options)
     # Machines may change their addresses, so the certificates of masters have a common name.
-    options = (*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", MASTER_HOST))
+    options = (*options, ("grpc.ssl_target_name_override", MASTER_HOST))
     return grpc.aio.secure_channel(address, own.channel_credentials(), options=options)
 
 

@@ -16,6 +16,8 @@ CALL_WAITS_MAX_S: Final = 600
 """How long they may wait."""
 IDLE_MAX_MS: Final = 60_000
 """The idle timeout of a connection without calls."""
+KEEPALIVE_MS: Final = 180_000
+UNACKNOWLEDGED_MAX_MS: Final = 3_000
 HANDSHAKE_MAX_MS: Final = 10_000
 """The timeout for the HTTP/2 handshake of a new connection."""
 CALLS_PER_CONNECTION_MAX: Final = 5_000
@@ -33,15 +35,19 @@ _OPTIONS: Final = (
     ("grpc.server.max_pending_requests_hard_limit", CALLS_WAITING_MAX),
     # It also cancels those that wait for 30 s, on a busy machine. Clients have limits of their own.
     ("grpc.server_max_unrequested_time_in_server", CALL_WAITS_MAX_S),
-    # A peer that vanished without closing is detected within 3 + 2 seconds. Only connections with
-    # an open call are checked: every agent also keeps an idle one to each follower, and pings over
-    # 5,000 of those took a tenth of a core.
-    ("grpc.keepalive_time_ms", 3_000),
-    ("grpc.keepalive_timeout_ms", 2_000),
+    # Keepalives only keep firewalls open, and remove the streams of agents that vanished while they
+    # waited. Others get heartbeats, and TCP closes their connection if those are not acknowledged
+    # within the timeout. A kernel acknowledges data however busy the process is.
+    ("grpc.keepalive_time_ms", KEEPALIVE_MS),
+    ("grpc.keepalive_timeout_ms", UNACKNOWLEDGED_MAX_MS),
+    # Probes of the bandwidth would add a ping and its response to each small message.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.enable_channelz", 0),
     ("grpc.keepalive_permit_without_calls", 0),
     ("grpc.max_concurrent_streams", CALLS_PER_CONNECTION_MAX),
     ("grpc.http2.max_pings_without_data", 0),
-    # Clients ping as often. Without this the server would treat that as an attack and disconnect.
+    # Clients other than agents ping every 3 s.
+    # Without this the server would treat that as an attack and disconnect.
     ("grpc.http2.min_ping_interval_without_data_ms", 1_000),
     ("grpc.http2.min_recv_ping_interval_without_data_ms", 1_000),
 )

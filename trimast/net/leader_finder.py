@@ -19,7 +19,7 @@ from trimast.auth.known_clusters import identity_for, save_masters
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
-from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc_channel import AGENT_OPTIONS, open_channel
 from trimast.process.clock import monotonic_ms
 
 if TYPE_CHECKING:  # See `http_peer.py`.
@@ -55,12 +55,17 @@ PARTITIONED_AFTER_MS: Final = 5_000
 
 @dataclass(frozen=True, slots=True)
 class LeaderAddress:
-    """The leader and its `host:port` addresses. `http` may be empty."""
+    """The leader and its `host:port` addresses. `http` may be empty.
+
+    Attributes:
+        backlog: The number of agents that wait for its invitation.
+    """
 
     master_id: MasterId
     grpc: str
     http: str
     epoch: int = 0
+    backlog: int = 0
 
 
 class ResponseKind(enum.Enum):
@@ -166,6 +171,18 @@ class LeaderFinder:
         if address not in self._channels:
             self._channels[address] = open_channel(address, self.identity)
         return self._channels[address]
+
+    def open_agent_channel(self, address: str) -> grpc.aio.Channel:
+        """Return a new channel for the stream of an agent. The caller closes it."""
+        return open_channel(address, self.identity, AGENT_OPTIONS)
+
+    async def learn_from(self, reply: cluster_pb2.GetLeaderReply) -> None:
+        """Learn the masters, and from a leader the authorities, without having asked."""
+        if reply.leading:
+            if self.identity is not None:
+                await self._sync_identity(self.identity, reply)
+            self._forget_former_masters(reply)
+        self._learn(reply)
 
     async def _sync_identity(self, own: "OwnIdentity", reply: cluster_pb2.GetLeaderReply) -> None:
         """Remember the masters, and trust the same authorities as they do."""
@@ -467,7 +484,13 @@ def _leader_of(
 ) -> LeaderAddress:
     # The address that answered is one that surely works from here.
     address = next(address for address, asking in asked.items() if asking is task)
-    return LeaderAddress(MasterId(reply.master_id), address, reply.leader_http, reply.epoch)
+    return LeaderAddress(
+        MasterId(reply.master_id),
+        address,
+        reply.leader_http,
+        reply.epoch,
+        reply.registration_backlog,
+    )
 
 
 def _describe_reply(reply: cluster_pb2.GetLeaderReply) -> str:

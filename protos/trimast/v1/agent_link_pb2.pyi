@@ -3,8 +3,8 @@
 isort:skip_file
 Messages between agents and masters, over one stream for each link.
 
-The agent connects and sends a hello; the master registers or rejects it. The stream is the link:
-when it closes, the agent searches for the leader again.
+An agent opens a stream to every master, and waits. When the leader invites it, the agent sends a
+hello, and the leader registers or rejects it. That stream is then the link.
 """
 
 from collections import abc as _abc
@@ -14,6 +14,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from protos.mesos.v1 import mesos_pb2 as _mesos_pb2
 from protos.trimast.v1 import access_pb2 as _access_pb2
+from protos.trimast.v1 import cluster_pb2 as _cluster_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -165,6 +166,7 @@ class MasterMessage(_message.Message):
     KEEP_VOLUMES_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
     FRAMEWORK_CHANGED_FIELD_NUMBER: _builtins.int
+    GREETING_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     """The epoch of the leader. Agents reject lower epochs than they have seen."""
     @_builtins.property
@@ -191,6 +193,8 @@ class MasterMessage(_message.Message):
     def access(self) -> Global___AccessRules: ...
     @_builtins.property
     def framework_changed(self) -> Global___FrameworkChanged: ...
+    @_builtins.property
+    def greeting(self) -> Global___Greeting: ...
     def __init__(
         self,
         *,
@@ -207,16 +211,48 @@ class MasterMessage(_message.Message):
         keep_volumes: Global___KeepVolumes | None = ...,
         access: Global___AccessRules | None = ...,
         framework_changed: Global___FrameworkChanged | None = ...,
+        greeting: Global___Greeting | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "run", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_changed"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "run", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_changed", "greeting"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
 Global___MasterMessage: _TypeAlias = MasterMessage  # noqa: Y015
+
+@_typing.final
+class Greeting(_message.Message):
+    """The first message of a master. If it is no invitation, a second one follows when the master leads
+    and has time for this agent.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MASTER_FIELD_NUMBER: _builtins.int
+    AGENTS_FIELD_NUMBER: _builtins.int
+    IS_INVITATION_FIELD_NUMBER: _builtins.int
+    agents: _builtins.int
+    """The size of the cluster, by which agents scale their pauses."""
+    is_invitation: _builtins.bool
+    @_builtins.property
+    def master(self) -> _cluster_pb2.GetLeaderReply: ...
+    def __init__(
+        self,
+        *,
+        master: _cluster_pb2.GetLeaderReply | None = ...,
+        agents: _builtins.int = ...,
+        is_invitation: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["master", b"master"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "is_invitation", b"is_invitation", "master", b"master"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Greeting: _TypeAlias = Greeting  # noqa: Y015
 
 @_typing.final
 class Hello(_message.Message):
@@ -362,8 +398,8 @@ class Welcome(_message.Message):
     send_inventory: _builtins.bool
     """The digest differs from that of the registry, so the agent must send its inventory."""
     ping_ms: _builtins.int
-    """The maximum interval between messages from the master. After that, the agent queries the
-    other masters for the leader.
+    """The maximum interval between messages from the master. After that, the agent tests the
+    connection with a pong.
     """
     distrusted: _builtins.str
     """A description of the agent's claims that exceed its trusted traits; see TrustAgent."""

@@ -45,8 +45,7 @@ class AgentLinkServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Connect(self, request_iterator, context):
-        """Only the leader accepts this stream. Other masters fail it with FAILED_PRECONDITION. If they
-        know the leader, the trailing metadata "trimast-leader" has its gRPC address.
+        """The master speaks first, with a greeting. It reads nothing before its invitation.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -3,8 +3,8 @@
 isort:skip_file
 Messages between agents and masters, over one stream for each link.
 
-The agent connects and sends a hello; the master registers or rejects it. The stream is the link:
-when it closes, the agent searches for the leader again.
+An agent opens a stream to every master, and waits. When the leader invites it, the agent sends a
+hello, and the leader registers or rejects it. That stream is then the link.
 """
 
 from collections import abc as _abc
@@ -19,9 +19,7 @@ GRPC_VERSION: str
 class AgentLinkStub:
     def __init__(self, channel: _aio.Channel) -> None: ...
     Connect: _aio.StreamStreamMultiCallable[_agent_link_pb2.AgentMessage, _agent_link_pb2.MasterMessage]
-    """Only the leader accepts this stream. Other masters fail it with FAILED_PRECONDITION. If they
-    know the leader, the trailing metadata "trimast-leader" has its gRPC address.
-    """
+    """The master speaks first, with a greeting. It reads nothing before its invitation."""
 
 class AgentLinkServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -30,9 +28,7 @@ class AgentLinkServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _abc.AsyncIterator[_agent_link_pb2.AgentMessage],
         context: _aio.ServicerContext[_abc.AsyncIterator[_agent_link_pb2.AgentMessage], _abc.AsyncIterator[_agent_link_pb2.MasterMessage]],
     ) -> _abc.AsyncIterator[_agent_link_pb2.MasterMessage]:
-        """Only the leader accepts this stream. Other masters fail it with FAILED_PRECONDITION. If they
-        know the leader, the trailing metadata "trimast-leader" has its gRPC address.
-        """
+        """The master speaks first, with a greeting. It reads nothing before its invitation."""
 
 def add_AgentLinkServicer_to_server(servicer: AgentLinkServicer, server: _aio.Server) -> None: ...
 

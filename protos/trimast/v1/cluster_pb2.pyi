@@ -55,6 +55,7 @@ class GetLeaderReply(_message.Message):
     SHORT_OF_SPACE_FIELD_NUMBER: _builtins.int
     PARTITIONED_AGENTS_FIELD_NUMBER: _builtins.int
     AUTHORITIES_FIELD_NUMBER: _builtins.int
+    REGISTRATION_BACKLOG_FIELD_NUMBER: _builtins.int
     master_id: _builtins.str
     leading: _builtins.bool
     leader_id: _builtins.str
@@ -73,6 +74,8 @@ class GetLeaderReply(_message.Message):
     """SHA-256 of all trusted authorities in PEM. Clients with other ones request them. Empty without
     certificates.
     """
+    registration_backlog: _builtins.int
+    """The number of agents that wait for this leader's invitation."""
     @_builtins.property
     def masters(self) -> _containers.RepeatedCompositeFieldContainer[Global___MasterAddress]:
         """All voting masters, including this one."""
@@ -93,10 +96,11 @@ class GetLeaderReply(_message.Message):
         short_of_space: _builtins.bool | None = ...,
         partitioned_agents: _builtins.int = ...,
         authorities: _builtins.bytes = ...,
+        registration_backlog: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_short_of_space", b"_short_of_space", "short_of_space", b"short_of_space"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_short_of_space", b"_short_of_space", "applied_index", b"applied_index", "authorities", b"authorities", "commit_index", b"commit_index", "epoch", b"epoch", "leader_grpc", b"leader_grpc", "leader_http", b"leader_http", "leader_id", b"leader_id", "leading", b"leading", "master_id", b"master_id", "masters", b"masters", "partitioned_agents", b"partitioned_agents", "short_of_space", b"short_of_space", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_short_of_space", b"_short_of_space", "applied_index", b"applied_index", "authorities", b"authorities", "commit_index", b"commit_index", "epoch", b"epoch", "leader_grpc", b"leader_grpc", "leader_http", b"leader_http", "leader_id", b"leader_id", "leading", b"leading", "master_id", b"master_id", "masters", b"masters", "partitioned_agents", b"partitioned_agents", "registration_backlog", b"registration_backlog", "short_of_space", b"short_of_space", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__short_of_space: _TypeAlias = _typing.Literal["short_of_space"]  # noqa: Y015
     _WhichOneofArgType__short_of_space: _TypeAlias = _typing.Literal["_short_of_space", b"_short_of_space"]  # noqa: Y015

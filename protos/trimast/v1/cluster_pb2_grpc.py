@@ -67,7 +67,7 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def WatchLeader(self, request, context):
-        """Responds once a master leads an epoch after `epoch`. Clients of the leader also call this on
+        """Responds once a master leads an epoch after `epoch`. Frameworks call this on
         another master, because a frozen leader keeps its connections open. The leader itself refuses
         with FAILED_PRECONDITION.
         """

@@ -17,7 +17,7 @@ class ClusterStub:
     GetLeader: _aio.UnaryUnaryMultiCallable[_cluster_pb2.GetLeaderRequest, _cluster_pb2.GetLeaderReply]
     """Every master responds from its own knowledge, without a quorum."""
     WatchLeader: _aio.UnaryUnaryMultiCallable[_cluster_pb2.WatchLeaderRequest, _cluster_pb2.WatchLeaderReply]
-    """Responds once a master leads an epoch after `epoch`. Clients of the leader also call this on
+    """Responds once a master leads an epoch after `epoch`. Frameworks call this on
     another master, because a frozen leader keeps its connections open. The leader itself refuses
     with FAILED_PRECONDITION.
     """
@@ -44,7 +44,7 @@ class ClusterServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.WatchLeaderRequest,
         context: _aio.ServicerContext[_cluster_pb2.WatchLeaderRequest, _abc.Awaitable[_cluster_pb2.WatchLeaderReply]],
     ) -> _abc.Awaitable[_cluster_pb2.WatchLeaderReply]:
-        """Responds once a master leads an epoch after `epoch`. Clients of the leader also call this on
+        """Responds once a master leads an epoch after `epoch`. Frameworks call this on
         another master, because a frozen leader keeps its connections open. The leader itself refuses
         with FAILED_PRECONDITION.
         """

@@ -4,12 +4,13 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from google.protobuf.message import DecodeError
 
 from agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
-from agent.server import master_link
+from agent.server import master_link, standby_streams
 from agent.server.master_link import LinkEvent, MasterLink
 from protos.trimast.v1 import agent_link_pb2
 from tests.agent.fake_master import FakeMaster
@@ -21,8 +22,8 @@ from trimast.net.leader_finder import LeaderFinder
 class Agent:
     """Sends a hello over every link, and records events."""
 
-    def __init__(self, master: FakeMaster) -> None:
-        finder = LeaderFinder([master.address], random=Random(1))
+    def __init__(self, master: FakeMaster, *others: str) -> None:
+        finder = LeaderFinder([master.address, *others], random=Random(1))
         self.link = MasterLink(finder, random=Random(1), submit=self._on_event)
         self.events: list[LinkEvent] = []
         self.changed = asyncio.Event()
@@ -90,17 +91,47 @@ def test_the_agent_connects_to_the_leader() -> None:
 def test_a_master_of_another_user_is_not_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
     """It may have taken the port after the finder has checked the owner."""
 
-    def why_not(_finder: LeaderFinder, _address: str, *, is_connected: bool) -> str | None:
+    checked = asyncio.Event()
+
+    def validate(_finder: LeaderFinder, _address: str, *, is_connected: bool) -> str | None:
+        if is_connected:
+            checked.set()
         return "belongs to bob" if is_connected else None
 
-    monkeypatch.setattr(LeaderFinder, "validate_port_owner", why_not)
+    monkeypatch.setattr(LeaderFinder, "validate_port_owner", validate)
 
     async def story(master: FakeMaster, agent: Agent) -> None:
-        closed = await agent.until_closed(1)
-        assert closed.reason == f"{master.address} belongs to bob"
-        assert agent.events == [LinkOpened(LinkId(1)), closed]
+        for _ in range(2):
+            await checked.wait()
+            checked.clear()
+        assert (agent.events, master.said) == ([], [])
 
     tell(story)
+
+
+def test_an_agent_leaves_a_frozen_leader_when_another_invites_it() -> None:
+    async def story() -> None:
+        async with FakeMaster() as first, FakeMaster(epoch=0, name="m-2") as second:
+            agent = Agent(first, second.address, f"localhost:{second.port}")
+            agent.link.open(epoch_min=0)
+            await agent.until_welcome(1)
+            await second.lead(2)
+            assert (await agent.until_closed(1)).reason == "m-2 is now the leader"
+            await agent.until_welcome(2)
+            assert len(second.of_kind("hello")) == 1, "although it has two addresses"
+            await agent.link.stop()
+
+    asyncio.run(story())
+
+
+def test_an_agent_tests_its_connection_when_a_ping_is_overdue() -> None:
+    async def story(master: FakeMaster, agent: Agent) -> None:
+        await agent.until_welcome(1)
+        await master.until(lambda: bool(master.of_kind("pong")))
+        assert not any(isinstance(event, LinkClosed) for event in agent.events)
+
+    with patch.object(master_link, "FIRST_HEARTBEAT_S", 0.01):
+        tell(story)
 
 
 def test_reports_of_one_turn_share_a_message() -> None:
@@ -214,7 +245,7 @@ def test_an_agent_that_refuses_its_registration_reconnects_more_and_more_slowly(
         attempts.append(attempt)
         return 0
 
-    monkeypatch.setattr(master_link, "retry_delay_ms", no_delay)
+    monkeypatch.setattr(standby_streams, "retry_delay_ms", no_delay)
 
     async def story(_master: FakeMaster, agent: Agent) -> None:
         agent.is_refusing = True

@@ -23,7 +23,11 @@ def follower(cluster: LedCluster, backup_sender: object = None) -> ClusterServic
     )
     registry_log = SimpleNamespace(state=cluster.registry)
     return ClusterService(
-        cast(Any, leader_check), cast(Any, registry_log), cast(Any, backup_sender), cast(Any, None)
+        cast(Any, leader_check),
+        cast(Any, registry_log),
+        cast(Any, backup_sender),
+        cast(Any, None),
+        cast(Any, None),
     )
 
 

@@ -7,12 +7,15 @@ from typing import Any, cast
 
 import pytest
 from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
 
 from master.leader.events import LeaderEvent
+from master.server.admission import Admission
 from master.server.agent_service import AgentService, event_from_message, messages_from_orders
 from master.server.leader_check import LeaderCheck
 from master.server.streams import IdleStreams, Streams
 from protos.trimast.v1 import agent_link_pb2
+from protos.trimast.v1.cluster_pb2 import GetLeaderReply
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -63,7 +66,14 @@ class Master:
         leader: Any = SimpleNamespace(state=state, submit=self.events.append)
         directory: Any = SimpleNamespace(own_id="m1")
         leader_check = LeaderCheck(cast(Any, SimpleNamespace(leader=leader)), directory, leader)
-        self.service = AgentService(leader_check, self.links, IdleStreams("hello"))
+        self.service = AgentService(
+            leader_check,
+            self.links,
+            IdleStreams("hello"),
+            Admission(lambda: True, CollectorRegistry()),
+            GetLeaderReply,
+            lambda: 1,
+        )
 
     async def talk(
         self, *said: agent_link_pb2.AgentMessage, then: Callable[[], None] = lambda: None
@@ -76,7 +86,9 @@ class Master:
             then()
 
         context: Any = FakeContext[agent_link_pb2.MasterMessage]()
-        return [message async for message in self.service.Connect(requests(), context)]
+        invitation, *rest = [each async for each in self.service.Connect(requests(), context)]
+        assert (invitation.epoch, invitation.greeting.is_invitation) == (3, True)
+        return rest
 
 
 def test_a_task_that_cannot_be_sent_ends_and_the_stream_goes_on() -> None:

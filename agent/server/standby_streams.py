@@ -1,0 +1,204 @@
+"""Keeps a stream open to every master, so that a new leader can invite this agent at once.
+
+A failover then needs no polling, no new connection and no TLS handshake, and the leader decides how
+many agents register at a time. See docs/decisions/0061-agents-wait-at-every-master.md.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+import grpc.aio
+import structlog
+
+from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
+from trimast.model.backoff import retry_delay_ms
+from trimast.net.leader_finder import LeaderFinder
+from trimast.process.fatal import start_critical_task
+
+log = structlog.get_logger()
+
+BACKOFF_INITIAL_MS: Final = 50
+BACKOFF_MAX_MS: Final = 500
+REFUSED_BACKOFF_MAX_MS: Final = 2_000
+LINKED_PAUSE_S: Final = 1.0
+"""The additional pause between the attempts of an agent that has a leader."""
+SPREAD_PER_AGENT_S: Final = 0.0005
+LINKED_SPREAD_PER_AGENT_S: Final = 0.002
+"""Agents pause for a random time of up to this much for each agent of the cluster. A master that
+returns thus gets about 500 connections a second, or 2,000 while there is no leader."""
+
+Call = grpc.aio.StreamStreamCall[agent_link_pb2.AgentMessage, agent_link_pb2.MasterMessage]
+
+
+@dataclass(frozen=True, slots=True)
+class Invitation:
+    """A stream on which a leader expects the agent's hello.
+
+    Attributes:
+        messages: The rest of the stream. gRPC yields None for a message that is not protobuf.
+    """
+
+    master_id: str
+    address: str
+    epoch: int
+    channel: grpc.aio.Channel
+    call: Call
+    messages: AsyncIterator[agent_link_pb2.MasterMessage | None]
+
+
+class StandbyStreams:
+    """One stream to each master that the finder knows.
+
+    Args:
+        accept: Returns the task that serves an invitation, or None to decline it. The result of the
+            task says whether the agent was registered.
+
+    Attributes:
+        cluster_size: The number of agents that a master has last reported.
+        is_linked: Whether the agent has a leader, so that other connections can wait.
+        has_heard: Whether any attempt to connect has succeeded or failed yet.
+    """
+
+    def __init__(
+        self,
+        finder: LeaderFinder,
+        random: Random,
+        accept: Callable[[Invitation], "asyncio.Task[bool] | None"],
+    ) -> None:
+        self.cluster_size = 0
+        self.is_linked = False
+        self.has_heard = False
+        self._finder = finder
+        self._random = random
+        self._accept = accept
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._cancelled: set[asyncio.Task[None]] = set()
+        self._waiting_at: dict[str, str] = {}
+        self._changed = asyncio.Event()
+        self._refusals: dict[str, str] = {}
+
+    def start(self) -> None:
+        """Connect to the masters that have no stream yet, and stop pausing for lack of need."""
+        for address in self._finder.addresses:
+            if address not in self._tasks or self._tasks[address].done():
+                self._tasks[address] = start_critical_task(self._keep_open(address))
+        if not self.is_linked:
+            self._notify()
+
+    def restart(self, master_id: str, address: str) -> None:
+        """Replace the stream to a master, whose connection may have died without a trace."""
+        address = self._waiting_at.get(master_id, address)
+        if (task := self._tasks.pop(address, None)) is not None:
+            task.cancel()
+            self._cancelled.add(task)
+            task.add_done_callback(self._cancelled.discard)
+        self.start()
+
+    async def stop(self) -> None:
+        tasks = [*self._tasks.values(), *self._cancelled]
+        for task in self._tasks.values():
+            task.cancel()
+        self._tasks.clear()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    async def _keep_open(self, address: str) -> None:
+        failures, channel = 0, None
+        try:
+            while address in self._finder.addresses:
+                master_id, was_registered = "", False
+                if self._finder.validate_port_owner(address, is_connected=False) is None:
+                    channel = channel or self._finder.open_agent_channel(address)
+                    master_id, was_registered = await self._stand_by(address, channel)
+                self.has_heard = True
+                is_ready = channel and channel.get_state() is grpc.ChannelConnectivity.READY
+                if channel is not None and not (master_id and is_ready):
+                    # An open channel would reconnect by itself, along with all other agents.
+                    await channel.close()
+                    channel = None
+                while master_id in self._waiting_at:  # This is a second address of that master.
+                    await self._changed.wait()
+                failures = 0 if was_registered else failures + 1
+                await self._pause(failures, is_refused=bool(master_id) or address in self._refusals)
+        finally:
+            if channel is not None:
+                await channel.close()
+
+    async def _stand_by(self, address: str, channel: grpc.aio.Channel) -> tuple[str, bool]:
+        """Wait on one stream. Return the master's id, or "", and whether the agent registered."""
+        call: Call = agent_link_pb2_grpc.AgentLinkStub(channel).Connect()
+        messages: AsyncIterator[agent_link_pb2.MasterMessage | None] = aiter(call)
+        master_id, is_waiting = "", False
+        try:
+            async for message in messages:
+                if message is None or not message.greeting.master.master_id:
+                    self._log_refusal(address, "it does not speak the protocol of this release")
+                    break
+                greeting = message.greeting
+                if not is_waiting:
+                    # Now that the peer has sent data, the kernel knows who owns the connection.
+                    if error := self._finder.validate_port_owner(address, is_connected=True):
+                        self._log_refusal(address, error)
+                        break
+                    master_id = greeting.master.master_id
+                    if master_id in self._waiting_at:
+                        break
+                    self._waiting_at[master_id], is_waiting = address, True
+                await self._on_greeting(address, greeting)
+                if greeting.is_invitation:
+                    link = self._accept(
+                        Invitation(master_id, address, message.epoch, channel, call, messages)
+                    )
+                    if link is None:
+                        break
+                    await asyncio.wait([link])
+                    return master_id, not link.cancelled() and link.result()
+        except grpc.aio.AioRpcError as error:
+            if error.code() is not grpc.StatusCode.UNAVAILABLE:
+                self._log_refusal(address, f"{error.code().name}: {error.details()}")
+        finally:
+            call.cancel()
+            if is_waiting:
+                del self._waiting_at[master_id]
+                self._notify()
+        return master_id, False
+
+    async def _on_greeting(self, address: str, greeting: agent_link_pb2.Greeting) -> None:
+        self.cluster_size, self.has_heard = greeting.agents, True
+        self._refusals.pop(address, None)
+        known = self._finder.addresses
+        await self._finder.learn_from(greeting.master)
+        if self._finder.addresses != known:
+            self.start()
+
+    async def _pause(self, failures: int, *, is_refused: bool) -> None:
+        max_ms = REFUSED_BACKOFF_MAX_MS if is_refused else BACKOFF_MAX_MS
+        wait_ms = failures and retry_delay_ms(
+            failures - 1, self._random, first_ms=BACKOFF_INITIAL_MS, max_ms=max_ms
+        )
+        await asyncio.sleep(wait_ms / 1000 + self._spread_s(SPREAD_PER_AGENT_S))
+        if self.is_linked:
+            await self._pause_while_linked()
+
+    async def _pause_while_linked(self) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LINKED_PAUSE_S + self._spread_s(LINKED_SPREAD_PER_AGENT_S)):
+                while self.is_linked:
+                    await self._changed.wait()
+            await asyncio.sleep(self._spread_s(SPREAD_PER_AGENT_S))
+
+    def _spread_s(self, per_agent_s: float) -> float:
+        return self._random.uniform(0, per_agent_s * self.cluster_size)
+
+    def _notify(self) -> None:
+        self._changed.set()
+        self._changed.clear()
+
+    def _log_refusal(self, address: str, reason: str) -> None:
+        if self._refusals.get(address) != reason:
+            self._refusals[address] = reason
+            log.warning("master_unusable", grpc=address, reason=reason)
