@@ -17,28 +17,17 @@ import tempfile
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from cryptography import x509
-from msgspec import msgpack
-from msgspec.structs import replace
-
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from tests.bench.crowded import agent_id_of
 from tests.bench.processes import cpu_s
+from tests.bench.scale.identities import ADMIN, AGENTS_FILE, create_identities
 from tests.bench.scale.simulators import Simulator
-from trimast.auth.authority import DAYS, Authority, Seal, read_authority
-from trimast.auth.bootstrap import bootstrap_identities
-from trimast.auth.certificates import key_digest
-from trimast.auth.identity_directory import FOUNDING_FILE
 from trimast.auth.known_clusters import IDENTITY_VARIABLE
 from trimast.auth.own_identity import OwnIdentity
 from trimast.local.lifecycle import HOST, free_ports
-from trimast.model.access import IdentityRecord, InitialAccess, Level
-from trimast.model.identity import Identity, IdentityKind
 from trimast.net.grpc_channel import open_channel
 from trimast.net.leader_finder import LeaderFinder
 from trimast.net.open_files import raise_open_files_limit
@@ -61,7 +50,7 @@ class Quorum:
         self._directory = directory
         self._where = {name: {kind: f"{HOST}:{next(ports)}" for kind in kinds} for name in MASTERS}
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
-        self.identity = directory / "admin" if is_secured else None
+        self.identity = directory / ADMIN if is_secured else None
 
     @property
     def addresses(self) -> str:
@@ -74,33 +63,10 @@ class Quorum:
 
     @property
     def agents_file(self) -> Path:
-        return self._directory / "agents.json"
+        return self._directory / AGENTS_FILE
 
     def found(self, agents: int) -> None:
-        """Create all certificates, including those of simulated agents."""
-        assert self.identity is not None
-        masters = {name: (self._directory / name, where) for name, where in self._where.items()}
-        bootstrap_identities(CLUSTER, masters, {"admin": (self.identity, Level.ADMIN)})
-        one = self._directory / MASTERS[0]
-        kept = read_authority(one)
-        assert kept is not None
-        authority = Authority.load(kept[0], Seal.in_directory(one).open(kept[1]))
-        access = msgpack.decode((one / FOUNDING_FILE).read_bytes(), type=InitialAccess)
-        identities = list(access.identities)
-        now = datetime.now(UTC)
-        certificates = []
-        for number in range(agents):
-            agent_id = agent_id_of(number)
-            identity = Identity(CLUSTER, IdentityKind.AGENT, agent_id)
-            issued = authority.issue(identity, now=now, days=DAYS[IdentityKind.AGENT])
-            key = x509.load_pem_x509_certificate(issued.certificate_pem).public_key()
-            identities.append(IdentityRecord(IdentityKind.AGENT, agent_id, (key_digest(key),)))
-            certificates.append([issued.certificate_pem.decode(), issued.key_pem.decode()])
-        self.agents_file.write_text(json.dumps([kept[0].decode(), certificates]))
-        for name in MASTERS:
-            (self._directory / name / FOUNDING_FILE).write_bytes(
-                msgpack.encode(replace(access, identities=tuple(identities)))
-            )
+        create_identities(self._directory, CLUSTER, self._where, agents)
 
     def start(self) -> None:
         peers = [f"{name}={a['raft']}/{a['grpc']}/{a['http']}" for name, a in self._where.items()]

@@ -41,7 +41,9 @@ def _disturbed(options: argparse.Namespace) -> dict[str, Any]:
 
 async def _failover(directory: Path, options: argparse.Namespace) -> Results:
     sizes = _sizes(options, agents=1_000, frameworks=10, tasks=100_000, times=1)
-    async for result in failover(directory, **sizes, own_lookups=options.own_lookups):
+    async for result in failover(
+        directory, **sizes, has_tls=options.tls, cores=options.cores, hurries=options.hurry
+    ):
         yield result
 
 
@@ -100,7 +102,16 @@ PHASES: Final[dict[str, Callable[[Path, argparse.Namespace], Results]]] = {
 
 
 WHOLE: Final = ("recovered", "all_answered", "all_registered", "all_subscribed")
-LOST: Final = ("lost", "missing", "ended", "ends", "doubled", "killed", "leaders_lost")
+LOST: Final = (
+    "lost",
+    "missing",
+    "ended",
+    "ends",
+    "doubled",
+    "killed",
+    "unreachable",
+    "leaders_lost",
+)
 
 
 async def bench(options: argparse.Namespace) -> bool:
@@ -160,11 +171,12 @@ def main() -> None:
     )
     parser.add_argument("--seconds", type=float, help="to measure: 60 for decline, 30 for idle")
     parser.add_argument("--patience-s", type=float, default=120.0, help="for each step")
+    parser.add_argument("--tls", action="store_true", help="in failover: use certificates")
+    parser.add_argument("--cores", type=float, help="in failover: throttle each master, as to 0.1")
     parser.add_argument(
-        "--own-lookups",
+        "--hurry",
         action="store_true",
-        help="in failover, each agent looks for the leader by itself, as real ones do; the "
-        "simulator is then the slowest part: compare the CPU of the masters, not times",
+        help="in failover: kill the next leader as soon as the previous one follows again",
     )
     parser.add_argument(
         "--check", action="store_true", help="exit code 1 if a leader or a task was lost"

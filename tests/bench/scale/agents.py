@@ -1,76 +1,57 @@
 """Simulates many agents in one process: `python -m tests.bench.scale.agents --masters …`.
 
-Each agent has its own gRPC connection and speaks the real protocol
-(protos/trimast/v1/agent_link.proto), but runs nothing: it reports each task as RUNNING at once. All
-agents share one search for the leader, which makes the simulation cheaper. With `--own-lookups`
-each agent searches by itself and waits at a follower for the next leader, as real agents do. Then
-masters receive thousands of calls during an election.
+Each agent has the real code for its link (agent/server/master_link.py) and its own connection to
+each master, over a light gRPC client. It runs nothing: it reports each task as RUNNING at once.
 """
 
 import argparse
 import asyncio
+import gc
 import hashlib
+import json
 import os
+import ssl
 import time
+from asyncio.sslproto import SSLProtocol
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-import grpc.aio
+import structlog
 
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
+from agent.core.events import KillTasks, LinkClosed, LinkOpened, RunTasks
+from agent.server.master_link import LinkEvent, MasterLink
 from tests.bench.crowded import FRAMEWORKS, agent_id_of, agent_info, held_by
 from tests.bench.scale.figures import publish
-from tests.bench.scale.links import FollowerLink, credentials_in
-from trimast.mesos.codecs.agents import agent_info_to_proto
-from trimast.model.backoff import retry_delay_ms
-from trimast.model.ids import FrameworkId, TaskId
-from trimast.net.failover import OVERDUE_INTERVALS, QUERY_TIMEOUT_S, wait_for_later_epoch
-from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
+from tests.bench.scale.light_channel import LightChannel
+from trimast.model import agent_link
+from trimast.model.agent import HeldTask
+from trimast.model.ids import AgentId, FrameworkId, TaskId
+from trimast.model.status_update import StatusSource, StatusUpdate
+from trimast.model.task_lifecycle import TaskState
+from trimast.net.leader_finder import LeaderFinder
 from trimast.net.open_files import raise_open_files_limit
+from trimast.process.clock import wall_ms
 
-FIRST_WAIT_MS: Final = 50
-MOST_WAIT_MS: Final = 2_000
-FIRST_PING_S: Final = 5.0
-"""Timeout for the first message of a leader. Later ones contain the interval of pings."""
+AGENTS_PER_PROCESS_MAX: Final = 3_000
+"""Each agent may have two connections to each of three masters, and a process 20,000 files."""
+STARTED_PER_S: Final = 1_000
 
 Key = tuple[FrameworkId, TaskId]
-Message = agent_link_pb2.AgentMessage
-Order = agent_link_pb2.MasterMessage
-Call = grpc.aio.StreamStreamCall[Message, Order]
 
 
-class Leaders:
-    """One search for the leader, shared by all agents."""
+class LightFinder(LeaderFinder):
+    def __init__(self, masters: list[str], random: Random, tls: ssl.SSLContext | None) -> None:
+        super().__init__(masters, random=random)
+        self.identity, self._tls = None, tls
 
-    def __init__(self, masters: list[str], random: Random) -> None:
-        self.finder = LeaderFinder(masters, random=random)
-        self._lock = asyncio.Lock()
-        self._latest: LeaderAddress | None = None
+    def open_agent_channel(self, address: str) -> Any:
+        return LightChannel(address, self._tls)
 
-    async def find(self) -> LeaderAddress:
-        async with self._lock:
-            if self._latest is None:
-                self._latest = await self.finder.find()
-            return self._latest
-
-    def doubt(self, leader: LeaderAddress) -> None:
-        """Search again, because a link to `leader` has closed."""
-        if self._latest is leader:
-            self._latest = None
-
-    async def successor(self, epoch: int) -> LeaderAddress | None:
-        """The leader of a later epoch, if one is found soon."""
-        try:
-            found = await self.finder.find(QUERY_TIMEOUT_S, epoch_min=epoch + 1)
-        except NoLeader:
-            return None
-        async with self._lock:
-            self._latest = found
-        return found
+    def channel(self, address: str) -> Any:
+        return self._channels.setdefault(address, self.open_agent_channel(address))
 
 
 class Totals:
@@ -80,6 +61,7 @@ class Totals:
         linked: number of agents that are registered with the leader of each epoch.
         complete_s: since when all agents are connected, monotonic; None if one is not.
         started: tasks that ran.
+        started_s: when the latest of them began, monotonic.
         doubled: tasks that were sent again with another fence.
         killed: orders to kill a task.
         links_lost: reasons why links were closed.
@@ -90,6 +72,7 @@ class Totals:
         self.linked: Counter[int] = Counter()
         self.complete_s: float | None = None
         self.started = 0
+        self.started_s = 0.0
         self.doubled = 0
         self.killed = 0
         self.links_lost: Counter[str] = Counter()
@@ -108,6 +91,7 @@ class Totals:
             "linked": +self.linked,
             "complete_s": self.complete_s,
             "started": self.started,
+            "started_s": self.started_s,
             "doubled": self.doubled,
             "killed": self.killed,
             "links_lost": self.links_lost,
@@ -124,200 +108,93 @@ class Agent:
     def __init__(
         self,
         number: int,
-        agent_id: str,
+        agent_id: AgentId | None,
         held: dict[Key, int],
         totals: Totals,
-        leaders: Leaders,
+        finder: LeaderFinder,
         random: Random,
         finish_after_s: float | None,
-        *,
-        has_own_lookups: bool,
-        credentials: grpc.ChannelCredentials | None = None,
     ) -> None:
+        self.link = MasterLink(finder, random=random, submit=self._on_event)
         self._info = agent_info(number)
         self._agent_id = agent_id
         self._held = held
         self._sequences: dict[Key, int] = {}
-        self._untaken: dict[bytes, agent_link_pb2.StatusReport] = {}
+        self._untaken: dict[bytes, StatusUpdate] = {}
         self._totals = totals
-        self._leaders = leaders
-        self._random = random
         self._finish_after_s = finish_after_s
-        self._has_own_lookups = has_own_lookups
-        self._epoch_seen = 0
-        self._failures = 0
-        self._follower = FollowerLink(credentials, random)
-        self._call: Call | None = None
-        self._writing = asyncio.Lock()
-        self._finishing: set[asyncio.Task[None]] = set()
-        self._leader_epoch = 0
-        self._heard_s = 0.0
-        self._ping_s = FIRST_PING_S
+        self._link_id = agent_link.LinkId(0)
+        self._epoch_seen = self._linked_epoch = 0
 
-    async def live(self) -> None:
-        while True:
-            if self._failures:
-                wait_ms = retry_delay_ms(
-                    self._failures - 1, self._random, first_ms=FIRST_WAIT_MS, max_ms=MOST_WAIT_MS
-                )
-                await asyncio.sleep(wait_ms / 1000)
-            leader = await self._leaders.find()
-            self._failures += 1
-            async with self._follower.channel_to(leader.grpc) as channel:
-                self._follower.watch(leader, self._leaders.finder.addresses)
-                connect = agent_link_pb2_grpc.AgentLinkStub(channel).Connect
-                self._leader_epoch = leader.epoch
-                call = connect()
-                waiting = asyncio.create_task(self._wait_for_successor(leader, call))
-                why = await self._hold(call)
-                waiting.cancel()
-            self._totals.links_lost[why] += 1
-            self._leaders.doubt(leader)
+    def _on_event(self, event: LinkEvent) -> None:
+        link_id = self._link_id = event.link_id
+        if isinstance(event, LinkOpened):
+            digest, epoch = digest_of(self._held), self._epoch_seen
+            self.link.send(agent_link.Hello(link_id, self._agent_id, self._info, digest, epoch))
+            return
+        if isinstance(event, LinkClosed):
+            self._totals.links_lost[event.reason[:60]] += 1
+            if self._linked_epoch:
+                self._totals.unlink(self._linked_epoch)
+            self._linked_epoch = 0
+            self.link.open(self._epoch_seen)
+            return
+        self._epoch_seen = event.epoch
+        match order := event.order:
+            case agent_link.Ping():
+                self.link.send(agent_link.Pong(link_id))
+            case agent_link.Welcome():
+                self._agent_id, self._linked_epoch = order.agent_id, event.epoch
+                self._totals.link(event.epoch)
+                if order.send_inventory:
+                    held = tuple(HeldTask(*key, fence) for key, fence in self._held.items())
+                    self.link.send(agent_link.Inventory(link_id, held))
+                self._send(self._untaken.values())
+            case RunTasks():
+                self._run(order.tasks)
+            case agent_link.ReportsTaken():
+                for uuid in order.uuids:
+                    self._untaken.pop(uuid, None)
+            case KillTasks():
+                self._totals.killed += len(order.tasks)
+                self._end([(t.framework_id, t.task_id) for t in order.tasks], TaskState.KILLED)
+            case _:
+                pass
 
-    async def _wait_for_successor(self, leader: LeaderAddress, call: Call) -> None:
-        if self._has_own_lookups:
-            await wait_for_later_epoch(self._leaders.finder, leader)
-            call.cancel()
-
-    def silent_epoch(self, now_s: float) -> int | None:
-        """The epoch of the leader, if its heartbeat is overdue."""
-        due_s = self._heard_s + self._ping_s * OVERDUE_INTERVALS
-        is_silent = self._call is not None and now_s > due_s
-        return self._leader_epoch if is_silent else None
-
-    def leave(self, epoch: int) -> None:
-        """Disconnect from the leader of `epoch`, if the agent is still connected to it."""
-        if self._call is not None and self._leader_epoch == epoch:
-            self._call.cancel()
-
-    async def _hold(self, call: Call) -> str:
-        """Serve one link until it closes. Returns the reason."""
-        linked_epoch = 0
-        self._call, self._heard_s, self._ping_s = call, time.monotonic(), FIRST_PING_S
-        try:
-            await call.write(self._hello())
-            async for message in call:
-                self._heard_s = time.monotonic()
-                self._epoch_seen = message.epoch
-                if message.HasField("welcome") and not linked_epoch:
-                    linked_epoch = message.epoch
-                    self._failures = 0
-                    self._ping_s = message.welcome.ping_ms / 1000
-                    self._agent_id = message.welcome.agent_id
-                    self._totals.link(linked_epoch)
-                await self._obey(message)
-            return "ended by the master"
-        except grpc.aio.AioRpcError as error:
-            return f"{error.code().name}: {error.details()}"[:200]
-        except asyncio.InvalidStateError:
-            return str((await call.code()).name)
-        except asyncio.CancelledError:
-            if not call.cancelled():
-                raise
-            return "SILENT"
-        finally:
-            self._call = None
-            call.cancel()
-            if linked_epoch:
-                self._totals.unlink(linked_epoch)
-
-    async def _obey(self, message: Order) -> None:
-        kind = message.WhichOneof("what")
-        if kind == "welcome":
-            if message.welcome.send_inventory:
-                await self._say(self._inventory())
-            await self._report(self._untaken.values())
-        elif kind == "run":
-            await self._run(message.run.tasks)
-        elif kind == "taken":
-            for uuid in message.taken.uuids:
-                self._untaken.pop(uuid, None)
-        elif kind == "ping":
-            self._ping_s = message.ping.next_ms / 1000 or self._ping_s
-            await self._say(Message(pong=agent_link_pb2.Pong()))
-        elif kind == "kill":
-            self._totals.killed += len(message.kill.tasks)
-            keys = [(FrameworkId(t.framework_id), TaskId(t.task_id)) for t in message.kill.tasks]
-            await self._end(keys, mesos_pb2.TASK_KILLED)
-
-    async def _run(self, tasks: Iterable[agent_link_pb2.RunTask]) -> None:
-        reports, begun = [], []
-        for task in tasks:
-            key = FrameworkId(task.framework_id), TaskId(task.task.task_id.value)
+    def _run(self, runs: Iterable[agent_link.RunTask]) -> None:
+        begun = []
+        for run in runs:
+            key = run.framework_id, run.task.task_id
             if key in self._held:
-                self._totals.doubled += self._held[key] != task.fence
+                self._totals.doubled += self._held[key] != run.fence
                 continue
-            self._held[key] = task.fence
-            self._sequences[key] = 0
+            self._held[key], self._sequences[key] = run.fence, 0
             begun.append(key)
-            reports.append(self._new_report(key, mesos_pb2.TASK_STARTING))
-            reports.append(self._new_report(key, mesos_pb2.TASK_RUNNING))
         self._totals.started += len(begun)
-        await self._report(reports)
+        self._totals.started_s = time.monotonic() if begun else self._totals.started_s
+        states = (TaskState.STARTING, TaskState.RUNNING)
+        self._send(self._new_report(key, state) for key in begun for state in states)
         if self._finish_after_s is not None and begun:
-            finishing = asyncio.create_task(self._finish(begun, self._finish_after_s))
-            self._finishing.add(finishing)
-            finishing.add_done_callback(self._finishing.discard)
+            loop = asyncio.get_running_loop()
+            loop.call_later(self._finish_after_s, self._end, begun, TaskState.FINISHED)
 
-    async def _finish(self, keys: list[Key], after_s: float) -> None:
-        await asyncio.sleep(after_s)
-        await self._end(keys, mesos_pb2.TASK_FINISHED)
-
-    async def _end(self, keys: list[Key], state: "mesos_pb2.TaskState.ValueType") -> None:
-        reports = [self._new_report(key, state) for key in keys if key in self._held]
+    def _end(self, keys: list[Key], state: TaskState) -> None:
+        self._send(self._new_report(key, state) for key in keys if key in self._held)
         for key in keys:
             self._held.pop(key, None)
-        await self._report(reports)
 
-    def _new_report(
-        self, key: Key, state: "mesos_pb2.TaskState.ValueType"
-    ) -> agent_link_pb2.StatusReport:
+    def _new_report(self, key: Key, state: TaskState) -> StatusUpdate:
         sequence = self._sequences[key] = self._sequences.get(key, 2) + 1
-        framework_id, task_id = key
-        report = agent_link_pb2.StatusReport(
-            framework_id=framework_id, sequence=sequence, fence=self._held[key]
+        agent_id, uuid = AgentId(self._agent_id or ""), os.urandom(16)
+        report = self._untaken[uuid] = StatusUpdate(
+            *key, agent_id, state, StatusSource.EXECUTOR, wall_ms(), uuid, sequence, self._held[key]
         )
-        status = report.status
-        status.task_id.value = status.executor_id.value = task_id
-        status.agent_id.value = self._agent_id
-        status.state = state
-        status.source = mesos_pb2.TaskStatus.SOURCE_EXECUTOR
-        status.timestamp = time.time()
-        status.uuid = os.urandom(16)
-        self._untaken[status.uuid] = report
         return report
 
-    async def _report(self, reports: Iterable[agent_link_pb2.StatusReport]) -> None:
-        together = agent_link_pb2.StatusReports(reports=reports)
-        if together.reports:
-            await self._say(Message(reports=together))
-
-    async def _say(self, message: Message) -> None:
-        """Messages that are lost with a link are sent again over the next one."""
-        async with self._writing:  # gRPC accepts only one message at a time.
-            if self._call is not None:
-                try:
-                    await self._call.write(message)
-                except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
-                    return
-
-    def _hello(self) -> Message:
-        hello = agent_link_pb2.Hello(
-            agent_id=self._agent_id,
-            info=agent_info_to_proto(self._info),
-            boot_id=self._info.boot_id,
-            version=self._info.version,
-            epoch_seen=self._epoch_seen,
-            inventory_digest=digest_of(self._held),
-        )
-        return Message(hello=hello)
-
-    def _inventory(self) -> Message:
-        held = [
-            agent_link_pb2.HeldTask(framework_id=framework_id, task_id=task_id, fence=fence)
-            for (framework_id, task_id), fence in self._held.items()
-        ]
-        return Message(inventory=agent_link_pb2.Inventory(tasks=held))
+    def _send(self, reports: Iterable[StatusUpdate]) -> None:
+        """Reports that are lost with a link are sent again over the next one."""
+        if together := tuple(reports):
+            self.link.send(agent_link.StatusReports(self._link_id, together))
 
 
 def digest_of(held: dict[Key, int]) -> bytes:
@@ -326,53 +203,50 @@ def digest_of(held: dict[Key, int]) -> bytes:
     return hashlib.sha256("".join(lines).encode()).digest()
 
 
+def _contexts(path: Path, numbers: range) -> Iterable[ssl.SSLContext]:
+    """
+    Args:
+        path: JSON file with the authority, and certificate and key of each agent, all in PEM.
+    """
+    authority, agents = json.loads(path.read_text(encoding="ascii"))
+    SSLProtocol.max_size = 16_384  # Each connection has a buffer of this size.
+    own = path.with_suffix(f".{numbers.start}.pem")
+    for number in numbers:
+        own.write_text("".join(agents[number]))
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(cadata=authority)
+        context.load_cert_chain(own)
+        context.set_alpn_protocols(["h2"])
+        yield context
+
+
 async def simulate(options: argparse.Namespace) -> None:
     raise_open_files_limit()
-    random = Random(1)
-    totals = Totals(options.agents)
-    masters = options.masters.split(",")
-    shared = Leaders(masters, random)
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger("critical"))
+    gc.set_threshold(100_000, 50, 50)  # One agent would not pause for the objects of all others.
+    numbers = range(options.first, options.first + options.agents)
+    random, totals, masters = (
+        Random(options.first),
+        Totals(options.agents),
+        options.masters.split(","),
+    )
     finish_after_s = options.finish_after_ms / 1000 if options.finish_after_ms else None
-    agents = []
-    credentials = list(credentials_in(options.certificates)) if options.certificates else []
-    for number in range(options.agents):
-        held = held_by(number, options.tasks_an_agent, options.frameworks)
-        agent_id = agent_id_of(number) if held or credentials else ""
-        fences = {(task.framework_id, task.task_id): task.fence for task in held}
-        leaders = Leaders(masters, random) if options.own_lookups else shared
-        agents.append(
-            Agent(
-                number,
-                agent_id,
-                fences,
-                totals,
-                leaders,
-                random,
-                finish_after_s,
-                has_own_lookups=options.own_lookups,
-                credentials=credentials[number] if credentials else None,
-            )
+    contexts = iter(_contexts(options.certificates, numbers) if options.certificates else ())
+    publishing, agents = asyncio.create_task(publish(totals.figures)), []
+    for number in numbers:
+        held, tls = (
+            held_by(number, options.tasks_an_agent, options.frameworks),
+            next(contexts, None),
         )
-    living = [asyncio.create_task(agent.live()) for agent in agents]
-    living.append(asyncio.create_task(_leave_for_successors(agents, shared)))
-    publishing = asyncio.create_task(publish(totals.figures))
-    await asyncio.wait([publishing, *living], return_when=asyncio.FIRST_COMPLETED)
-    for task in living:
-        if task.done():
-            task.result()
+        agent_id = agent_id_of(number) if held or tls else None
+        fences = {(task.framework_id, task.task_id): task.fence for task in held}
+        finder = LightFinder(masters, random, tls)
+        agents.append(Agent(number, agent_id, fences, totals, finder, random, finish_after_s))
+        agents[-1].link.open(epoch_min=0)
+        if number % 10 == 0:
+            await asyncio.sleep(10 / STARTED_PER_S)
+    await publishing
     os._exit(0)  # Closing thousands of connections one by one would take long.
-
-
-async def _leave_for_successors(agents: list[Agent], leaders: Leaders) -> None:
-    while True:
-        await asyncio.sleep(0.2)
-        now_s = time.monotonic()
-        silent = {agent.silent_epoch(now_s) for agent in agents} - {None}
-        for epoch in silent:
-            assert epoch is not None
-            if await leaders.successor(epoch) is not None:
-                for agent in agents:
-                    agent.leave(epoch)
 
 
 def main() -> None:
@@ -384,8 +258,8 @@ def main() -> None:
     parser.add_argument("--tasks-an-agent", type=int, default=0)
     parser.add_argument("--frameworks", type=int, default=FRAMEWORKS)
     parser.add_argument("--finish-after-ms", type=int, default=0)
-    parser.add_argument("--own-lookups", action="store_true")
-    parser.add_argument("--certificates", type=Path, help="see credentials_in")
+    parser.add_argument("--first", type=int, default=0, help="the number of the first agent")
+    parser.add_argument("--certificates", type=Path, help="see _contexts")
     asyncio.run(simulate(parser.parse_args()))
 
 

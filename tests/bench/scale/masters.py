@@ -6,15 +6,23 @@ import subprocess
 import sys
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.bench.pauses import restore_all
 from tests.bench.processes import cpu_s
+from tests.bench.scale.identities import ADMIN, AGENTS_FILE, create_identities
+from trimast.auth.known_clusters import IDENTITY_VARIABLE
+from trimast.auth.own_identity import OwnIdentity
+from trimast.jobs.api import JobApi
 from trimast.local.cluster_file import ClusterFile, Master
-from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member, start_one
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member
+from trimast.local.startup import log_of, start_member
+from trimast.model.identity import IdentityKind
+from trimast.net.api_client import ApiClient
+from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.process.modules import IMPORT_ROOT
 
@@ -26,11 +34,19 @@ class Masters:
     """
     Attributes:
         cluster: of three masters and no agent.
+        environment, agent_options: what clients and simulated agents need for TLS.
     """
 
-    def __init__(self, cluster: ClusterFile) -> None:
+    def __init__(self, cluster: ClusterFile, identities: Path | None = None) -> None:
         self.cluster = cluster
-        self._finder = LeaderFinder(cluster.master_addresses, random=Random())
+        self._identities = identities
+        admin = identities and identities / ADMIN
+        self._own = None if admin is None else OwnIdentity(admin)
+        self._finder = LeaderFinder(cluster.master_addresses, random=Random(), identity=self._own)
+        http = [master.http for master in cluster.masters]
+        self.api = ApiClient(cluster.master_addresses, _START_WITHIN_S, admin, http)
+        self.environment = {} if admin is None else {IDENTITY_VARIABLE: str(admin)}
+        self.agent_options = [f"--certificates={identities / AGENTS_FILE}"] if identities else []
 
     @property
     def addresses(self) -> str:
@@ -70,7 +86,34 @@ class Masters:
         kill_member(cluster_in(self.cluster.directory), master_id)
 
     def start(self, master_id: str) -> None:
-        start_one(cluster_in(self.cluster.directory), master_id)
+        cluster = cluster_in(self.cluster.directory)
+        member = cluster.member(master_id)
+        assert member is not None
+        tls = ["--identity", str(self._identities / master_id)] if self._identities else []
+        start_member(cluster, member, *tls)
+
+    def submit(self, job: dict[str, Any]) -> None:
+        JobApi(self.api).submit(job)
+
+    def count_logged(self, event: str) -> int:
+        """Return how often the masters have logged this event."""
+        logs = [log_of(self.cluster, master) for master in self.cluster.masters]
+        parts = (part for log in logs for part in log.parent.glob(f"{log.name}*"))
+        return sum(part.read_bytes().count(event.encode()) for part in parts)
+
+    async def until_agents_wait(self, agents: int) -> None:
+        """Wait until both followers are ready to take over all agents."""
+        async with asyncio.timeout(_START_WITHIN_S):
+            while sum(await asyncio.to_thread(self._agents_waiting)) < 2 * agents:  # noqa: ASYNC110
+                await asyncio.sleep(1)
+
+    def _agents_waiting(self) -> list[float]:
+        found = []
+        for master in self.cluster.masters:
+            peer = HttpPeer(master.http, self._own, IdentityKind.MASTER)
+            with peer.opener().open(str(peer.url("/metrics"))) as response:
+                found += re.findall(rb"^trimast_master_agents_waiting (\S+)", response.read(), re.M)
+        return list(map(float, found))
 
     async def until_all_follow(self) -> None:
         """Wait until a restarted master has caught up, since two of three must run."""
@@ -109,6 +152,7 @@ async def start_masters(
     tasks: int = 0,
     tasks_an_agent: int = 0,
     frameworks: int = 0,
+    has_tls: bool = False,
 ) -> Masters:
     """With `tasks`, the registry contains these with agents and frameworks; see crowded.py."""
     cluster = await bring_up(directory / "cluster", masters=masters, agents=0)
@@ -126,5 +170,17 @@ async def start_masters(
         )
         await asyncio.to_thread(restore_all, cluster, backup)
         backup.unlink()
+        if has_tls:
+            return await _start_with_tls(cluster, directory / "tls", tasks // tasks_an_agent)
         cluster = await bring_up(cluster.directory, timeout_s=_START_WITHIN_S)
     return Masters(cluster)
+
+
+async def _start_with_tls(cluster: ClusterFile, identities: Path, agents: int) -> Masters:
+    where = {m.id: {"raft": m.raft, "grpc": m.grpc, "http": m.http} for m in cluster.masters}
+    await asyncio.to_thread(create_identities, identities, cluster.name, where, agents)
+    masters = Masters(cluster, identities)
+    for master_id in where:
+        masters.start(master_id)
+    await masters.until_all_follow()
+    return masters
