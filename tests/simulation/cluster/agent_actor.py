@@ -21,6 +21,8 @@ from trimast.model.resources import Resources
 RULES = AgentRules(resend_first_ms=1_000, resend_max_ms=4_000, link_timeout_ms=1_000)
 DISK_MS = (30, 30, 30, 600)
 """At most for a write: now and then a disk has something else to do."""
+UPLOAD_MS = (20, 20, 300, 3_000)
+"""At most for an upload of results."""
 
 
 @dataclass(slots=True)
@@ -47,6 +49,7 @@ class AgentActor:
         is_up: it has not crashed.
         crashes: how often it has crashed.
         boot_id: of its machine.
+        store_fails_until_ms: before this time, some uploads fail or take very long.
     """
 
     world: World
@@ -60,6 +63,8 @@ class AgentActor:
     is_up: bool = False
     crashes: int = 0
     boot_id: str = "boot"
+    store_fails_until_ms: int = 0
+    _uploading: set[Launch] = field(default_factory=set)
     _links: int = 0
     _disk: list[Record] = field(default_factory=list)
     _being_written: list[fx.WriteRecords] = field(default_factory=list)
@@ -95,6 +100,7 @@ class AgentActor:
         self.crashes += 1
         self.up = None
         self.processes.agent_died()
+        self._uploading.clear()
         survive = self.world.random.randint(0, len(self._being_written))
         for order in self._being_written[:survive]:
             self._disk.extend(order.records)
@@ -155,6 +161,10 @@ class AgentActor:
                 launch = (effect.key, effect.fence)
                 self.killed.add(launch)
                 self.world.after(5, lambda: self.processes.end(launch, signal=15))
+            case fx.UploadResults():
+                self._upload((effect.key, effect.fence))
+            case fx.LimitUpload():
+                self._end_upload((effect.key, effect.fence), effect.left_ms, "it was stopped")
             case fx.OpenLink():
                 self.dial(self, effect.epoch_min)
             case fx.CloseLink():
@@ -164,6 +174,23 @@ class AgentActor:
                     self._send(message)
             case _:
                 pass  # Notes, and sandboxes that are not here.
+
+    def _upload(self, launch: Launch) -> None:
+        assert launch not in self._uploading, f"{launch} is uploaded twice at once"
+        self._uploading.add(launch)
+        random = self.world.random
+        most_ms, error = random.choice(UPLOAD_MS), ""
+        if self.world.now_ms < self.store_fails_until_ms and random.random() < 0.3:
+            most_ms, error = random.choice(((30_000, ""), (most_ms, "the store is full")))
+        self._end_upload(launch, random.randint(0, most_ms), error)
+
+    def _end_upload(self, launch: Launch, delay_ms: int, error: str) -> None:
+        def end() -> None:
+            if launch in self._uploading:
+                self._uploading.remove(launch)
+                self._feed(ev.UploadEnded(*launch, error))
+
+        self._later_in_this_life(delay_ms, end)
 
     def _write(self, order: fx.WriteRecords) -> None:
         slow_ms = self.world.random.choice(DISK_MS)

@@ -79,6 +79,7 @@ class RandomJobs(Story):
             agent = AgentActor(self.world, f"host-{number}", total, self._dial_agent, attributes)
             agent.processes.exit_code_of = self._begin_process
             agent.processes.most_ms_of = self._most_ms_of
+            agent.store_fails_until_ms = TROUBLE_MS
             agents.append(agent)
         return agents
 
