@@ -139,6 +139,7 @@ def wake_for_changes(state: LeaderState, now_ms: int) -> None:
     state.update_shares()
     update_agent_index(state)
     _reassess_if_due(state, now_ms)
+    _requeue_outdated(state, now_ms)  # Dependent jobs compete for what their dependency has freed.
     freed = state.ledger.take_freed()
     for agent_id in freed:
         scheduler.agents.mark_freed(agent_id)
@@ -181,7 +182,6 @@ def _reassess_if_due(state: LeaderState, now_ms: int) -> None:
         scheduler.blocked_by_services.clear()
         scheduler.outdated |= scheduler.unschedulable
         scheduler.outdated.update(dict.fromkeys(scheduler.waiting_since_ms))
-        _requeue_outdated(state, now_ms)
 
 
 def _requeue_outdated(state: LeaderState, now_ms: int) -> None:

@@ -438,3 +438,14 @@ def test_a_service_whose_update_is_stalled_counts_with_its_running_version() -> 
     cluster.wait(OWED_AFTER_MS + 3_000)
     cluster.end("batch.0.0")
     assert running(cluster, "job") == ["job.0.0"]
+
+
+def test_a_dependent_job_competes_for_what_its_dependency_has_freed() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(name="first", cpus=2)
+    cluster.submit(name="low", cpus=2)
+    cluster.submit(cpus=2, priority=5, after=["first"])
+    cluster.wait(2_000)
+    cluster.end("first.0.0")
+    assert cluster.all_running == ["job.0.0"]
