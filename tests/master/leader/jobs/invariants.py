@@ -4,7 +4,7 @@ See docs/scheduling.md for their definitions.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from master.leader.jobs import starts as scheduling
@@ -139,12 +139,16 @@ def room_for(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offer
 
 
 def check_strategy(
-    state: LeaderState, start: StartInstances, earlier: Sequence[StartInstances]
+    state: LeaderState,
+    start: StartInstances,
+    earlier: Sequence[StartInstances],
+    reserved: Collection[AgentId],
 ) -> None:
     """Check that a proposed start has passed over no better agent, whoever else is waiting.
 
     Args:
         earlier: The other starts in flight.
+        reserved: The agents that had a reservation before or after the start was proposed.
     """
     registry = state.registry
     job = registry.jobs.records[start.job].info
@@ -156,7 +160,7 @@ def check_strategy(
         each
         for each in ready_agents(state)
         if each not in failing
-        and each not in state.jobs.reservations.by_agent
+        and each not in reserved
         and room_on(state, job, each, state.ledger.accounts[each].free, running[each])
     ]
     instances = registry.jobs.instances.get(job.name, {})
@@ -193,7 +197,7 @@ def check_availability(state: LeaderState, stop: StopInstances, wall_ms: int) ->
     stopping = [task for task in of_job(holding(registry), job.info) if task.kill is not None]
     others = [task for task in holding(registry) if task not in stopped and task not in stopping]
     room = room_for(state, job.info, others, offers=False)
-    require(room >= wanted, "availability", f"{stop}, with room for {room}")
+    require(not wanted or room >= wanted, "availability", f"{stop}, with room for {room}")
 
 
 def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:

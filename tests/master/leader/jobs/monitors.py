@@ -16,6 +16,7 @@ from master.registry.jobs.starts import StartInstances
 from master.registry.records import AgentState
 from master.registry.state import RegistryState
 from tests.master.leader.jobs import invariants
+from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS
 
 QUIET_MS: Final = 50
@@ -65,6 +66,7 @@ class MonitoredLeader(Leader):
         super().__init__(state)
         self._patience_ms, self._offers = patience_ms, offers
         self._in_flight: list[Command] = []
+        self._reserved: set[AgentId] = set()
         self._first_ms: int | None = None
         self._last_ms = 0
         self._stalled_since: dict[invariants.Stall, int] = {}
@@ -80,7 +82,9 @@ class MonitoredLeader(Leader):
         self._last_ms = now_ms
         if isinstance(event, CommandDecided):
             self._in_flight.remove(event.command)
+        self._reserved = set(state.jobs.reservations.by_agent)
         effects = super().handle(event, now_ms)
+        self._reserved.update(state.jobs.reservations.by_agent)
         for effect in effects:
             if isinstance(effect, Propose):
                 if not effect.correlation_id:
@@ -93,7 +97,7 @@ class MonitoredLeader(Leader):
             invariants.check_availability(self.state, command, self.state.wall_ms(now_ms))
         elif isinstance(command, StartInstances):
             earlier = [each for each in self._in_flight if isinstance(each, StartInstances)]
-            invariants.check_strategy(self.state, command, earlier)
+            invariants.check_strategy(self.state, command, earlier, self._reserved)
             self._stalled_since = {
                 stall: ms for stall, ms in self._stalled_since.items() if stall.job != command.job
             }
