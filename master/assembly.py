@@ -283,7 +283,7 @@ async def run_master(config: MasterConfig) -> None:
         AccessRoutes(access),
         BackupRoutes(access.unknown_identities),
         MasterRoutes(leader_check),
-        StatusRoutes(config, leader_check, health, addresses, certificates),
+        StatusRoutes(config, leader_check, health, addresses, certificates, admission),
         DrillRoutes(
             config.cluster, leader_check, leader_changes, supervision, health, config.local_dir
         ),

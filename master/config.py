@@ -119,11 +119,17 @@ class MasterConfig:
     offer_timeout_ms: int = 30_000
     """How long a framework may hold an offer before it is rescinded. At least 1000."""
     agent_ping_ms: int = 2_000
-    """Interval between heartbeats to an agent. At least 50."""
+    """Interval between pings to an agent; at least 50, and 5 for each agent of the cluster. A ping
+    that is unanswered for 4 s, or for this interval if it is longer, closes the link.
+    """
     agent_timeout_ms: int = 30_000
-    """Time without a message after which an agent is unreachable. At least twice agent_ping_ms."""
+    """Silence after which an agent is unreachable. At least twice agent_ping_ms. It grows by 5 ms
+    for each agent of the cluster, and does not count while the leader is overloaded.
+    """
     agent_reregister_timeout_ms: int = 60_000
-    """How long a new leader waits for agents to reconnect before it marks them unreachable."""
+    """How long a new leader waits for agents to reconnect before it marks them unreachable. It
+    grows by 5 ms for each agent, and does not count while agents wait to be registered.
+    """
     framework_reregister_timeout_ms: int = 60_000
     """Minimum time that a new leader waits for frameworks to reconnect, whatever their failover
     timeout.

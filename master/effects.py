@@ -17,6 +17,7 @@ from master.server.failover_recorder import FailoverRecorder
 from master.server.operator_requests import OperatorRequests
 from master.server.streams import Streams
 from trimast.model.agent_link import AgentRejected, Order, Welcome
+from trimast.model.status import BRAKE_REMEDY
 
 log = structlog.get_logger()
 
@@ -62,6 +63,8 @@ class EffectPerformer:
                     tasks=effect.tasks,
                     reason=effect.reason,
                 )
+            case fx.LogBrake():
+                _log_brake(effect)
             case fx.CloseAgentLink():
                 log.info("agent_link_closed", reason=effect.reason)
                 self.links.close(effect.link_id)
@@ -107,3 +110,11 @@ class EffectPerformer:
         self.streams.close_all()
         self.operator_requests.fail_all()
         self.watch.close_all()
+
+
+def _log_brake(effect: fx.LogBrake) -> None:
+    counts = {"unresponsive": effect.unresponsive, "connected": effect.connected}
+    if effect.is_engaged:
+        log.warning("brake_engaged", **counts, remedy=BRAKE_REMEDY)
+    else:
+        log.info("brake_disengaged", **counts)

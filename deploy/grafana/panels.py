@@ -166,6 +166,24 @@ DASHBOARDS: Final[Mapping[str, tuple[Panel, ...]]] = {
         ),
         Panel("Epoch", "none", {"epoch": "max(trimast_master_epoch)"}, "Grows with each leader."),
         Panel(
+            "Backlog and brake",
+            "none",
+            {
+                "waiting for the leader": "max(trimast_master_registration_backlog)",
+                "unresponsive": "max(trimast_master_agents_unresponsive)",
+                "held by the brake": "max(trimast_master_agents_unresponsive * "
+                "trimast_master_brake_engaged)",
+                "connected": "max(trimast_master_agents_connected)",
+            },
+            "Agents. No task is replaced while the unresponsive ones outnumber the connected ones.",
+        ),
+        Panel(
+            "Deadlines paused",
+            "percentunit",
+            {"{{instance}}": "rate(trimast_master_deadlines_paused_seconds_total[R])"},
+            "The share of time that timeouts do not count, because of overload or a backlog.",
+        ),
+        Panel(
             "Reconnects of agents",
             "ops",
             {"reconnects": "sum(rate(trimast_agent_link_reconnects_total[R]))"},

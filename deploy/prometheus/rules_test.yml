@@ -215,6 +215,52 @@ tests:
             exp_annotations:
               summary: "25% of the agents of c are unreachable."
               runbook_url: "docs/runbook.md#trimastmanyagentsgone"
+  # A slow failover at first, which is no incident, and later a partition.
+  - interval: 15s
+    input_series:
+      - {series: 'trimast_master_agents_unresponsive{cluster="c", instance="m1"}', values: "900x7 0x3 600x12"}
+      - {series: 'trimast_master_brake_engaged{cluster="c", instance="m1"}', values: "0x11 1x12"}
+    alert_rule_test:
+      - {eval_time: 105s, alertname: TrimastBrakeEngaged}
+      - {eval_time: 210s, alertname: TrimastBrakeEngaged}
+      - eval_time: 5m
+        alertname: TrimastBrakeEngaged
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: c}
+            exp_annotations:
+              summary: "600 agents of c are unresponsive, and their tasks are not replaced."
+              runbook_url: "docs/runbook.md#trimastbrakeengaged"
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_registration_backlog{cluster="c", instance="m1"}', values: "900x2 0 700x10"}
+      - {series: 'trimast_master_leading{cluster="c", instance="m1"}', values: "1x14"}
+      - {series: 'trimast_agent_link_up{cluster="c", instance="a1"}', values: "0x14"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: TrimastRegistrationBacklog}
+      - {eval_time: 8m, alertname: TrimastRegistrationBacklog}
+      - {eval_time: 10m, alertname: TrimastAgentCutOff}
+      - eval_time: 10m
+        alertname: TrimastRegistrationBacklog
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: c}
+            exp_annotations:
+              summary: "700 agents of c wait for the leader to register them."
+              runbook_url: "docs/runbook.md#trimastregistrationbacklog"
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_deadlines_paused_seconds_total{cluster="c", instance="m1"}', values: "0+60x3 180x15 180+50x20"}
+      - {series: 'trimast_master_leading{cluster="c", instance="m1"}', values: "1x40"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: TrimastLeaderOverloaded}
+      - {eval_time: 14m, alertname: TrimastLeaderOverloaded}
+      - {eval_time: 25m, alertname: TrimastLeaderOverloaded}
+      - eval_time: 38m
+        alertname: TrimastLeaderOverloaded
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "The leader of c is overloaded, and detects lost machines late."
+              runbook_url: "docs/runbook.md#trimastleaderoverloaded"
   - interval: 15s
     input_series:
       - {series: 'trimast_agent_link_up{instance="a1"}', values: "1x4 0x20"}

@@ -5,6 +5,8 @@ from typing import Literal
 
 from master.api.pages import Listing
 from master.api.router import ApiError, Body, Call, Count, has_labels, route
+from master.leader.agents import brake
+from master.leader.events import BrakeReleased
 from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.records import AgentRecord, Drain
 from master.views.attempts import count_unstored
@@ -16,6 +18,7 @@ from trimast.model.attributes import attributes_from_text, format_attributes
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
 from trimast.model.resource_syntax import resources_from_text
+from trimast.model.status import BRAKE_REMEDY
 from trimast.process.clock import wall_ms
 
 _State = Literal["active", "draining", "short_of_space", "disconnected", "unreachable"]
@@ -36,6 +39,21 @@ class AgentDetails:
     reservations: list[ReservationRow]
     volumes: list[VolumeRow]
     results: dict[str, int]
+
+
+@dataclass(frozen=True, slots=True)
+class Brake:
+    """The state of the brake against mass loss.
+
+    Attributes:
+        is_engaged: Whether the leader refrains from giving up on the tasks of missing agents.
+        unresponsive: The number of missing agents whose tasks may still be running.
+        connected: The number of connected agents.
+    """
+
+    is_engaged: bool
+    unresponsive: int
+    connected: int
 
 
 class DrainRequest(Body, frozen=True):
@@ -134,7 +152,30 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
+        if brake.holds_agent(call.leader.state, AgentId(agent_id)):
+            raise ApiError(
+                409,
+                f"{agent_id} is not marked unreachable, because most agents are unresponsive and "
+                f"the brake is engaged; {BRAKE_REMEDY}",
+            )
         await call.commit(RemoveAgent(AgentId(agent_id)))
+
+    @route("GET", "/v1/brake", Verb.VIEW)
+    async def show_brake(self, call: Call) -> Brake:
+        """Show whether the brake against mass loss is engaged."""
+        state = call.leader.state
+        unresponsive, connected = brake.count_unresponsive(state), len(state.agents.link_of)
+        return Brake(brake.is_engaged(state), unresponsive, connected)
+
+    @route("POST", "/v1/brake/release", Verb.OPERATE)
+    async def release_brake(self, call: Call) -> None:
+        """Confirm that the agents which are missing now are lost.
+
+        Each is given up when its timeouts have passed, without a rate limit. If the leader changes
+        before that, the brake may engage again.
+        """
+        await call.audit("release the brake")
+        call.leader.submit(BrakeReleased())
 
     @route("POST", "/v1/agents/{agent_id}/trust", Verb.OPERATE)
     async def trust_agent(self, call: Call, agent_id: str, body: Trust) -> Trust:

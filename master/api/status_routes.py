@@ -11,7 +11,9 @@ from typing import Final, Literal
 from master.api.router import ApiError, Call, route
 from master.config import MasterConfig
 from master.discovery.catalog import AddressReader, StaleRegistry
+from master.leader.agents import brake
 from master.registry.records import AgentRecord, AgentState
+from master.server.admission import Admission
 from master.server.health import MasterHealth
 from master.server.leader_check import LeaderCheck
 from master.views.job_health import summarize_jobs
@@ -60,12 +62,14 @@ class StatusRoutes:
         health: MasterHealth,
         reader: AddressReader,
         certificates: Callable[[], Mapping[str, float]],
+        admission: Admission,
     ) -> None:
         self._config = config
         self._leader_check = leader_check
         self._health = health
         self._reader = reader
         self._certificates = certificates
+        self._admission = admission
 
     @route("GET", MASTER_STATUS_PATH, Verb.VIEW, is_local=True)
     async def show_master_status(self, call: Call) -> MasterStatus:
@@ -116,7 +120,15 @@ class StatusRoutes:
                 versions[agent.info.version] += 1
             elif state != "retired" and len(missing) < MISSING_AGENTS_MAX:
                 missing.append(MissingAgent(agent.agent_id, agent.info.hostname, state))
-        return AgentSummary(dict(states), dict(versions), missing)
+        leader = self._leader_check.leadership.leader
+        return AgentSummary(
+            dict(states),
+            dict(versions),
+            missing,
+            backlog=self._admission.backlog,
+            unresponsive=0 if leader is None else brake.count_unresponsive(leader.state),
+            is_brake_engaged=leader is not None and leader.state.agents.is_brake_reported,
+        )
 
     def _state_of(self, agent: AgentRecord) -> str:
         if agent.state is AgentState.UNREACHABLE:

@@ -123,8 +123,7 @@ class Leader:
             case ev.RequestRefused():
                 return on_request_refused(state, event, now_ms)
             case ev.BrakeReleased():
-                brake.release(state)
-                return []
+                return brake.release(state, now_ms)
             case ev.PauseRequested():
                 return on_pause_requested(state, event)
             case ev.ConversionRequested():

@@ -175,6 +175,14 @@ class LogAgentLoss(Value):
     is_unreachable: bool = False
 
 
+class LogBrake(Value):
+    """Log that the brake has engaged or let go, with the numbers of agents that it compares."""
+
+    is_engaged: bool
+    unresponsive: int
+    connected: int
+
+
 class CountOffers(Value):
     """Count offers by their result.
 
@@ -206,6 +214,7 @@ LeaderEffect = (
     | CountOffers
     | LogOperation
     | LogAgentLoss
+    | LogBrake
 )
 
 

@@ -67,6 +67,8 @@ class AgentPresence:
         lost_at_ms: The listening time at which each disconnected agent becomes unreachable.
         awaited: Those of them that have not connected to this leader yet.
         past_brake, confirmed_lost, next_give_up_ms: The state of `brake.py`.
+        braking_since_ms: The listening time at which the brake engaged, or None.
+        is_brake_reported: Whether operators are told that the brake is engaged.
         to_exclude: Unreachable agents whose tasks still count in the fair shares.
         marking: Agents with a pending `MarkAgentUnreachable` proposal.
     """
@@ -81,6 +83,8 @@ class AgentPresence:
     past_brake: set[AgentId] = field(default_factory=set)
     confirmed_lost: set[AgentId] = field(default_factory=set)
     next_give_up_ms: int = -(1 << 62)
+    braking_since_ms: int | None = None
+    is_brake_reported: bool = False
     _last_ping_ms: int = -(1 << 62)
 
     def connect(self, link: AgentLink) -> AgentLink | None:

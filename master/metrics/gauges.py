@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 
 from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
+from master.leader.agents import brake
 from master.leader.state import LeaderState
 from master.registry.records import AgentRecord, AgentState, FrameworkState
 from master.registry.state import RegistryState
@@ -76,6 +77,17 @@ class StateCollector:
         yield _gauge("trimast_master_allocation_runs", "Allocation runs of this leader.", runs)
         connected = len(leader.agents.link_of) if leader else 0
         yield _gauge("trimast_master_agents_connected", "Connected agents.", connected)
+        yield _gauge(
+            "trimast_master_agents_unresponsive",
+            "Agents that are not connected, and whose tasks may still be running.",
+            brake.count_unresponsive(leader) if leader else 0,
+        )
+        yield _gauge(
+            "trimast_master_brake_engaged",
+            "1 while unresponsive agents outnumber the connected ones, so that this leader does "
+            "not give up on their tasks.",
+            leader is not None and leader.agents.is_brake_reported,
+        )
         streams = len(leader.frameworks.stream_of) if leader else 0
         yield _gauge("trimast_master_frameworks_connected", "Subscribed frameworks.", streams)
         yield _gauge(

@@ -373,6 +373,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         number_to_restart(state, job),
         len(jobs.prefetched.get(job.info.name, ())),
         *_avoided_agents(state, job),
+        is_braked=_is_braked(state, job),
     )
 
 
@@ -384,6 +385,16 @@ def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[Agent
     if job.unstarted or job.info.is_gang or not until_ms:
         return frozenset(), 0
     return frozenset(waiting[0].avoid).intersection(*(each.avoid for each in waiting)), until_ms
+
+
+def _is_braked(state: LeaderState, job: JobRecord) -> bool:
+    """Return whether the brake is all that keeps instances on missing agents from replacement."""
+    if job.info.lost_after_ms is None or not brake.is_engaged(state):
+        return False
+    hosts = state.registry.jobs.running_on(job.info.name)
+    return any(
+        each not in state.agents.link_of and each not in state.jobs.given_up for each in hosts
+    )
 
 
 def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
@@ -400,7 +411,7 @@ def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
         )
     ]
     patience_ms = job.info.lost_after_ms
-    if not since_ms or patience_ms is None or brake.is_engaged(state):
+    if not since_ms or patience_ms is None:
         return None
     return state.wall_ms(min(since_ms) + patience_ms + state.deaf_ms)
 

@@ -44,6 +44,10 @@ agent: Final = ServerGroup(
             "drain": ("cluster.agents:drain", "Move the work away from an agent."),
             "activate": ("cluster.agents:activate", "Let a drained agent take work again."),
             "remove": ("cluster.agents:remove", "Remove an agent that will not return."),
+            "release-brake": (
+                "cluster.agents:release_brake",
+                "Confirm that the missing agents are lost.",
+            ),
             "trust": ("cluster.agents:trust", "Allow the resources that an agent claims."),
             "run": ("servers:run_agent", "Run an agent in the foreground; see its --help."),
         }

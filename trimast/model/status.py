@@ -7,6 +7,9 @@ from typing import Final
 CLUSTER_STATUS_PATH: Final = "/v1/status/cluster"
 RECENT_LOG_PATH: Final = "/v1/debug/log"
 TARGETS_PATH: Final = "/v1/prometheus/targets"
+BRAKE_REMEDY: Final = (
+    "repair the network; if the machines are really lost: trimast agent release-brake"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,11 +157,18 @@ class AgentSummary:
             or retired (drained and switched off).
         versions: The number of connected agents with each version.
         missing: Up to 20 disconnected or unreachable agents.
+        backlog: The number of agents that wait for the leader to register them.
+        unresponsive: The number of missing agents whose tasks may still be running.
+        is_brake_engaged: Whether those outnumber the connected agents, so that the leader does
+            not give up on their tasks.
     """
 
     states: dict[str, int]
     versions: dict[str, int]
     missing: list[MissingAgent]
+    backlog: int = 0
+    unresponsive: int = 0
+    is_brake_engaged: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ masters, and their tasks still run. Source: the node eviction limits of Kubernet
 
 from typing import Final
 
+from master.leader.effects import LeaderEffect, LogBrake
 from master.leader.state import LeaderState
 from trimast.model.ids import AgentId
 
@@ -17,6 +18,8 @@ BURST_PERCENT: Final = 2
 RATE_MIN: Final = 2
 RATE_PERMILLE: Final = 5
 """The leader gives up on 2 % of the agents at once, and then on 0.5 % each second."""
+REPORTED_AFTER_MS: Final = 5_000
+"""Every failover engages the brake for a moment. Operators learn of it only if it lasts longer."""
 
 
 def count_unresponsive(state: LeaderState) -> int:
@@ -37,6 +40,27 @@ def holds_marking(state: LeaderState) -> bool:
     return len(state.agents.lost_at_ms) >= MASS_LOSS_MIN and is_engaged(state)
 
 
+def holds_agent(state: LeaderState, agent_id: AgentId) -> bool:
+    """Return whether this agent stays merely disconnected for as long as the brake is engaged."""
+    is_busy = agent_id in state.agents.lost_at_ms and state.registry.number_holding_on(agent_id) > 0
+    return is_busy and holds_marking(state)
+
+
+def report_change(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Update what operators see of the brake, and log a change."""
+    agents, listening_ms = state.agents, state.listening_ms(now_ms)
+    if not is_engaged(state):
+        agents.braking_since_ms = None
+    elif agents.braking_since_ms is None:
+        agents.braking_since_ms = listening_ms
+    since_ms = agents.braking_since_ms
+    is_reported = since_ms is not None and listening_ms - since_ms >= REPORTED_AFTER_MS
+    if is_reported == agents.is_brake_reported:
+        return []
+    agents.is_brake_reported = is_reported
+    return [LogBrake(is_reported, count_unresponsive(state), len(agents.link_of))]
+
+
 def try_to_give_up(state: LeaderState, agent_id: AgentId, now_ms: int) -> bool:
     """Return whether the rate limit lets the leader give up on an agent. Each agent counts once."""
     agents, size = state.agents, len(state.registry.agents)
@@ -52,8 +76,9 @@ def try_to_give_up(state: LeaderState, agent_id: AgentId, now_ms: int) -> bool:
     return True
 
 
-def release(state: LeaderState) -> None:
+def release(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Give up on all agents that are missing now, because an operator has confirmed their loss."""
     agents = state.agents
     agents.confirmed_lost |= agents.lost_at_ms.keys() | state.jobs.lost_since_ms.keys()
     agents.awaited.clear()
+    return report_change(state, now_ms)

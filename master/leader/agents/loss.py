@@ -111,7 +111,7 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             state.agents.marking.add(agent_id)
             effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
     state.schedule_by(PeriodicTask.MARK_LOST_AGENTS, due_ms, now_ms)
-    return effects
+    return [*brake.report_change(state, now_ms), *effects]
 
 
 def on_agent_marked_unreachable(

@@ -19,6 +19,7 @@ from trimast.model.jobs.info import JobInfo, UpdatePace
 from trimast.model.ports import PORTS, number_of_ports
 from trimast.model.resource_kind import kinds_in
 from trimast.model.resources import Resources, milli_text
+from trimast.model.status import BRAKE_REMEDY
 from trimast.model.units import duration_text
 
 NAMED_MAX = 3
@@ -36,6 +37,7 @@ class Queue:
         next_try_ms: The wall-clock time of the first retry, if all waiting instances back off.
         unreachable: The number of running instances on unreachable agents.
         replaced_at_ms: The wall-clock time at which the first of those is replaced, if ever.
+        is_braked: Whether the brake holds the replacement of instances on unresponsive agents.
         update_waits: Whether a rolling update is blocked because no new instance fits.
         limits: Descriptions of the quotas that keep the job from starting.
         to_restart: The number of service instances that still have to be restarted.
@@ -56,6 +58,7 @@ class Queue:
     prefetched: int = 0
     avoided: frozenset[AgentId] = frozenset()
     avoided_until_ms: int = 0
+    is_braked: bool = False
 
 
 def explain(
@@ -80,7 +83,10 @@ def explain(
         f"running, {away}{waiting + queue.prefetched} waiting; each needs "
         f"{info.template.resources}{ports}"
     )
-    if queue.replaced_at_ms is not None:
+    if queue.is_braked:
+        yield "  the brake holds the replacement of instances, because most agents are unresponsive"
+        yield f"  {BRAKE_REMEDY}"
+    elif queue.replaced_at_ms is not None:
         yield f"  unreachable instances will be replaced after {format_clock(queue.replaced_at_ms)}"
     elif queue.unreachable:
         yield "  unreachable instances are not replaced: see `lost_after`, and trimast agents"

@@ -56,6 +56,8 @@ CALLS: Final = (
     _Call("POST", "/v1/jobs/none/cancel"),
     _Call("POST", "/v1/job-states", body={"names": ["{job}", "last"], "until": "any"}),
     _Call("POST", "/v1/agents/{agent_id}/trust", body={"resources": "cpus:8", "attributes": "a:b"}),
+    _Call("GET", "/v1/brake"),
+    _Call("POST", "/v1/brake/release"),
     _Call("GET", "/health"),
     _Call("GET", "/ready"),
     _Call("GET", "/metrics"),

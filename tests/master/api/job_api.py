@@ -25,7 +25,10 @@ class JobEdge:
         self.cluster = cluster or JobCluster()
         if cluster is None:
             self.cluster.connect("a1")
-        self.leader: Any = self.cluster.leader
+        self.leader: Any = SimpleNamespace(
+            state=self.cluster.leader.state, submit=self.cluster.feed
+        )
+        self.audited: list[str] = []
         self.has_quorum = True
         self.waits = JobWaiters(self.cluster.registry)
 
@@ -36,6 +39,9 @@ class JobEdge:
         [answer] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
         self.cluster.wait(30)
         return answer
+
+    async def record(self, _leader: Any, action: str) -> None:
+        self.audited.append(action)
 
     @property
     def leader_check(self) -> Any:

@@ -1,5 +1,6 @@
 """`trimast agents` and `trimast agent ...`: list, drain, activate and remove agents."""
 
+import sys
 from itertools import groupby, takewhile
 from pathlib import Path
 
@@ -7,7 +8,7 @@ import click
 
 from trimast.cli.completion import complete_agent
 from trimast.cli.connection import masters_options, open_api
-from trimast.cli.errors import InvalidUsage
+from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import printable
 from trimast.net.api_client import ApiClient, Document, quote_name
@@ -129,6 +130,35 @@ def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s:
 
         api.write("DELETE", _path(agent_id), find_outcome=find_outcome)
     click.echo(f"{agent_id} has been removed", err=True)
+
+
+@click.command("release-brake")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@masters_options
+def release_brake(master: str | None, directory: Path | None, timeout_s: float, yes: bool) -> None:
+    """Confirm that the agents which are missing now are lost.
+
+    While most agents are unresponsive, the leader suspects the network, and the brake keeps it from
+    giving up on their tasks. After the release, jobs and frameworks replace those tasks. If the
+    machines are in fact running, their work is done twice.
+    """
+    with open_api(master, directory, timeout_s) as api:
+        brake = api.get("/v1/brake")
+    if not brake["is_engaged"]:
+        click.echo("the brake is not engaged; nothing was changed", err=True)
+        return
+    click.echo(
+        f"Agents: {brake['unresponsive']} unresponsive, {brake['connected']} connected. The tasks "
+        "of the unresponsive ones will be replaced,\nalthough they may still be running.",
+        err=True,
+    )
+    if not yes and not sys.stdin.isatty():
+        raise InvalidUsage("nothing was released: confirm that these agents are lost with --yes")
+    if not yes:
+        click.confirm("Are these agents lost?", abort=True, err=True)
+    with cli_errors(), api:
+        api.write("POST", "/v1/brake/release")
+    click.echo("released the brake; each agent is given up when its timeouts have passed", err=True)
 
 
 @click.command()

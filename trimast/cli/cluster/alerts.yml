@@ -192,8 +192,36 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the agents of {{ $labels.cluster }} are unreachable."
           runbook_url: "docs/runbook.md#trimastmanyagentsgone"
+      - alert: TrimastBrakeEngaged
+        # The only agent of a cluster is left to TrimastAgentUnreachable.
+        expr: >
+          max by (cluster) (trimast_master_agents_unresponsive
+          and on (cluster, instance) trimast_master_brake_engaged == 1) > 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} agents of {{ $labels.cluster }} are unresponsive, and their tasks are not replaced."
+          runbook_url: "docs/runbook.md#trimastbrakeengaged"
+      - alert: TrimastRegistrationBacklog
+        expr: max by (cluster) (trimast_master_registration_backlog) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} agents of {{ $labels.cluster }} wait for the leader to register them."
+          runbook_url: "docs/runbook.md#trimastregistrationbacklog"
+      - alert: TrimastLeaderOverloaded
+        expr: >
+          max by (cluster) (rate(trimast_master_deadlines_paused_seconds_total[5m])
+          and on (cluster, instance) trimast_master_leading == 1) > 0.5
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The leader of {{ $labels.cluster }} is overloaded, and detects lost machines late."
+          runbook_url: "docs/runbook.md#trimastleaderoverloaded"
       - alert: TrimastAgentCutOff
-        expr: trimast_agent_link_up == 0 and on (cluster) trimast_master_leading == 1
+        expr: >
+          trimast_agent_link_up == 0 and on (cluster) trimast_master_leading == 1
+          unless on (cluster) trimast_master_registration_backlog > 0
         for: 1m
         labels: {severity: ticket}
         annotations:

@@ -7,6 +7,7 @@ from typing import Final
 
 from trimast.cli.output import format_duration
 from trimast.model.status import (
+    BRAKE_REMEDY,
     BackupSummary,
     ClusterSummary,
     FailureKind,
@@ -282,6 +283,19 @@ def _backup_problems(backup: BackupSummary, now_ms: int) -> Iterator[Problem]:
 
 def _agent_problems(summary: ClusterSummary) -> Iterator[Problem]:
     agents = summary.agents
+    if agents.backlog:
+        yield Problem(
+            f"the leader has a backlog of {agents.backlog} agents to register; their tasks keep "
+            "running, and no timeout counts",
+            "wait, and restart no master; if it does not shrink, give the masters more CPU",
+        )
+        return  # The agents in the backlog cannot be told from missing ones.
+    if agents.is_brake_engaged:
+        yield Problem(
+            f"the brake is engaged: the unresponsive agents ({agents.unresponsive}) outnumber the "
+            "connected ones, so their tasks are not replaced",
+            BRAKE_REMEDY,
+        )
     for agent in agents.missing[:NAMED_MAX]:
         yield Problem(
             f"agent {agent.id} ({agent.hostname}) is {agent.state}",

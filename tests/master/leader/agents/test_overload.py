@@ -114,3 +114,17 @@ def test_pings_per_second_do_not_grow_with_the_cluster() -> None:
     assert all(190 <= len(pings) <= 210 for pings in seconds)
     assert all(abs(ping.next_ms - size * MS_PER_AGENT) <= 60 for ping in seconds[-1])
     assert len(cluster.leader.state.agents.links) == size
+
+
+def test_the_brake_is_logged_once_when_it_engages_and_lets_go() -> None:
+    cluster, agents = a_busy_cluster(12)
+
+    def logged(effects: list[fx.LeaderEffect]) -> list[fx.LogBrake]:
+        return [each for each in effects if isinstance(each, fx.LogBrake)]
+
+    cluster.elect("m2")
+    assert not logged(wait_deaf(cluster, LONG_MS) + cluster.wait(2_000))  # An ordinary failover.
+    assert logged(cluster.wait(20_000)) == [fx.LogBrake(True, 12, 0)]
+    for agent_id in agents:
+        cluster.connect(agent_id, an_agent(cpus=9))
+    assert logged(cluster.wait(20_000)) == [fx.LogBrake(False, 0, 12)]

@@ -173,3 +173,20 @@ def test_a_cluster_is_not_healthy_while_its_work_is_unknown() -> None:
 def test_problems_of_backups(fields: dict[str, Any], command: str) -> None:
     [problem] = diagnose(reports(), replace(SUMMARY, backup=replace(BACKUP, **fields)), 0).problems
     assert problem.remedy.endswith(command)
+
+
+@pytest.mark.parametrize(
+    ("backlog", "problem", "remedy", "count"),
+    [(0, "brake is engaged", "trimast agent release-brake", 2), (9, "backlog of 9", "wait", 1)],
+)
+def test_backlog_and_brake_have_a_remedy(
+    backlog: int, problem: str, remedy: str, count: int
+) -> None:
+    missing = [MissingAgent("a1", "host", "disconnected")]
+    agents = replace(
+        AGENTS, missing=missing, backlog=backlog, unresponsive=9, is_brake_engaged=True
+    )
+    problems = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    assert problem in problems[0].problem
+    assert remedy in problems[0].remedy
+    assert len(problems) == count
