@@ -20,7 +20,9 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
         "retries": 1,
         "max_failed": 1,
         "time_limit": "10s",
+        "kill_signal": "SIGUSR1",
         "kill_grace": "1s",
+        "memory_limit": 64,
         "lost_after": "1m",
         "priority": 3,
         "constraints": ["rack!=r1", "!ssd"],
@@ -68,6 +70,8 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     },
     {"command": ["true"], "terminal": "80x24", "at_most_once": True},
     {"command": "true", "after": ["lasting:any"]},
+    {"command": "touch a", "outputs": ["a"], "results": "none"},
+    {"command": "true", "input_from": ["lasting"]},
 )
 
 
