@@ -18,7 +18,7 @@ from msgspec import DecodeError, msgpack
 
 from agent.sandbox.open_beneath import open_beneath
 from trimast.model.command import is_output_name
-from trimast.model.jobs.patterns import matches_output
+from trimast.model.jobs.patterns import has_wildcard, is_within_outputs, matches_output
 
 TMP: Final = ".tmp"
 """The directory in a sandbox that is /tmp for tasks with an allocated uid."""
@@ -96,17 +96,9 @@ class Contents:
 
     def covers(self, pattern: str) -> bool:
         """Return whether a reader's pattern asks only for results. `*` means all results."""
-        if pattern == "*" or pattern in self.outputs:
-            return not pattern.startswith(TMP)
-        # In a pattern of `outputs`, only `*` is sure to match whatever the reader's wildcard does.
-        exact = [each for each in self.outputs if not has_wildcard(each.replace("*", ""))]
         if has_wildcard(pattern) and self.outputs:
-            return not pattern.startswith(TMP) and any(matches_output(pattern, o) for o in exact)
+            return not pattern.startswith(TMP) and is_within_outputs(pattern, self.outputs)
         return self.is_result_name(pattern)
-
-
-def has_wildcard(pattern: str) -> bool:
-    return any(character in pattern for character in "*?[")
 
 
 def validate_not_deleted(sandbox: Path, pattern: str) -> str | None:

@@ -30,7 +30,7 @@ from typing import Final
 
 from aiohttp import web
 
-from agent.sandbox.contents import TMP, Contents, FileKind, has_wildcard, validate_not_deleted
+from agent.sandbox.contents import TMP, Contents, FileKind, validate_not_deleted
 from agent.sandbox.log_rotation import NAMES, dropped_bytes
 from agent.sandbox.open_beneath import open_beneath
 from agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
@@ -39,6 +39,7 @@ from trimast.auth.principal import current_principal
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.choices import DELETED_HEADER
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
+from trimast.model.jobs.patterns import has_wildcard
 from trimast.net.http_server import json_error
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from trimast.jobs.agent_files import JobFile
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, JobRow, Location
-from trimast.model.jobs.patterns import matches_output
+from trimast.model.jobs.patterns import is_within_outputs
 from trimast.net.result_store import (
     FILE_SCHEME,
     Manifest,
@@ -73,10 +73,11 @@ def read_from_store(
 
 def _check_covered(pattern: str, manifest: Manifest) -> None:
     """Raise StoreError for a file of which nobody knows whether the task has written it."""
-    if not manifest.outputs or pattern in ("stdout", "stderr") or {*"*?["} & {*pattern}:
+    if not manifest.outputs or is_within_outputs(pattern, [*manifest.outputs, "stdout", "stderr"]):
         return
-    if not any(matches_output(pattern, each) for each in manifest.outputs):
-        raise StoreError(f"{pattern} is not among the job's outputs", is_permanent=True)
+    if not any(fnmatchcase(each.path, pattern) for each in manifest.files):
+        reason = f"{pattern} is not among the job's outputs; to keep it, name it with --outputs"
+        raise StoreError(reason, is_permanent=True)
 
 
 def copy_rest(

@@ -62,6 +62,8 @@ def test_all_readers_use_the_store(
     assert f"results in file://{stored}" in run("show", "job").stdout
     with pytest.raises(ResultsMissing, match="scratch is not among the job's outputs"):
         JOB.files("scratch")
+    with pytest.raises(ResultsMissing, match=r"scr\* is not among the job's outputs"):
+        JOB.fetch(tmp_path / "scratch", "scr*")
 
 
 @pytest.mark.parametrize("path", ["1/1/a", "1/1.manifest.json"])

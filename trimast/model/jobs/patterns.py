@@ -1,11 +1,26 @@
 """The patterns in the `outputs` of a job."""
 
+from collections.abc import Collection
 from fnmatch import fnmatchcase
 
 
 def matches_output(path: str, pattern: str) -> bool:
     """Return whether a pattern names a file or one of its parents. `*` also matches `/`."""
     return fnmatchcase(path, pattern) or fnmatchcase(path, f"{pattern}/*")
+
+
+def has_wildcard(pattern: str) -> bool:
+    return any(character in pattern for character in "*?[")
+
+
+def is_within_outputs(pattern: str, outputs: Collection[str]) -> bool:
+    """Return whether a reader's pattern can only match outputs. `*` means all outputs."""
+    if pattern == "*" or pattern in outputs:
+        return True
+    if has_wildcard(pattern):
+        # In a pattern of `outputs`, only `*` is sure to match whatever the reader's wildcard does.
+        outputs = [each for each in outputs if not has_wildcard(each.replace("*", ""))]
+    return any(matches_output(pattern, each) for each in outputs)
 
 
 def normalize_output(pattern: str) -> str:
