@@ -452,11 +452,16 @@ def _find(call: Call, name: str) -> JobRecord:
 def _find_with_attempts(call: Call, name: str) -> JobRecord:
     job, jobs = _find(call, name), call.registry.jobs
     name = job.info.name
+    if job.schedule is not None:
+        runs = job.schedule.runs
+        latest = f"the latest is {runs[-1]}" if runs else "none has started yet"
+        raise ApiError(409, f"{name} is a cron job, so name one of its runs; {latest}")
     if name not in jobs.records and name not in jobs.attempts.pages and job.next:
+        stored = f"its files are in {job.info.store}/{job.store_prefix}; or " * bool(job.info.store)
         raise ApiError(
             404,
             f"{name} was evicted from the list of jobs, so the masters no longer know where its "
-            "output is; submit it again",
+            f"output is; {stored}submit it again",
         )
     return job
 

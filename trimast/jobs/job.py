@@ -2,6 +2,7 @@
 
 import inspect
 import reprlib
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,7 +12,7 @@ from trimast.jobs import outputs
 from trimast.jobs.api import JobApi
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
-from trimast.jobs.errors import JobFailed, find_remedy, warn_about
+from trimast.jobs.errors import JobFailed, PartialResults, find_remedy, warn_about
 from trimast.jobs.locations import Gaps, JobLocations, locate
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
@@ -167,11 +168,18 @@ class Job:
 
         Raises:
             ResultsMissing: See `outputs`.
+            FileExistsError: The files were copied, but are mixed with others that were there.
         """
         found = locate(self._client, self.name)
+        target = Path(directory or found.job["name"])
         decided = self._select_decided(found, is_partial=partial)
-        paths, gaps = outputs.fetch(decided, pattern, Path(directory or found.job["name"]))
+        paths, gaps = outputs.fetch(decided, pattern, target)
         self._report(found, gaps, is_partial=partial)
+        stale = outputs.find_stale(found, pattern, target, paths)
+        if error := outputs.validate_not_stale(found.job, stale):
+            if not partial:
+                raise FileExistsError(error)
+            warnings.warn(error, PartialResults, stacklevel=2)
         return paths
 
     def outputs(self, file: str = "stdout", *, partial: bool = False) -> dict[int, bytes]:

@@ -54,6 +54,11 @@ class JobLocations:
     job: JobRow
     locations: Sequence[Location]
 
+    @property
+    def is_whole(self) -> bool:
+        """Whether these are all instances of the job."""
+        return bool(sum(len(each.numbers) for each in self.locations) >= self.job["count"])
+
     def in_states(self, *states: str) -> "JobLocations":
         return replace(self, locations=[each for each in self.locations if each.state in states])
 
@@ -167,10 +172,12 @@ class Gaps:
         lines = [f"the output of {job['name']} is incomplete:", *self.describe()]
         if self.lost and not job["is_service"]:
             lines.append(f"to compute lost results again: trimast job retry --lost {job['name']}")
+        if self.is_transient:
+            lines.append("this may be temporary, so try again; see: trimast agents")
         if is_partial:
             warnings.warn("\n  ".join(lines), PartialResults, stacklevel=4)
             return
-        lines += [f"to read what is there: {option}"] if option else []
+        lines += [f"to read what is there: {option}"] if option and not self.is_refused else []
         raise ResultsMissing("\n  ".join(lines), self.by_number)
 
 

@@ -5,9 +5,10 @@ gap is an error. An instance is either complete or has a gap.
 """
 
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -25,6 +26,7 @@ from trimast.model.jobs.choices import LOST_MAX
 from trimast.net.errors import ClusterError
 
 PARALLEL_AGENTS_MAX: Final = 16
+STALE_SHOWN: Final = 3
 UNREACHABLE_TIMEOUT_S: Final = 3.0
 """The timeout for an agent that the masters cannot reach. This client may still reach it."""
 STORED_TIMEOUT_S: Final = 10.0
@@ -177,6 +179,32 @@ def fetch(found: JobLocations, pattern: str, directory: Path) -> tuple[list[Path
             _prepare_target(directory / str(file.number), file.path).symlink_to(file.link)
         fetched.append(target)
     return fetched, gaps
+
+
+def find_stale(
+    found: JobLocations, pattern: str, directory: Path, fetched: Collection[Path]
+) -> list[Path]:
+    """Return the files in `directory/<number>/` that match the pattern, but were not fetched."""
+    numbers = {str(number) for each in found.locations for number in each.numbers}
+    known, stale, is_whole = set(fetched), list[Path](), found.is_whole
+    for root in directory.glob("[0-9]*"):
+        if root.name in numbers or (is_whole and root.name.isdecimal()):
+            paths = (Path(parent, name) for parent, _, names in os.walk(root) for name in names)
+            others = (path for path in paths if path not in known)
+            stale += (path for path in others if fnmatchcase(str(path.relative_to(root)), pattern))
+    return stale
+
+
+def validate_not_stale(job: JobRow, stale: Sequence[Path]) -> str | None:
+    """Return an error if there are stale files. They may be the user's own, so they are kept."""
+    if not stale:
+        return None
+    shown = ", ".join(map(str, sorted(stale)[:STALE_SHOWN]))
+    more = f", ... ({len(stale):,} in all)" if stale[STALE_SHOWN:] else ""
+    return (
+        f"the output of {job['name']} was copied, but is mixed with files that were there before: "
+        f"{shown}{more}; delete them, or use an empty directory"
+    )
 
 
 def _prepare_target(root: Path, path: str) -> Path:

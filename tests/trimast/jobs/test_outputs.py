@@ -94,6 +94,7 @@ def test_lost_results_are_computed_again(served: ServedCluster) -> None:
     assert "add --lost" in run("retry", "job").stderr
     assert "has lost no results; nothing is retried" in run("retry", "--lost", "job").stderr
     served.down.add(A2)
+    assert "try again" in run("logs", "job").stderr
     assert "cannot tell which results" in run("retry", "--lost", "job").stderr
     served.lose(A2)
     served.core.decide(RemoveAgent(A2))
@@ -148,6 +149,44 @@ def test_an_unfinished_job_has_logs_but_no_results(served: ServedCluster, tmp_pa
     result = run("logs", "job")
     assert (result.exit_code, result.stdout) == (1, "job.0.0\nso far\n")
     assert "instances 1-8: cancelled" in result.stderr
+    result = run("logs", "-f", "job.8")
+    assert (result.exit_code, "instance 8: cancelled" in result.stderr) == (1, True)
+
+
+def test_the_output_of_a_failed_instance_is_marked(served: ServedCluster, tmp_path: Path) -> None:
+    served.core.submit(count=2)
+    served.finish("job.0.0")
+    served.finish("job.1.0", TaskState.FAILED)
+    for result in (run("logs", "job"), run("fetch", "job", tmp_path / "to")):
+        assert (result.exit_code, "instance 1 failed" in result.stderr) == (0, True)
+
+
+def test_a_cron_job_refers_to_its_latest_run(served: ServedCluster) -> None:
+    served.core.submit(cron="* * * * *")
+    assert "none has started yet" in run("logs", "-f", "job").stderr
+    served.core.wait(61_000)
+    result = run("logs", "job")
+    assert (result.exit_code, "the latest is job@" in result.stderr) == (1, True)
+
+
+def test_files_of_an_earlier_job_are_not_taken_for_results(
+    served: ServedCluster, tmp_path: Path
+) -> None:
+    spread(served, 2)
+    commands = [["fetch", "job", f"{tmp_path}/to"], ["logs", "job", "--out", f"{tmp_path}/out"]]
+    for command in commands * 2:
+        assert run(*command).exit_code == 0
+    assert run("fetch", "job.0", tmp_path / "to").exit_code == 0
+    JOB.forget()
+    served.core.submit()
+    served.finish("job.0.0", b="new")
+    for command, stale in zip(commands, ("to/0/a", "out/job.1"), strict=True):
+        result = run(*command)
+        assert (result.exit_code, stale in result.stderr) == (1, True)
+        assert (tmp_path / stale).exists()
+    with pytest.raises(FileExistsError, match="to/1/a"):
+        JOB.fetch(tmp_path / "to")
+    assert JOB.fetch(tmp_path / "to", "b") == [tmp_path / "to/0/b"]
 
 
 def test_an_earlier_job_with_the_same_name_does_not_count(served: ServedCluster) -> None:
@@ -164,6 +203,7 @@ def test_the_files_of_others_are_refused_with_the_reason(served: ServedCluster) 
     served.user = Principal(IdentityKind.USER, "eve", Grant(Level.DEVELOPER))
     with pytest.raises(ResultsMissing, match="eve has the permission logs only for its own work"):
         JOB.outputs()
+    assert "--partial" not in run("logs", "job").stderr
     with pytest.raises(ClusterError, match="cannot tell"):
         JOB.retry(lost=True)
 

@@ -1,7 +1,7 @@
 """`trimast logs` and `trimast job fetch`: read what the instances of a job have written."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -17,10 +17,18 @@ from trimast.cli.output import Row
 from trimast.cli.task.agent_http import AgentConnection
 from trimast.cli.task.output import TaskOutput
 from trimast.jobs import outputs
-from trimast.jobs.agent_files import JobFile
+from trimast.jobs.agent_files import JobFile, escape_pattern
 from trimast.jobs.api import JobApi, is_over
 from trimast.jobs.errors import ResultsMissing
-from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, JobRow, Location, locate
+from trimast.jobs.locations import (
+    TRUNCATED,
+    Gaps,
+    JobLocations,
+    JobRow,
+    Location,
+    format_instances,
+    locate,
+)
 from trimast.jobs.stored_files import copy_rest
 from trimast.model.ids import JOBS
 from trimast.model.strings import printable_lines
@@ -111,6 +119,7 @@ def _print_outputs(
     sys.stdout.flush()
     sys.stderr.buffer.writelines(errors.values())
     sys.stderr.flush()
+    _note_failures(found)
     if found.in_states("cancelled").locations and not job["is_service"]:
         gaps.merge(undecided)
     elif not any(each.attempt is not None for each in found.locations):
@@ -118,6 +127,30 @@ def _print_outputs(
     elif undecided.truncated or (undecided and not job["is_service"]):
         _print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
     _report(found, gaps, is_partial=is_partial)
+    if out is not None and found.is_whole:
+        stale = [
+            path
+            for path in out.glob(f"{escape_pattern(job['name'])}.*")
+            if path.stem == job["name"]
+            and path.suffix[1:].isdecimal()
+            and int(path.suffix[1:]) not in contents
+        ]
+        _report_stale(job, stale, is_partial=is_partial)
+
+
+def _note_failures(found: JobLocations) -> None:
+    """Say which output is that of a failure, since it looks like any other."""
+    if failed := [n for each in found.in_states("failed").locations for n in each.numbers]:
+        name = found.job["name"]
+        _print_message(f"{format_instances(failed)} failed; see: trimast job attempts {name}")
+
+
+def _report_stale(job: JobRow, stale: Sequence[Path], *, is_partial: bool) -> None:
+    """Fail if the target has files that could be taken for results, or only list them."""
+    if error := outputs.validate_not_stale(job, stale):
+        if not (is_partial or job["is_service"]):
+            raise Failed(error)
+        _print_message(error)
 
 
 def _report(found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
@@ -189,6 +222,7 @@ class _Follower:
             complete |= decided - gaps.by_number.keys()
             if is_last:
                 self._finish(shown)
+                gaps.merge(Gaps() if job["is_service"] else found.undecided)
                 return found, gaps
         raise AssertionError("`follow` ends only after the job")
 
@@ -308,7 +342,8 @@ def fetch(
     """Copy the files that the deciding attempts have written to DIR/NUMBER/.
 
     DIR is the name of the job by default, and NAME.3 selects one instance. With --partial, and for
-    a service, unfinished instances contribute what their latest attempt has written so far.
+    a service, unfinished instances contribute what their latest attempt has written so far. The
+    command fails if DIR/NUMBER/ has other matching files, such as those of an earlier job.
     """
     with open_jobs(master, directory, timeout_s) as client:
         found = locate(client, *parse_instance(name))
@@ -318,11 +353,14 @@ def fetch(
         target = target or Path(found.job["name"])
         try:
             fetched, gaps = outputs.fetch(found, pattern, target)
+            stale = outputs.find_stale(found, pattern, target, fetched)
         except OSError as error:
             raise Failed(f"{error.filename or target}: {error.strerror}") from None
         outputs.confirm_job(client, found)
         gaps.merge(undecided)
         _report(found, gaps, is_partial=is_partial)
+    _note_failures(found)
+    _report_stale(found.job, stale, is_partial=is_partial)
     if not (fetched or is_partial):
         raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")
     click.echo(f"copied {len(fetched)} file{'s' * (len(fetched) != 1)} to {target}", err=True)
