@@ -185,7 +185,7 @@ class AgentConfig:
     """Size in bytes beyond which the stdout and stderr files of a task are rotated. At least
     65536."""
     log_files_max: int = 5
-    """Number of rotated files to keep per stream, from stdout.1 (the newest) to stdout.5."""
+    """Number of rotated files to keep per stream, of which stdout.rotated.1 is the newest."""
     journal_bytes_max: int = 4 * 1024 * 1024
     """Size in bytes beyond which the checkpoint journal is compacted. At least 65536."""
     isolation: str = Isolation.AUTO.value

@@ -7,6 +7,7 @@ the launch that `latest` in a path refers to.
 import asyncio
 import errno
 import os
+import re
 import stat
 import threading
 from collections.abc import Awaitable, Callable
@@ -22,6 +23,7 @@ from agent.sandbox.sandboxes import Sandboxes, validate_read_access
 from trimast.mesos.facts import AGENT
 from trimast.mesos.legacy_routes import add_endpoint, json_response
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
+from trimast.model.jobs.choices import ROTATED
 from trimast.net.http_server import json_error
 
 READ_BYTES_MAX: Final = 16 * 4096
@@ -187,7 +189,7 @@ def add_sandbox_routes(
     """Add the `/sandbox` endpoints.
 
     `GET /sandbox/<framework>/<task>/<stdout|stderr>` serves a range of a task's output. Rotated
-    files are available as `stdout.1` and so on. A task id can be reused, so `?fence=52` selects a
+    files are `stdout.rotated.1` and so on. A task id can be reused, so `?fence=52` selects a
     launch; the default is the newest. `GET /sandbox/<framework>/<task>` lists the fences of all
     launches that have a sandbox here and that the user may read, newest first.
 
@@ -256,7 +258,7 @@ def add_sandbox_routes(
 
     app.router.add_get("/sandbox/{framework_id}/{task_id}", launches)
     app.router.add_get("/sandbox/{framework_id}/{task_id}/{file:changes}", changes)
-    file = r"{file:(?:stdout|stderr)(?:\.[0-9]{1,4})?}"
+    file = "{file:(?:stdout|stderr)(?:" + re.escape(ROTATED) + "[0-9]{1,4})?}"
     app.router.add_get("/sandbox/{framework_id}/{task_id}/" + file, output)
 
 

@@ -36,8 +36,9 @@ from agent.sandbox.open_beneath import open_beneath
 from agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
+from trimast.model.command import is_output_name
 from trimast.model.ids import JobName, TaskKey
-from trimast.model.jobs.choices import DELETED_HEADER
+from trimast.model.jobs.choices import DELETED_HEADER, ROTATED
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.jobs.patterns import has_wildcard
 from trimast.net.http_server import json_error
@@ -279,7 +280,8 @@ def _paths(root: int, pattern: str, rule: Contents) -> Iterator[str]:
         directories[:] = sorted(set(directories) - set(links))
         for name in sorted(names + links):
             path = os.path.normpath(os.path.join(directory, name))
-            if not fnmatchcase(path, pattern) or is_rotated(path):
+            is_rotated = path not in NAMES and is_output_name(path)
+            if is_rotated or not fnmatchcase(path, pattern):
                 continue
             info = _lstat(parent, name)
             kind = None if info is None else rule.kind_of(path, info)
@@ -365,7 +367,7 @@ class WholeOutput:
         opened = [self._open(self._name, files)]
         for number in count(1):
             try:
-                opened.append(self._open(f"{self._name}.{number}", files))
+                opened.append(self._open(f"{self._name}{ROTATED}{number}", files))
             except OSError:
                 break
         parts: list[_Part] = []
@@ -381,9 +383,3 @@ class WholeOutput:
         if not stat.S_ISREG(os.fstat(file).st_mode):
             raise FileNotFoundError(2, "not a regular file")
         return file
-
-
-def is_rotated(path: str) -> bool:
-    """Return whether this is an older part of stdout or stderr, such as `stdout.1`."""
-    name, _, number = path.partition(".")
-    return name in NAMES and number.isdecimal()

@@ -1,9 +1,9 @@
 """Rotates the stdout and stderr files of tasks while the tasks keep writing to them.
 
 A task has its file open and appends to it, so the file cannot be replaced. Instead, its older part
-is copied to `stdout.1` and removed from its front with FALLOC_FL_COLLAPSE_RANGE, which ext4 and XFS
-support. No output is lost or duplicated by that. On other file systems the file is truncated, and
-output that arrives between the copy and the truncation is lost.
+is copied to `stdout.rotated.1` and removed from its front with FALLOC_FL_COLLAPSE_RANGE, which ext4
+and XFS support. No output is lost or duplicated by that. On other file systems the file is
+truncated, and output that arrives between the copy and the truncation is lost.
 """
 
 import asyncio
@@ -24,6 +24,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter
 
 from agent.launcher.durable_files import write_all
+from trimast.model.jobs.choices import ROTATED
 
 log = structlog.get_logger()
 
@@ -195,17 +196,19 @@ class LogRotation:
         for number in range(self._files_max - 1, 0, -1):
             with contextlib.suppress(FileNotFoundError):
                 os.rename(
-                    f"{name}.{number}",
-                    f"{name}.{number + 1}",
+                    f"{name}{ROTATED}{number}",
+                    f"{name}{ROTATED}{number + 1}",
                     src_dir_fd=sandbox_fd,
                     dst_dir_fd=sandbox_fd,
                 )
-        os.rename(_temporary_name(name), f"{name}.1", src_dir_fd=sandbox_fd, dst_dir_fd=sandbox_fd)
+        os.rename(
+            _temporary_name(name), f"{name}{ROTATED}1", src_dir_fd=sandbox_fd, dst_dir_fd=sandbox_fd
+        )
         # A file is larger than `bytes_max` by what the task wrote before it was rotated.
         left = self._bytes_max * (self._files_max + 1)
         for number in range(1, self._files_max + 1):
             with contextlib.suppress(FileNotFoundError):
-                rotated = f"{name}.{number}"
+                rotated = f"{name}{ROTATED}{number}"
                 left -= os.stat(rotated, dir_fd=sandbox_fd, follow_symlinks=False).st_size
                 if left < 0:
                     os.unlink(rotated, dir_fd=sandbox_fd)

@@ -38,7 +38,7 @@ def test_excess_output_does_not_fill_the_disk(start_cluster: StartCluster) -> No
                 if last.out == "the end\n":
                     break
             sizes = bytes_on_disk(cluster)
-            assert "stdout.1" in sizes
+            assert "stdout.rotated.1" in sizes
             assert 35 * MIB < sum(sizes.values()) < 100 * MIB
             driver.kill("flood")
             assert (await launches.end()).state is TaskState.KILLED
@@ -89,7 +89,7 @@ def test_a_follower_misses_nothing_when_output_is_rotated(start_cluster: StartCl
         assert (followed.code, followed.err) == (0, "")
         once = "".join(f"{n}\n" for n in range(1, 100_001))
         assert followed.out == once * 30 + "done\n"
-        assert "stdout.1" in bytes_on_disk(cluster)
+        assert "stdout.rotated.1" in bytes_on_disk(cluster)
 
     asyncio.run(story())
 

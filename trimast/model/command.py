@@ -7,6 +7,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 from msgspec.structs import replace
 
+from trimast.model.jobs.choices import ROTATED
 from trimast.model.value import Value
 
 SCHEMES: Final = ("http", "https", "file", "s3", "gs", "az", "trimast")
@@ -120,9 +121,9 @@ def content_name(sha256: str, uploader: str) -> str:
 
 
 def is_output_name(name: str) -> bool:
-    """Return whether this is stdout, stderr, or one of their rotated parts such as `stdout.1`."""
-    stream, dot, number = name.partition(".")
-    return stream in RESERVED_NAMES and (not dot or number.isdecimal())
+    """Return whether this is stdout, stderr, or one of their rotated parts."""
+    stream, infix, number = name.partition(ROTATED)
+    return stream in RESERVED_NAMES and (not infix or number.isdecimal())
 
 
 def is_link_inside(path: str, target: str) -> bool:

@@ -165,7 +165,7 @@ def test_rotated_parts_are_read_too(tmp_path: Path, box: int, logs: LogRotation)
     for begin in range(0, 3000, 600):
         write(tmp_path, logs, begin, 600)
     output = WholeOutput(box, "stdout", logs.lock)
-    assert (tmp_path / "stdout.1").exists()
+    assert (tmp_path / "stdout.rotated.1").exists()
     assert (output.kept_bytes, output.dropped_bytes) == (24_000, 0)
     contents = output.contents()
     write(tmp_path, logs, 3000, 1500)

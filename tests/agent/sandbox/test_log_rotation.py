@@ -69,17 +69,17 @@ def test_a_reader_postpones_the_rotation_for_a_while(box: Path) -> None:
     logs.rotate_all([box, *logs.release_holds()])
     assert os.listdir(box) == ["stdout"]
     logs.rotate_all(logs.release_holds())
-    assert sorted(os.listdir(box)) == ["stdout", "stdout.1"]
+    assert sorted(os.listdir(box)) == ["stdout", "stdout.rotated.1"]
 
 
 def test_no_output_is_lost_or_duplicated(box: Path, can: str) -> None:
     data = os.urandom(MOST + 5)
     (box / "stdout").write_bytes(data)
     rotate(box)
-    before, now = (box / "stdout.1").read_bytes(), (box / "stdout").read_bytes()
+    before, now = (box / "stdout.rotated.1").read_bytes(), (box / "stdout").read_bytes()
     assert before + now == data
     assert len(now) <= BLOCK
-    assert sorted(os.listdir(box)) == ["stdout", "stdout.1"]
+    assert sorted(os.listdir(box)) == ["stdout", "stdout.rotated.1"]
     assert came_before(box / "stdout") == len(before)
 
 
@@ -89,7 +89,7 @@ def test_a_task_continues_at_the_new_end_of_the_file(box: Path, can: str) -> Non
     rotate(box)
     os.write(writer, b"b")
     os.close(writer)
-    whole = (box / "stderr.1").read_bytes() + (box / "stderr").read_bytes()
+    whole = (box / "stderr.rotated.1").read_bytes() + (box / "stderr").read_bytes()
     assert whole[-2:] == b"ab"
     assert b"\0" not in whole
 
@@ -103,10 +103,10 @@ def test_of_too_much_output_the_newest_part_is_kept(box: Path, can: str) -> None
     data = os.urandom(10 * MOST)
     (box / "stdout").write_bytes(data)
     rotate(box)
-    whole = (box / "stdout.1").read_bytes() + (box / "stdout").read_bytes()
+    whole = (box / "stdout.rotated.1").read_bytes() + (box / "stdout").read_bytes()
     assert data.endswith(whole)
     assert 2 * MOST <= len(whole) <= 2 * MOST + BLOCK
-    assert came_before(box / "stdout.1") == len(data) - len(whole)
+    assert came_before(box / "stdout.rotated.1") == len(data) - len(whole)
 
 
 def test_the_number_of_rotated_files_is_limited(box: Path) -> None:
@@ -114,10 +114,10 @@ def test_the_number_of_rotated_files_is_limited(box: Path) -> None:
         with open(box / "stdout", "ab") as file:
             file.write(bytes([letter]) * (MOST + 2 * BLOCK))
         rotate(box)
-    assert sorted(os.listdir(box)) == ["stdout", "stdout.1", "stdout.2"]
-    assert (box / "stdout.1").read_bytes()[-1:] == b"c"
-    assert (box / "stdout.2").read_bytes()[-1:] == b"b"
-    for older, newer in (("stdout.2", "stdout.1"), ("stdout.1", "stdout")):
+    assert sorted(os.listdir(box)) == ["stdout", "stdout.rotated.1", "stdout.rotated.2"]
+    assert (box / "stdout.rotated.1").read_bytes()[-1:] == b"c"
+    assert (box / "stdout.rotated.2").read_bytes()[-1:] == b"b"
+    for older, newer in (("stdout.rotated.2", "stdout.rotated.1"), ("stdout.rotated.1", "stdout")):
         end = came_before(box / older) + (box / older).stat().st_size
         assert end <= came_before(box / newer) <= end + 4 * BLOCK
 
@@ -145,7 +145,7 @@ def test_no_output_is_lost_while_a_task_writes(box: Path) -> None:
     writer.start()
     while writer.is_alive():
         rotating.rotate_all([box])
-    names = sorted(os.listdir(box), key=lambda name: -int(name.partition(".")[2] or 0))
+    names = sorted(os.listdir(box), key=lambda name: -int(name.partition(".rotated.")[2] or 0))
     assert len(names) > 5
     assert b"".join((box / name).read_bytes() for name in names).split() == lines
 
@@ -182,11 +182,11 @@ def test_a_link_in_place_of_the_copy_is_not_followed(box: Path, tmp_path: Path) 
     precious = tmp_path / "precious"
     precious.write_text("precious")
     (box / "stdout").write_bytes(bytes(9 * MOST))
-    for name in (".stdout.rotating", "stdout.1", "stdout.2"):
+    for name in (".stdout.rotating", "stdout.rotated.1", "stdout.rotated.2"):
         (box / name).symlink_to(precious)
     rotate(box)
     assert precious.read_text() == "precious"
-    assert not (box / "stdout.1").is_symlink()
+    assert not (box / "stdout.rotated.1").is_symlink()
 
 
 QUIET, LOUD = Path("/quiet"), Path("/loud")

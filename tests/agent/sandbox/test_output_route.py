@@ -51,9 +51,9 @@ def test_the_requested_part_is_returned(boxes: Sandboxes, query: str, data: byte
 def test_rotated_files_are_available(boxes: Sandboxes) -> None:
     box = boxes.find(KEY)
     assert box is not None
-    (box / "stdout.1").write_bytes(b"older")
-    assert get(boxes, "/sandbox/f/t/stdout.1?offset=1") == (200, b"lder", "5")
-    assert get(boxes, "/sandbox/f/t/stdout.2")[0] == 404
+    (box / "stdout.rotated.1").write_bytes(b"older")
+    assert get(boxes, "/sandbox/f/t/stdout.rotated.1?offset=1") == (200, b"lder", "5")
+    assert get(boxes, "/sandbox/f/t/stdout.rotated.2")[0] == 404
 
 
 def test_each_launch_of_a_task_has_its_own_output(boxes: Sandboxes) -> None:

@@ -56,7 +56,7 @@ def test_missing_and_large_files_are_named(monkeypatch: pytest.MonkeyPatch) -> N
         ({"files": ["../other", "other"]}, "would both be 'other'"),
         ({"files": ["data/a", "../data"]}, "would both be 'data'"),
         ({"files": ["stdout"]}, "the task's own stdout"),
-        ({"files": ["stderr.1"]}, "the task's own stderr.1"),
+        ({"files": ["stderr.rotated.1"]}, "the task's own stderr.rotated.1"),
         ({"files": ["hostfile"], "gang": True}, "the gang's hosts"),
         ({"files": "run.py", "uris": ["https://host/run.py"]}, "uri 'https://host/run.py'"),
         ({"files": "data/a", "uris": ["/data"]}, "uri '/data'"),
@@ -64,7 +64,7 @@ def test_missing_and_large_files_are_named(monkeypatch: pytest.MonkeyPatch) -> N
     ],
 )
 def test_names_that_collide_are_refused(fields: dict[str, object], error: str) -> None:
-    for name in ("other", "../data", "stdout", "stderr.1", "hostfile"):
+    for name in ("other", "../data", "stdout", "stderr.rotated.1", "hostfile"):
         Path(name).touch()
     with pytest.raises(ValueError, match=error):
         bundle_of_job(fields)

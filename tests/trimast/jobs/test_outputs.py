@@ -224,6 +224,15 @@ def test_fetch_keeps_links_and_the_executable_bit(served: ServedCluster, tmp_pat
     assert "has written a file like *.npy" in run("fetch", "job", "--file", "*.npy").stderr
 
 
+def test_a_file_of_the_task_is_not_taken_for_rotated_output(
+    served: ServedCluster, tmp_path: Path
+) -> None:
+    served.core.submit()
+    (served.finish("job.0.0") / "stdout.1").write_text("own")
+    assert JOB.outputs() == {0: b"job.0.0\n"}
+    assert tmp_path / "to/0/stdout.1" in JOB.fetch(tmp_path / "to")
+
+
 def test_attempts_are_listed_in_pages_and_by_the_command(served: ServedCluster) -> None:
     agents = spread(served)
     for reverse in (False, True):

@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 from trimast.cli.errors import Failed
 from trimast.cli.task.agent_http import AgentConnection, fetch_from_agent
+from trimast.model.jobs.choices import ROTATED
 from trimast.net.http_peer import HttpPeer
 
 PIECE_BYTES: Final = 1024 * 1024
@@ -142,7 +143,7 @@ class TaskOutput:
     def _rotated_files(self) -> Iterator[tuple[str, Chunk]]:
         for number in itertools.count(1):
             try:
-                yield f".{number}", self._read(0, 0, f".{number}")
+                yield f"{ROTATED}{number}", self._read(0, 0, f"{ROTATED}{number}")
             except Failed:
                 return
 

@@ -9,6 +9,8 @@ from typing import Final
 COUNT_MAX: Final = 1_000_000
 DELETED_HEADER: Final = "Trimast-Deleted"
 """The HTTP header in which an agent says why it has deleted sandboxes of a job."""
+ROTATED: Final = ".rotated."
+"""Older output is in `stdout.rotated.1` and so on. Tasks name their own files like `stdout.1`."""
 LOST_MAX: Final = 2_000
 """The most lost results in one request to retry a job."""
 PORTS_MAX: Final = 20

@@ -39,7 +39,7 @@ class Agent:
             return self.dropped, self.data
         self.is_renamed_after -= 1
         there = self.older[1:] if self.is_renamed_after >= 0 else self.older
-        number = int(suffix.removeprefix("."))
+        number = int(suffix.removeprefix(".rotated."))
         if number > len(there):
             raise Failed("the agent returned 404")
         return there[number - 1]
