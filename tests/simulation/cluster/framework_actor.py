@@ -51,6 +51,7 @@ class FrameworkActor:
     states: dict[TaskId, TaskState] = field(default_factory=dict)
     has_whims: bool = True
     role: str | None = None
+    failover_timeout_s: float = 600.0
     kills: int = 0
     used: deque[Offer] = field(default_factory=lambda: deque(maxlen=10))
     _stream: int = 0
@@ -62,7 +63,7 @@ class FrameworkActor:
         call.framework_id.value = self.framework_id
         info = call.subscribe.framework_info
         info.id.value, info.name, info.user = self.framework_id, "actor", ""
-        info.failover_timeout = 600.0
+        info.failover_timeout = self.failover_timeout_s
         info.checkpoint = True
         capability = mesos_pb2.FrameworkInfo.Capability
         info.capabilities.add(type=capability.PARTITION_AWARE)

@@ -69,12 +69,15 @@ class Story:
         """Connect everybody, before the first fault."""
         random = Random(self.seed)
         self.world = World(random)
-        self.masters = Masters(self.world, self, bugs=self.bugs)
+        self.masters = self._some_masters()
         self.agents = self._some_agents()
         self.framework = self._a_framework()
         self.world.check = self._check
         self.masters.elect()
         self._dial_framework(self.framework)
+
+    def _some_masters(self) -> Masters:
+        return Masters(self.world, self, bugs=self.bugs)
 
     def _some_agents(self) -> list[AgentActor]:
         return [AgentActor(self.world, f"host-{n}", TOTAL, self._dial_agent) for n in (1, 2)]
