@@ -36,7 +36,7 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
     machine = cluster.machines[1]
     settings, log = machine / "agent" / "settings.toml", machine / "agent" / "log"
     before, honest = settings.read_text(), only_agent(cluster)["resources"]
-    greedy = 'resources = "cpus:100000;mem:100"\nattributes = "zone:secure"\n'
+    greedy = 'resources = "cpus:100000;mem:1000"\nattributes = "zone:secure"\n'
     settings.write_text(before + greedy)
     cluster.restart(machine, "agent")
     assert until(lambda: "cpus:100000" in only_agent(cluster)["distrusted"])
@@ -47,12 +47,12 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
     secure = ("--name", "secure", "--constraint", "zone=secure", "--", "true")
     remedy = f"trimast agent trust {believed['id']}"
     assert remedy in cluster.run("submit", *secure) + cluster.run("explain", "job", "secure")
-    cluster.run("agent", "trust", believed["id"], "--resources", "cpus:3;mem:100")
+    cluster.run("agent", "trust", believed["id"], "--resources", "cpus:3;mem:1000")
     some = only_agent(cluster)
-    assert (some["resources"], some["attributes"]) == ("cpus:3;mem:100", "")
+    assert (some["resources"], some["attributes"]) == ("cpus:3;mem:1000", "")
     cluster.run("agent", "trust", believed["id"])
     cluster.run("job", "wait", "secure")
-    assert only_agent(cluster)["resources"] == "cpus:100000;mem:100"
+    assert only_agent(cluster)["resources"] == "cpus:100000;mem:1000"
     settings.write_text(before)
     cluster.restart(machine, "agent")
     cluster.run("agent", "trust", believed["id"], "--resources", honest)
