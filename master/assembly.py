@@ -239,7 +239,7 @@ async def run_master(config: MasterConfig) -> None:
     registry_log.observers.append(replicator.on_applied)
 
     def on_snapshot_installed(index: int) -> None:
-        access.record_snapshot(index, wall_ms())
+        access.on_snapshot_installed(index, wall_ms())
         replicator.on_snapshot_installed()
 
     # Set this after the start, so that restoring the master's own snapshot does not trigger it.

@@ -160,8 +160,12 @@ class MasterAccess:
             await asyncio.sleep(CHECK_EVERY_S)
             self.refresh_certificate()
 
-    def record_snapshot(self, index: int, at_ms: int) -> None:
-        """See `AuditLog.record_snapshot`."""
+    def on_snapshot_installed(self, index: int, at_ms: int) -> None:
+        """Record the gap in the logs, and enforce the revocations that the snapshot contains.
+
+        Agents wait at followers, and would otherwise be invited when this master becomes leader.
+        """
+        self._cancel_outdated_calls()
         for each in (self.audit_log, self.launch_log):
             each.record_snapshot(index, at_ms)
 
