@@ -15,7 +15,7 @@ REGISTERING_MAX: Final = 64
 HELLO_WITHIN_S: Final = 0.25
 """An invited agent that is slower may be dead, so it no longer keeps others waiting."""
 WELCOME_WITHIN_S: Final = 10.0
-"""The same for an agent whose admission is being committed."""
+"""The same for an agent whose admission is being committed, or whose stream accepts no data."""
 
 
 class Ticket:
@@ -78,6 +78,7 @@ class Admission:
             if not ticket.invited.done():  # Otherwise its stream is being cancelled.
                 ticket.invited.set_result(None)
                 self._registering.add(ticket)
+                self.expect(ticket, WELCOME_WITHIN_S)
 
     def expect(self, ticket: Ticket, within_s: float) -> None:
         """Give an invited agent this long for its next step, before another takes its place."""

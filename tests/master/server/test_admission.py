@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from prometheus_client import CollectorRegistry
 
 from master.server.admission import REGISTERING_MAX, Admission
@@ -26,6 +27,18 @@ def test_agents_are_invited_in_order_as_others_finish() -> None:
         await last.invited
         assert admission.backlog == 0
 
+    asyncio.run(story())
+
+
+def test_agents_that_never_read_their_invitations_do_not_block_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story() -> None:
+        admission = Admission(lambda: True, CollectorRegistry())
+        *_, last = [admission.enqueue() for _ in range(REGISTERING_MAX + 1)]
+        await asyncio.wait_for(last.invited, 20)
+
+    monkeypatch.setattr("master.server.admission.WELCOME_WITHIN_S", 0)
     asyncio.run(story())
 
 
