@@ -17,7 +17,7 @@ from protos.trimast.v1 import scheduler_link_pb2
 from trimast.mesos.codecs.frameworks import framework_info_from_proto
 from trimast.mesos.codecs.offers import (
     UnsupportedOperation,
-    offer_to_proto,
+    fill_offer,
     operation_from_proto,
     operation_update_to_proto,
     resources_of,
@@ -152,7 +152,8 @@ def event_from_effect(
             event.update.status.CopyFrom(status_to_proto(effect.update))
         case fx.SendOffers():
             event.type = scheduler_pb2.Event.OFFERS
-            event.offers.offers.extend(offer_to_proto(offer) for offer in effect.offers)
+            for offer in effect.offers:
+                fill_offer(event.offers.offers.add(), offer)
         case fx.SendOperationUpdate():
             event.type = scheduler_pb2.Event.UPDATE_OPERATION_STATUS
             status = operation_update_to_proto(effect.update)

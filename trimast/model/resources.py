@@ -89,6 +89,8 @@ class Resources(Value):
         )
 
     def __sub__(self, other: "Resources") -> "Resources":
+        if self == other:  # An offer usually takes all that is free.
+            return NOTHING
         assert self.covers(other), f"{self} does not cover {other}"
         scalars = dict(self.scalars)
         for name, milli in other.scalars:
@@ -103,6 +105,8 @@ class Resources(Value):
         return Resources.of(scalars, ranges, sets)
 
     def covers(self, wanted: "Resources") -> bool:
+        if self is wanted:
+            return True
         scalars = dict(self.scalars)
         for name, milli in wanted.scalars:
             if scalars.get(name, 0) < milli:

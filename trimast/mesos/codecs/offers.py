@@ -1,10 +1,12 @@
 """Converts offers, operations and operation updates to and from their Mesos messages."""
 
 from collections.abc import Collection, Iterable
+from functools import lru_cache
 from typing import Final
 
 from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.resources import (
+    allocated_to_proto,
     attributes_from_proto,
     attributes_to_proto,
     resources_from_proto,
@@ -19,28 +21,39 @@ from trimast.model.operation import (
     OperationUpdate,
     validate_operation,
 )
+from trimast.model.resources import Resources
 from trimast.net.messages import BadMessage
 
 AGENT_PATH = "/slave(1)"
 
 
 def offer_to_proto(offer: Offer) -> mesos_pb2.Offer:
-    message = mesos_pb2.Offer(
-        id=mesos_pb2.OfferID(value=offer.offer_id),
-        framework_id=mesos_pb2.FrameworkID(value=offer.framework_id),
-        agent_id=mesos_pb2.AgentID(value=offer.agent_id),
-        hostname=offer.hostname,
-        resources=resources_to_proto(offer.resources),
-        attributes=attributes_to_proto(offer.attributes),
-    )
-    message.allocation_info.role = offer.role
-    for resource in message.resources:
-        resource.allocation_info.role = offer.role
-    message.url.scheme = "http"
-    message.url.address.hostname = offer.hostname
-    message.url.address.port = offer.http_port
+    message = mesos_pb2.Offer()
+    fill_offer(message, offer)
+    return message
+
+
+def fill_offer(message: mesos_pb2.Offer, offer: Offer) -> None:
+    """Write an offer into an empty message, which saves a copy if that is part of an event."""
+    message.CopyFrom(_offer_template(offer.resources, offer.role))
+    message.id.value = offer.offer_id
+    message.framework_id.value = offer.framework_id
+    message.agent_id.value = offer.agent_id
+    address = message.url.address
+    message.hostname = address.hostname = offer.hostname
+    address.port = offer.http_port
     if offer.ip_address:
-        message.url.address.ip = offer.ip_address
+        address.ip = offer.ip_address
+    if offer.attributes:
+        message.attributes.extend(attributes_to_proto(offer.attributes))
+
+
+@lru_cache(maxsize=1024)
+def _offer_template(resources: Resources, role: str) -> mesos_pb2.Offer:
+    """Return the fields that the offers of similar agents share."""
+    message = mesos_pb2.Offer(resources=allocated_to_proto(resources, role))
+    message.allocation_info.role = role
+    message.url.scheme = "http"
     message.url.path = AGENT_PATH
     return message
 
