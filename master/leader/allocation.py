@@ -4,6 +4,9 @@ from functools import partial
 from typing import Final
 
 from master.leader.agents.usable_resources import offerable
+from master.leader.allocator.allocator import is_worth_offering
+from master.leader.allocator.ledger import holder_of
+from master.leader.allocator.pacing import Prospect
 from master.leader.effects import LeaderEffect
 from master.leader.frameworks.offers import open_offer, send_offers
 from master.leader.jobs.queue_updates import wake_for_changes
@@ -12,6 +15,9 @@ from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.records import Participant
 from trimast.model.framework import Offer
+from trimast.model.ids import AgentId
+from trimast.model.resource_kind import visible_to
+from trimast.model.resources import total_of
 
 OFFERS_MAX: Final = 300
 """The approximate limit of offers made in one event loop iteration."""
@@ -19,13 +25,12 @@ OFFERS_MAX: Final = 300
 
 def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Make offers and start instances, as much as fits into one event loop iteration."""
-    allocator = state.allocator
-    if now_ms >= state.next_round_ms:
-        allocator.begin_round()
-        state.round_began_ms, state.offers_in_round = now_ms, 0
+    allocator, pacer = state.allocator, state.allocator.pacer
     state.last_offers_ms = now_ms
     state.allocation_runs += 1
     wake_for_changes(state, now_ms)
+    pacer.refill(now_ms)
+    allocator.reconsider(pacer.sweep(partial(_inspect, state, now_ms), OFFERS_MAX))
     effects: list[LeaderEffect] = []
     offers: list[Offer] = []
     checks = 0
@@ -43,9 +48,21 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         checks += spent
         if checks >= CHECKS_MAX:
             break
-    state.offers_in_round += len(offers)
-    if allocator.candidates or allocator.jobs:
+    if allocator.candidates or allocator.jobs or pacer.can_sweep:
         state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
-    elif allocator.declined:
-        state.schedule_by(PeriodicTask.MAKE_OFFERS, state.next_round_ms, now_ms)
+    elif (refill_ms := pacer.next_refill_ms) is not None:
+        state.schedule_by(PeriodicTask.MAKE_OFFERS, refill_ms, now_ms)
     return send_offers(state, offers) + effects
+
+
+def _inspect(state: LeaderState, now_ms: int, taker: Participant, agent_id: AgentId) -> Prospect:
+    """Return whether the agent has resources for the taker, now or once others decline them."""
+    unused = state.ledger.accounts[agent_id].free
+    offers = state.ledger.offers_of(agent_id)
+    if not offers and not is_worth_offering(unused):
+        return Prospect.FULL
+    unused += total_of(each.resources for each in offers if holder_of(each) != taker)
+    seen = visible_to(unused, taker.role)
+    if is_worth_offering(seen) and state.allocator.filters.allows(taker, agent_id, seen, now_ms):
+        return Prospect.WANTED
+    return Prospect.UNWANTED

@@ -23,7 +23,6 @@ from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId
 from trimast.model.operation import Operation
 from trimast.model.resources import NOTHING, Resources
 
-ROUND_MS_MAX: Final = 1_000
 MORE_AFTER_MS: Final = 5
 
 OperationKey = tuple[FrameworkId, OperationId]
@@ -96,8 +95,6 @@ class LeaderState:
         due_ms: The next run of each periodic task.
         past_usage: The past usage by role and user, as far as it has been recomputed.
         days_to_count: The days that are still missing from `past_usage`.
-        round_began_ms, offers_in_round: The current offer round. Declined resources are offered
-            again in the next one, which starts later the more offers this one has.
     """
 
     registry: RegistryState
@@ -121,8 +118,6 @@ class LeaderState:
     past_usage: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
     days_to_count: list[int] = field(default_factory=list)
     last_offers_ms: int = -1_000_000
-    round_began_ms: int = -1_000_000
-    offers_in_round: int = 0
     allocation_runs: int = 0
     deaf_ms: int = 0
     calendar_offset_ms: int = field(init=False)
@@ -161,11 +156,6 @@ class LeaderState:
         due_ms = self.last_offers_ms + self.settings.offer_interval_ms
         self.schedule_by(PeriodicTask.MAKE_OFFERS, due_ms, now_ms)
 
-    def offer_next_round(self, agent_id: AgentId, now_ms: int) -> None:
-        """Offer resources of this agent again that a framework has declined."""
-        self.allocator.reconsider_next_round(agent_id)
-        self.schedule_by(PeriodicTask.MAKE_OFFERS, self.next_round_ms, now_ms)
-
     def schedule_by(self, periodic_task: PeriodicTask, due_ms: int, now_ms: int) -> None:
         """Schedule a periodic task for `due_ms` or earlier, but not for this iteration."""
         due_ms = max(now_ms + 1, due_ms)
@@ -175,16 +165,6 @@ class LeaderState:
         """Schedule a periodic task for the next tick, or almost at once if work is left."""
         wait_ms = MORE_AFTER_MS if is_more else self.settings.tick_ms
         self.schedule_by(periodic_task, now_ms + wait_ms, now_ms)
-
-    @property
-    def next_round_ms(self) -> int:
-        """The start of the next offer round.
-
-        This limits unwanted offers to 1,000 a second, in rounds at most a second apart. Otherwise
-        they would be most of a leader's work in a cluster with many idle frameworks.
-        """
-        pace_ms = min(ROUND_MS_MAX, self.offers_in_round)
-        return self.round_began_ms + max(self.settings.offer_interval_ms, pace_ms)
 
     def new_agent_id(self) -> AgentId:
         return AgentId(self._new_id("S"))

@@ -11,6 +11,7 @@ from heapq import heappop, heappush
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
+from master.leader.allocator.pacing import OfferPacer
 from master.leader.allocator.role_tree import RoleTree
 from master.leader.allocator.shares import within
 from master.registry.records import Participant
@@ -118,6 +119,10 @@ class OfferFilters:
 
 CPUS_MILLI_MIN = 10
 MEM_MILLI_MIN = 32_000
+RECONSIDERED_MAX: Final = 250
+"""The most agents that become candidates at once although nothing has changed on them."""
+SORTED_MAX: Final = 4
+"""Sorting this many participants is cheaper than finding them among all others."""
 
 Allocation = tuple[AgentId, Participant, Resources]
 Passed = Mapping[Participant, Resources]
@@ -137,24 +142,23 @@ class Allocator:
         order: The participants that want resources, ordered by fair share.
         agents: The total resources of each agent that may be offered.
         candidates: The agents to examine, longest waiting first.
-        declined: Agents whose last offer was declined. They become candidates in the next round, so
-            that an unwanted agent does not cycle through the frameworks at full speed.
+        pacer: Limits the offers that frameworks do not use.
         jobs: The participants for jobs that are awake: they may be able to start an instance.
         reserved_quota: Returns the roles and amounts that reservations take from limits.
         changed: The agents that were added, removed or resized since the scheduler last looked.
-        is_held_back: Whether quotas have withheld resources from a participant, which may get them
-            when others use less.
+        held_back: The agents whose resources quotas have withheld from a participant, which may get
+            them when others use less.
     """
 
     order: RoleTree = field(default_factory=RoleTree)
     filters: OfferFilters = field(default_factory=OfferFilters)
     agents: dict[AgentId, Resources] = field(default_factory=dict)
     candidates: dict[AgentId, None] = field(default_factory=dict)
-    declined: dict[AgentId, None] = field(default_factory=dict)
+    pacer: OfferPacer = field(default_factory=OfferPacer)
     reserved_quota: Callable[[], Iterable[tuple[str, Resources]]] = tuple
     jobs: dict[Participant, None] = field(default_factory=dict)
     changed: dict[AgentId, None] = field(default_factory=dict)
-    is_held_back: bool = False
+    held_back: dict[AgentId, None] = field(default_factory=dict)
 
     def add_agent(self, agent_id: AgentId, total: Resources) -> None:
         """Start offering resources of this agent. Also updates the total of a known agent."""
@@ -168,14 +172,19 @@ class Allocator:
         if agent_id in self.agents:
             self.order.resize_cluster(before=self.agents.pop(agent_id))
             self.candidates.pop(agent_id, None)
-            self.declined.pop(agent_id, None)
+            self.held_back.pop(agent_id, None)
+            self.pacer.forget_agent(agent_id)
             self.changed[agent_id] = None
 
     def add(self, participants: Iterable[Participant]) -> None:
         """Start allocating to these participants, or resume after a REVIVE."""
         for participant in participants:
             self.order.add(participant)
-        self.candidates = dict.fromkeys(self.agents)
+            self.pacer.add(participant)
+            if len(self.agents) > RECONSIDERED_MAX:
+                self.pacer.begin_sweep(participant)
+        if len(self.agents) <= RECONSIDERED_MAX:
+            self.candidates = dict.fromkeys(self.agents)
 
     def wake(self, participant: Participant) -> None:
         """Give the jobs of a role a turn, when they are next by fair share."""
@@ -190,6 +199,7 @@ class Allocator:
         """Stop allocating to these participants."""
         for participant in participants:
             self.order.remove(participant)
+            self.pacer.remove(participant)
             self.jobs.pop(participant, None)
 
     def remove_framework(self, framework_id: FrameworkId) -> None:
@@ -202,13 +212,20 @@ class Allocator:
             if agent_id in self.agents:
                 self.candidates[agent_id] = None
 
-    def reconsider_next_round(self, agent_id: AgentId) -> None:
-        if agent_id in self.agents:
-            self.declined[agent_id] = None
+    def take_held_back(self) -> list[AgentId]:
+        """Remove and return the agents that quotas have held back for longest."""
+        taken = list(islice(self.held_back, RECONSIDERED_MAX))
+        for agent_id in taken:
+            del self.held_back[agent_id]
+        return taken
 
-    def begin_round(self) -> None:
-        self.candidates.update(self.declined)
-        self.declined.clear()
+    def may_offer(
+        self, participant: Participant, agent_id: AgentId, resources: Resources, now_ms: int
+    ) -> bool:
+        """Return whether neither the pacer nor a filter withholds these resources."""
+        return self.pacer.allows(participant, agent_id) and self.filters.allows(
+            participant, agent_id, resources, now_ms
+        )
 
     def allocate(
         self,
@@ -238,6 +255,7 @@ class Allocator:
                 return
             left, passed = free_on(agent_id), passed_on(agent_id)
             while is_worth_offering(left):
+                self.pacer.note_examined(agent_id)
                 recipient, part, examined = self._find_recipient(agent_id, left, passed, now_ms)
                 checks += examined
                 if recipient is None:
@@ -251,6 +269,7 @@ class Allocator:
                         passed = passed_on(agent_id)
                 else:
                     self.order.give(recipient, part)
+                    self.pacer.charge(recipient, agent_id)
                     yield agent_id, recipient, part
                     left = NOTHING if part is left else left - part
             del self.candidates[agent_id]
@@ -282,7 +301,7 @@ class Allocator:
                     return False
                 continue
             part = within(resources, self.allowed(other))
-            if is_worth_offering(part) and self.filters.allows(other, agent_id, part, now_ms):
+            if is_worth_offering(part) and self.may_offer(other, agent_id, part, now_ms):
                 return False
         return True
 
@@ -294,17 +313,20 @@ class Allocator:
         allows = self.filters.allows
         examined = 0
         again: tuple[Participant, Resources] | None = None
-        for participant in self._allocation_order(left, passed):
+        for participant in self._allocation_order(agent_id, left, passed):
             examined += 1
             if participant.framework_id == JOBS:
                 if participant in self.jobs:
                     return participant, left, examined
                 continue
+            if not self.pacer.allows(participant, agent_id):
+                continue
             seen = left if nothing_reserved else visible_to(left, participant.role)
             allowed = self.allowed(participant)
             if allowed:
                 part = within(seen, allowed)
-                self.is_held_back |= part is not seen
+                if part is not seen:
+                    self.held_back[agent_id] = None
                 seen = part
             if ((nothing_reserved and not allowed) or is_worth_offering(seen)) and allows(
                 participant, agent_id, seen, now_ms
@@ -314,9 +336,15 @@ class Allocator:
                 again = again or (participant, seen)
         return (None, NOTHING, examined) if again is None else (*again, examined)
 
-    def _allocation_order(self, left: Resources, passed: Passed) -> Iterator[Participant]:
+    def _allocation_order(
+        self, agent_id: AgentId, left: Resources, passed: Passed
+    ) -> Iterator[Participant]:
         """Return participants by fair share, but with jobs first if `left` was offered in vain."""
         by_share = self.order.least_served()
+        if self.pacer.has_exhausted:
+            eligible = self.pacer.solvent, self.pacer.ticket_holders(agent_id), self.jobs
+            if sum(map(len, eligible)) <= SORTED_MAX:
+                by_share = iter(self.order.in_order(set(chain(*eligible))))
         if self.jobs and any(unused.covers(left) for unused in passed.values()):
             return chain(self.order.in_order(self.jobs), by_share)
         return by_share

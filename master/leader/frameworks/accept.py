@@ -53,7 +53,7 @@ def on_offers_accepted(
     if not event.launches:  # Same as a DECLINE.
         holder = Participant(stream.framework_id, role)
         add_filter(state, stream, holder, agent_id, left, event.refuse_ms, now_ms)
-        state.offer_next_round(agent_id, now_ms)
+        state.offer_soon((agent_id,), now_ms)
         return effects + respond_to_request(event.request)
     accept = Accept(
         stream.stream_id,
@@ -66,6 +66,7 @@ def on_offers_accepted(
         closed_offer=closed,
         request=event.request,
     )
+    state.allocator.pacer.reward(accept.holder, len(event.offer_ids))
     if closed is None:
         return effects + run_steps(state, accept, now_ms)
     return effects + run_on_free_resources(state, accept, now_ms)

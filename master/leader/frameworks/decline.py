@@ -36,7 +36,7 @@ def on_offers_declined(
         declined = holder_of(offer), offer.agent_id, offer.resources
         add_filter(state, stream, *declined, event.refuse_ms, now_ms)
         count += 1
-        state.offer_next_round(offer.agent_id, now_ms)
+        state.offer_soon((offer.agent_id,), now_ms)
     return [CountOffers("declined", count)] if count else []
 
 
@@ -53,6 +53,8 @@ def on_offers_revived(state: LeaderState, event: OffersRevived, now_ms: int) -> 
     if stream is not None and revived:
         clear_filters_of(state, stream.framework_id, [each.role for each in revived])
         state.allocator.add(revived)
+        for participant in revived:
+            state.allocator.pacer.revive(participant)
         state.offer_soon((), now_ms)
     return []
 

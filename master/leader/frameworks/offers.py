@@ -61,11 +61,9 @@ def resume_offers_to(
 
 def expire_filters(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Offer resources again if their filters have expired or quotas had held them back."""
-    for agent_id in state.allocator.filters.drop_expired(now_ms):
-        state.offer_next_round(agent_id, now_ms)
-    if state.allocator.is_held_back:
-        state.allocator.is_held_back = False
-        state.offer_soon(state.allocator.agents, now_ms)
+    agent_ids = state.allocator.filters.drop_expired(now_ms) + state.allocator.take_held_back()
+    if agent_ids:
+        state.offer_soon(agent_ids, now_ms)
     state.reschedule(PeriodicTask.EXPIRE_FILTERS, now_ms, is_more=False)
     return []
 

@@ -184,5 +184,5 @@ def _is_wanted(state: LeaderState, taker: Participant, offer: Offer, now_ms: int
     return (
         is_worth_offering(seen)
         and not passed.covers(seen)
-        and state.allocator.filters.allows(taker, offer.agent_id, seen, now_ms)
+        and state.allocator.may_offer(taker, offer.agent_id, seen, now_ms)
     )

@@ -77,15 +77,6 @@ def test_a_new_framework_makes_all_agents_candidates() -> None:
     assert allocate(allocator, free) == [(A1, F1, NODE), (A2, F1, NODE)]
 
 
-def test_declined_agents_wait_for_the_next_round() -> None:
-    allocator, free = an_allocator([A1], F1), Free(A1)
-    allocate(allocator, free)
-    allocator.reconsider_next_round(A1)
-    assert allocate(allocator, free) == []
-    allocator.begin_round()
-    assert allocate(allocator, free) == [(A1, F1, NODE)]
-
-
 def test_a_call_examines_a_limited_number_of_agents() -> None:
     allocator, free = an_allocator((A1, A2, A3), F1), Free(A1, A2, A3)
     assert [row[0] for row in allocator.allocate(free, 0, checks_max=3)] == [A1, A2]
@@ -95,9 +86,7 @@ def test_a_call_examines_a_limited_number_of_agents() -> None:
 
 def test_removed_agents_are_not_offered() -> None:
     allocator, free = an_allocator((A1, A2), F1), Free(A1, A2)
-    allocator.reconsider_next_round(A1)
     allocator.remove_agent(A1)
-    allocator.begin_round()
     assert allocate(allocator, free) == [(A2, F1, NODE)]
     assert allocator.order.cluster == dict(NODE.scalars)
 

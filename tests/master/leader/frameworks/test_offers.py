@@ -103,24 +103,9 @@ def test_very_small_resources_are_not_offered() -> None:
     assert cluster.offers_within(1_000) == []
 
 
-def test_declined_offers_are_repeated_at_most_a_thousand_times_a_second() -> None:
-    cluster = a_cluster_with_agent_and_framework()
-    for number in range(2, 101):
-        cluster.agent_connects(AgentId(f"a{number}"), link_id=LinkId(number))
-    made = 0
-    for _ in range(50):
-        offers = cluster.offers_within(20)
-        made += len(offers)
-        ids = tuple(offer.offer_id for offer in offers)
-        cluster.feed(OffersDeclined(STREAM, ids, refuse_ms=0))
-    assert 900 <= made <= 1_100
-
-
 def test_resources_of_ended_tasks_are_offered_at_once() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     cluster.next_offer()
-    cluster.leader.state.round_began_ms = cluster.now_ms
-    cluster.leader.state.offers_in_round = 100_000
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     assert cluster.next_offer().resources == ONE_CORE
