@@ -3,14 +3,17 @@
 from collections import deque
 
 from master.leader.agents.loss import continue_removal
+from master.leader.allocator.ledger import Accounts, AgentAccount
 from master.leader.jobs.queue_updates import update_jobs
 from master.leader.jobs.stops import restart_instances, stop_later
 from master.leader.periodic import PeriodicTask
 from master.leader.settings import LeaderSettings
 from master.leader.state import LeaderState
-from master.registry.records import AgentState, Participant
+from master.registry.records import Participant
 from master.registry.state import RegistryState
+from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS
+from trimast.model.resources import NOTHING
 
 
 def take_over(
@@ -41,16 +44,14 @@ def take_over(
     for periodic_task in PeriodicTask:
         state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
     _resume_shares(state)
+    _resume_accounts(state)
     lost_at_ms = state.agent_deadline_ms(now_ms, settings.agent_reregister_timeout_ms)
-    for agent in registry.agents.values():
-        used = registry.used_on(agent.agent_id)
-        state.ledger.add_agent(agent.agent_id, registry.total_on(agent.agent_id), used)
+    state.agents.lost_at_ms = dict.fromkeys(registry.agents, lost_at_ms)
+    for agent in registry.inactive_agents():
+        del state.agents.lost_at_ms[agent.agent_id]
+        state.agents.to_exclude[agent.agent_id] = None
         continue_removal(state, agent.agent_id, now_ms)
-        if agent.state is AgentState.ACTIVE:
-            state.agents.lost_at_ms[agent.agent_id] = lost_at_ms
-            state.agents.awaited.add(agent.agent_id)
-        else:
-            state.agents.to_exclude[agent.agent_id] = None
+    state.agents.awaited = set(state.agents.lost_at_ms)
     for framework in registry.frameworks.values():
         timeout_ms = max(
             framework.info.failover_timeout_ms, settings.framework_reregister_timeout_ms
@@ -71,6 +72,24 @@ def _resume_shares(state: LeaderState) -> None:
             state.ledger.resume(Participant(framework_id, role), amounts)
 
 
+def _resume_accounts(state: LeaderState) -> None:
+    """Give each agent an account, from copies because the registry changes before the ledger."""
+    registry, ledger = state.registry, state.ledger
+    agents, used = dict(registry.agents), dict(registry.used)
+
+    def inherit(agent_id: AgentId) -> AgentAccount:
+        total, taken = agents.pop(agent_id).info.resources, used.pop(agent_id, NOTHING)
+        return AgentAccount(total=total, free=total - taken, used=taken)
+
+    ledger.accounts = Accounts(agents, inherit)
+    for agent_id in registry.reserved:  # Idle reservations count against quotas from the start.
+        if agents.pop(agent_id, None) is not None:
+            del ledger.accounts[agent_id]
+            ledger.add_agent(agent_id, registry.total_on(agent_id), registry.used_on(agent_id))
+    if state.allocator.order.has_guarantees:
+        state.allocator.order.resume_outside(registry.used, registry.total_used())
+
+
 def _resume_jobs(state: LeaderState, now_ms: int) -> None:
     """Continue what an earlier leader has begun: starts, stops and replacements of instances."""
     jobs = state.registry.jobs
@@ -81,8 +100,8 @@ def _resume_jobs(state: LeaderState, now_ms: int) -> None:
             restart_instances(state, name, now_ms)
         if job.cancelled or job.has_surplus:
             stop_later(state, name, now_ms)
+    for agent in state.registry.inactive_agents():
+        state.jobs.lost_since_ms[agent.agent_id] = now_ms
     for agent in state.registry.agents.values():
-        if agent.state is AgentState.UNREACHABLE:
-            state.jobs.lost_since_ms[agent.agent_id] = now_ms
         if agent.last_port:
             state.jobs.ports.resume(agent.info, agent.last_port)

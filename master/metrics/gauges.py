@@ -11,12 +11,13 @@ from master.leader.agents import brake
 from master.leader.state import LeaderState
 from master.registry.records import AgentRecord, AgentState, FrameworkState
 from master.registry.state import RegistryState
+from master.views.cluster_counts import offered_resources, total_resources, used_resources
 from master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
 from master.views.roles import role_rows
 from replication.node.raft_log import PeerStatus
 from replication.replicated_log import LogStatus
 from trimast.model.jobs.info import JOBS
-from trimast.model.resources import NOTHING, Resources
+from trimast.model.resources import NOTHING
 from trimast.model.status import MemberHealth, failure_tolerance
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.clock import wall_ms
@@ -127,19 +128,16 @@ class StateCollector:
         yield from (links, contacts, lags, trips)
 
     def _resources(self, leader: LeaderState | None) -> Iterator[Metric]:
-        registry = self._registry
-        known = [a for a, agent in registry.agents.items() if agent.state is AgentState.ACTIVE]
-        accounts = leader.ledger.accounts if leader is not None else {}
         sums = {
-            "total": _scalars(registry.total_on(agent_id) for agent_id in known),
-            "used": _scalars(registry.used_on(agent_id) for agent_id in known),
-            "offered": _scalars(accounts[a].offered for a in known if a in accounts),
+            "total": total_resources(self._registry),
+            "used": used_resources(self._registry),
+            "offered": {} if leader is None else offered_resources(leader),
         }
         for resource, name, description, unit in _RESOURCES:
             description += ": total, used by tasks, and offered."
             family = GaugeMetricFamily(name, description, labels=["of"])
             for of, tally in sums.items():
-                family.add_metric([of], tally[resource] * unit / 1000)
+                family.add_metric([of], tally.get(resource, 0) * unit / 1000)
             yield family
 
     def _registry_metrics(self) -> Iterator[Metric]:
@@ -297,14 +295,6 @@ def _count_waiting_frameworks(leader: LeaderState) -> int:
     return sum(held_by(framework_id) == NOTHING for framework_id in wanting - {JOBS})
 
 
-def _scalars(amounts: Iterable[Resources]) -> Tally[str]:
-    tally: Tally[str] = Tally()
-    for amount in amounts:
-        for name, milli in amount.amounts.scalars:
-            tally[name] += milli
-    return tally
-
-
 _StateT = TypeVar("_StateT", bound=StrEnum)
 
 
@@ -316,7 +306,7 @@ def _agents(agents: Iterable[AgentRecord]) -> Metric:
     description = (
         "Agents in the registry. Drained ones that are not connected are retired, not unreachable."
     )
-    tally = Tally("retired" if agent.is_retired else agent.state.value for agent in agents)
+    tally = Tally("retired" if agent.is_retired else agent.state for agent in agents)
     family = GaugeMetricFamily("trimast_master_agents", description, labels=["state"])
     for state in (*AgentState, "retired"):
         family.add_metric([state], tally[state])

@@ -1,7 +1,7 @@
 """State that all masters replicate. Only `apply` changes it, through the methods below."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, KeysView, Mapping
 from dataclasses import dataclass, field, fields
 from typing import Final
 
@@ -45,7 +45,7 @@ from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.resource_kind import plain
-from trimast.model.resources import NOTHING, Resources, total_of
+from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
 from trimast.model.task_lifecycle import TaskState
 
 COMPLETED_TASKS_MAX: Final = 10_000
@@ -153,14 +153,29 @@ class RegistryState:
     def tasks_by_state(self) -> Mapping[TaskState, int]:
         """Return the number of tasks in each state, as clients see it.
 
-        This counts by agent, because a loop over a million tasks would block the leader for longer
-        than an election timeout.
+        A loop over a million tasks would block the leader for longer than an election timeout.
         """
         found: Counter[TaskState] = Counter()
-        for agent_id, counts in self._states_on.items():
-            for state, number in counts.items():
+        for counts in self.states_of.values():
+            found.update(counts)
+        for agent_id in self.absent_among(self._states_on.keys()):
+            for state, number in self._states_on[agent_id].items():
+                found[state] -= number
                 found[visible_state(state, self.agents.get(agent_id))] += number
-        return found
+        return +found
+
+    def inactive_agents(self) -> list[AgentRecord]:
+        active = AgentState.ACTIVE
+        return [agent for agent in self.agents.values() if agent.state is not active]
+
+    def absent_among(self, agent_ids: KeysView[AgentId]) -> set[AgentId]:
+        """Return those of the agents that are inactive or forgotten."""
+        inactive = (agent.agent_id for agent in self.inactive_agents())
+        return (agent_ids - self.agents.keys()) | (agent_ids & inactive)
+
+    def total_used(self) -> Resources:
+        """Return the scalar resources of all tasks and executors."""
+        return total_scalars(each for held in self.held.values() for each in held.values())
 
     def number_holding_on(self, agent_id: AgentId) -> int:
         """Return the number of tasks that hold resources on this agent."""

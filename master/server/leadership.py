@@ -31,7 +31,6 @@ from master.metrics.counters import MasterMetrics
 from master.registry.command import Command, Entry
 from master.registry.epochs import BeginEpoch, RecordInternalError
 from master.registry.outcome import Applied, Outcome, refused
-from master.registry.records import AgentState
 from master.registry.versions import validate_supported
 from master.server.registry_codec import command_to_bytes
 from master.server.registry_log import RegistryLog
@@ -314,11 +313,10 @@ class Leadership:
         self.leader = ActiveLeader(state, runner, self._submit_to(runner), began_at_ms=wall_ms())
         runner.start()
         registry = self.registry_log.state
-        active = {a for a, agent in registry.agents.items() if agent.state is AgentState.ACTIVE}
         self.metrics.leadership_began(
             leaderless_since_ms=self._leaderless_since_ms,
             elected_ms=self._elected_ms,
-            agents=active,
+            agents=set(state.agents.lost_at_ms),
         )
         self._leaderless_since_ms = None
         log.info(

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from master.leader.state import LeaderState
 from master.registry.records import AgentRecord, AgentState
 from master.registry.state import RegistryState
-from trimast.model.resources import Resources
+from trimast.model.resources import Resources, total_scalars
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,17 +33,32 @@ class ClusterCounts:
 def cluster_counts(registry: RegistryState, leader: LeaderState | None) -> ClusterCounts:
     jobs = registry.jobs
     open_jobs = (job for name, job in jobs.records.items() if name not in jobs.finished)
-    agents = registry.agents.values()
-    active = [agent for agent in agents if agent.state is AgentState.ACTIVE]
     return ClusterCounts(
-        agents=_counted(map(agent_state, agents)),
+        agents=_counted(map(agent_state, registry.agents.values())),
         frameworks=_counted(f.state.value for f in registry.frameworks.values()),
         tasks={state.value: count for state, count in registry.tasks_by_state().items()},
         jobs=_counted(jobs.state_of(job).value for job in open_jobs),
-        total=_scalars(agent.info.resources for agent in active),
-        used=_scalars(registry.used_on(agent.agent_id) for agent in active),
-        offered=None if leader is None else _scalars(_offered(leader)),
+        total=total_resources(registry),
+        used=used_resources(registry),
+        offered=None if leader is None else offered_resources(leader),
     )
+
+
+def total_resources(registry: RegistryState) -> dict[str, int]:
+    """Return the resources of active agents. Most agents are alike, so each size is added once."""
+    active = AgentState.ACTIVE
+    sizes = Counter(a.info.resources.scalars for a in registry.agents.values() if a.state is active)
+    return _scalars(Resources(scalars).times(count) for scalars, count in sizes.items())
+
+
+def used_resources(registry: RegistryState) -> dict[str, int]:
+    """Return the resources that tasks use on active agents."""
+    absent = (registry.used[each].amounts for each in registry.absent_among(registry.used.keys()))
+    return dict((registry.total_used() - total_scalars(absent)).scalars)
+
+
+def offered_resources(leader: LeaderState) -> dict[str, int]:
+    return _scalars(opened.offer.resources for opened in leader.ledger.open_offers.values())
 
 
 def agent_state(agent: AgentRecord) -> str:
@@ -52,17 +67,9 @@ def agent_state(agent: AgentRecord) -> str:
     return "draining" if is_draining else agent.state.value
 
 
-def _offered(leader: LeaderState) -> Iterable[Resources]:
-    return (opened.offer.resources for opened in leader.ledger.open_offers.values())
-
-
 def _counted(states: Iterable[str]) -> dict[str, int]:
     return dict(Counter(states))
 
 
 def _scalars(amounts: Iterable[Resources]) -> dict[str, int]:
-    sums: Counter[str] = Counter()
-    for amount in amounts:
-        for name, milli in amount.amounts.scalars:
-            sums[name] += milli
-    return dict(sums)
+    return dict(total_scalars(amount.amounts for amount in amounts).scalars)

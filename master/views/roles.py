@@ -118,7 +118,7 @@ def _used(registry: RegistryState, leader: LeaderState | None) -> Mapping[Partic
         for framework_id, held in registry.held.items()
         for role, amount in held.items()
     }
-    for account in leader.ledger.accounts.values() if leader is not None else ():
+    for account in leader.ledger.accounts.touched() if leader is not None else ():
         for holder, lost in account.lost.items() if account.lost else ():
             # The tasks may have terminated without the leader having handled it yet.
             used[holder] = (before := used.get(holder, NOTHING)) - before.common(lost)

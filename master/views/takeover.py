@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from heapq import nsmallest
 from typing import Final
 
 from msgspec.structs import replace
@@ -30,20 +31,23 @@ class ExpectedClients:
 
     names: dict[str, str]
     returned: dict[str, int] = field(default_factory=dict)
+    _named: list[tuple[str, str]] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._named = nsmallest(NAMED_MAX, zip(self.names.values(), self.names, strict=True))
 
     def record(self, client_id: str, after_ms: int) -> None:
         if client_id in self.names:
             self.returned.setdefault(client_id, after_ms)
 
     def summary(self) -> Reconnections:
-        named = sorted(self.names.items(), key=lambda item: (item[1], item[0]))[:NAMED_MAX]
         return Reconnections(
             expected=len(self.names),
             returned=len(self.returned),
             last_ms=max(self.returned.values(), default=0),
             first=tuple(
                 Reconnection(client_id, name, self.returned[client_id])
-                for client_id, name in named
+                for name, client_id in self._named
                 if client_id in self.returned
             ),
         )

@@ -148,7 +148,5 @@ def inventory_digest(tasks: Iterable[HeldTask]) -> bytes:
 
     The encoding is unambiguous because ids contain no control characters.
     """
-    digest = hashlib.sha256()
-    for task in sorted(tasks):
-        digest.update(f"{task.framework_id}\n{task.task_id}\n{task.fence}\n".encode())
-    return digest.digest()
+    lines = [f"{task.framework_id}\n{task.task_id}\n{task.fence}\n" for task in sorted(tasks)]
+    return hashlib.sha256("".join(lines).encode()).digest()

@@ -57,8 +57,9 @@ class PortPicker:
 
     def resume(self, agent: AgentInfo, last: int) -> None:
         """Continue after the last port that an earlier leader picked on this agent."""
-        if last > self._last.get(_range_of(agent), 0):
-            self._last[_range_of(agent)] = last
+        key = _range_of(agent)
+        if last > self._last.get(key, 0):
+            self._last[key] = last
 
 
 def _range_of(agent: AgentInfo) -> _Range:

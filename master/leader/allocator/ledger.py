@@ -1,7 +1,7 @@
 """Accounts for each agent's resources (free, offered, promised or used), and signs offer ids."""
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator, MutableMapping
 from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Final
@@ -59,6 +59,48 @@ class AgentAccount:
         assert self.free + self.offered + self.promised + self.used == self.total
 
 
+class Accounts(MutableMapping[AgentId, AgentAccount]):
+    """The accounts of all agents. Those that a new leader inherits are computed on first use.
+
+    Args:
+        inherit: Returns the account of one of the `inherited` agents as it was at the takeover.
+    """
+
+    def __init__(
+        self,
+        inherited: Iterable[AgentId] = (),
+        inherit: Callable[[AgentId], AgentAccount] | None = None,
+    ) -> None:
+        self._accounts: dict[AgentId, AgentAccount | None] = dict.fromkeys(inherited)
+        self._inherit = inherit
+
+    def __getitem__(self, agent_id: AgentId) -> AgentAccount:
+        account = self._accounts[agent_id]
+        if account is None:
+            assert self._inherit is not None
+            account = self._accounts[agent_id] = self._inherit(agent_id)
+        return account
+
+    def __setitem__(self, agent_id: AgentId, account: AgentAccount) -> None:
+        self._accounts[agent_id] = account
+
+    def __delitem__(self, agent_id: AgentId) -> None:
+        del self._accounts[agent_id]
+
+    def __contains__(self, agent_id: object) -> bool:
+        return agent_id in self._accounts
+
+    def __iter__(self) -> Iterator[AgentId]:
+        return iter(self._accounts)
+
+    def __len__(self) -> int:
+        return len(self._accounts)
+
+    def touched(self) -> Iterator[AgentAccount]:
+        """Yield the accounts that may have changed since the takeover."""
+        return filter(None, self._accounts.values())
+
+
 @dataclass(slots=True)
 class OfferLedger:
     """The accounts of all agents, and the outstanding offers.
@@ -71,7 +113,7 @@ class OfferLedger:
         resized: The agents whose total or reachability has changed since the scheduler last looked.
     """
 
-    accounts: dict[AgentId, AgentAccount] = field(default_factory=dict)
+    accounts: Accounts = field(default_factory=Accounts)
     open_offers: dict[OfferId, OpenOffer] = field(default_factory=dict)
     held: dict[FrameworkId, dict[str, Resources]] = field(default_factory=dict)
     idle: dict[str, Resources] = field(default_factory=dict)

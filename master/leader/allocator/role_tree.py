@@ -146,7 +146,7 @@ class RoleTree:
     _guaranteed: frozenset[str] = frozenset()
     """The resources for which some role has a guarantee."""
     _has_limits: bool = False
-    _outside: dict[AgentId, Amounts] = field(default_factory=dict)
+    _outside: dict[AgentId, Resources] = field(default_factory=dict)
     _outside_total: Amounts = field(default_factory=dict)
     _with_past: set[str] = field(default_factory=set)
     _factors: Amounts = field(default_factory=dict)
@@ -233,10 +233,15 @@ class RoleTree:
 
     def set_outside(self, agent_id: AgentId, used: Resources) -> None:
         """Set the usage on an agent that is not part of `cluster`, such as a draining one."""
-        before = self._outside.pop(agent_id, {})
+        before = self._outside.pop(agent_id, NOTHING)
         if used.scalars:
-            self._outside[agent_id] = dict(used.amounts.scalars)
-        add_to(self._outside_total, diff_amounts(self._outside.get(agent_id, {}), before))
+            self._outside[agent_id] = used
+        add_to(self._outside_total, used.amounts.scalars)
+        add_to(self._outside_total, ((name, -milli) for name, milli in before.amounts.scalars))
+
+    def resume_outside(self, used: Mapping[AgentId, Resources], total: Resources) -> None:
+        """Set the usage on all agents and its total, while none of them is part of `cluster`."""
+        self._outside, self._outside_total = dict(used), dict(total.scalars)
 
     def apply_settings(self, names: Iterable[str]) -> None:
         """Apply the changed settings of these roles."""

@@ -20,19 +20,34 @@ class Capacity(NamedTuple):
 
 
 @dataclass(slots=True)
+class EligibleAgents:
+    """The agents that could run one kind of instance.
+
+    Attributes:
+        groups: For each capacity, the number of instances that one agent could run, and the agents.
+        seen: How many entries of `AgentIndex.added` are included.
+    """
+
+    seen: int
+    groups: dict[Capacity, tuple[int, list[AgentId]]] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
 class AgentIndex:
     """The ready agents by capacity, and in the order in which their resources were freed.
 
     Attributes:
         groups: The attributes of the agents with each capacity.
-        eligible: A cache of the agents that could run each kind of instance, and how many of them.
-            It is cleared whenever `groups` changes.
+        eligible: A cache of the agents that could run each kind of instance. It is cleared when an
+            agent leaves or changes, but not when one arrives: after a failover, thousands do.
+        added: The agents that have arrived while the cache had entries.
         position: A number that grows whenever resources are freed.
         scanned: The number of agents that were examined to fill `eligible`, to bound such work.
     """
 
     groups: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = field(default_factory=dict)
-    eligible: dict[Hashable, list[tuple[int, list[AgentId]]]] = field(default_factory=dict)
+    eligible: dict[Hashable, EligibleAgents] = field(default_factory=dict)
+    added: list[tuple[AgentId, Capacity]] = field(default_factory=list)
     position: int = 0
     scanned: int = 0
     _capacity_of: dict[AgentId, Capacity] = field(default_factory=dict)
@@ -50,16 +65,22 @@ class AgentIndex:
         self.remove(agent_id)
         self.groups.setdefault(capacity, {})[agent_id] = attributes
         self._capacity_of[agent_id] = capacity
+        if self.eligible:
+            self.added.append((agent_id, capacity))
         self.mark_freed(agent_id)
 
     def remove(self, agent_id: AgentId) -> None:
-        self.eligible.clear()
         self.mark_full(agent_id)
         capacity = self._capacity_of.pop(agent_id, None)
         if capacity is not None:
+            self.clear_eligible()
             del self.groups[capacity][agent_id]
             if not self.groups[capacity]:
                 del self.groups[capacity]
+
+    def clear_eligible(self) -> None:
+        self.eligible.clear()
+        self.added.clear()
 
     def mark_freed(self, agent_id: AgentId) -> None:
         if agent_id not in self._capacity_of:

@@ -13,12 +13,13 @@ from typing import Final, NamedTuple
 
 from master.leader.agents.usable_resources import usable_free, usable_total
 from master.leader.allocator.shares import times_within
-from master.leader.jobs.agent_index import Capacity
+from master.leader.jobs.agent_index import Capacity, EligibleAgents
 from master.leader.jobs.ready_agents import update_agent_index
 from master.leader.jobs.reserved import Purpose
 from master.leader.state import LeaderState
 from master.registry.jobs.starts import number_active
 from master.registry.records import AgentRecord, AgentState, Participant, TaskRecord
+from trimast.model.attributes import Attribute
 from trimast.model.container import Network
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId
@@ -278,18 +279,23 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
     index = state.jobs.agents
     key = job.template.resources, job.ports, job.constraints, needs_bridge(job)
     found = index.eligible.get(key)
+    unseen: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = {}
     if found is None:
-        found = []
-        index.scanned += len(index.groups)
-        for capacity, agents in index.groups.items():
-            if _validate_capacity(job, capacity) is None:
-                each = count_fitting(job, capacity.total, _UNLIMITED)
-                index.scanned += len(agents)
-                found.append((each, [name for name in agents if job.accepts(agents[name])]))
         if len(index.eligible) >= _ELIGIBLE_CACHED_MAX:
-            index.eligible.clear()
-        index.eligible[key] = found
-    return found
+            index.clear_eligible()
+        found = index.eligible[key] = EligibleAgents(len(index.added))
+        unseen = index.groups
+    for agent_id, capacity in index.added[found.seen :]:
+        unseen.setdefault(capacity, {})[agent_id] = index.groups[capacity][agent_id]
+    found.seen = len(index.added)
+    index.scanned += len(unseen)
+    for capacity, agents in unseen.items():
+        if _validate_capacity(job, capacity) is None:
+            each = count_fitting(job, capacity.total, _UNLIMITED)
+            index.scanned += len(agents)
+            _, agent_ids = found.groups.setdefault(capacity, (each, []))
+            agent_ids += (name for name in agents if job.accepts(agents[name]))
+    return list(found.groups.values())
 
 
 def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None:
