@@ -38,7 +38,7 @@ from master.api.web.routes import WebUi, is_from_web_ui
 from master.api.web.watch import WatchApi
 from master.api.web.watch_hub import WatchHub
 from master.auth.guard import MasterAccess
-from master.auth.interceptor import CallLimits, check_open_files
+from master.auth.interceptor import Caller, CallLimits
 from master.config import MasterConfig
 from master.discovery.catalog import AddressReader
 from master.discovery.routes import ServiceRoutes
@@ -58,6 +58,7 @@ from master.server.admission import Admission
 from master.server.agent_service import AgentService
 from master.server.deaf_time import DeafTime
 from master.server.failover_recorder import FailoverRecorder
+from master.server.file_watch import FileWatch
 from master.server.health import CONTACT_AGO_MAX_MS, MasterHealth, add_health_routes
 from master.server.leader_changes import LeaderChanges
 from master.server.leader_check import LeaderCheck, transfer_before_shutdown
@@ -105,6 +106,8 @@ STOP_GRACE_S: Final = 0.5
 TRANSFER_TIMEOUT_S: Final = 1.0
 """How long a leader that is shutting down waits for its leadership transfer."""
 
+OTHER_CONNECTIONS_MAX: Final = 2_500
+"""The connections of the ZooKeeper port and the DNS port. A fifth of them is for DNS."""
 LOOP_WATCH_S: Final = 0.1
 OBJECTS_PER_TASK: Final = 16
 """The estimated number of objects per task that Python's garbage collector tracks."""
@@ -119,11 +122,13 @@ async def run_master(config: MasterConfig) -> None:
     """
     make_failed_asserts_fatal(asyncio.get_running_loop())
     check_data_format(config.data_dir)  # The audit log is opened before the replicated log.
-    open_files = raise_open_files_limit()
-    check_open_files(
-        open_files,
+    connections = share_open_files(
+        raise_open_files_limit(),
+        # Frameworks and watchers hold connections open; the usual limit remains for other clients.
+        http_max=config.frameworks_max + WATCHERS_MAX + CONNECTIONS_MAX,
         agents_max=config.agents_max,
-        frameworks_max=config.frameworks_max,
+        other_max=OTHER_CONNECTIONS_MAX
+        * (config.zookeeper_port is not None or config.dns_port is not None),
     )
     stopped = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -214,11 +219,7 @@ async def run_master(config: MasterConfig) -> None:
         identify=access.principal_of,
         begin_access_log=access.access_log.begin_call,
         clients=access.client_calls,
-    )
-    connections = share_open_files(
-        open_files,
-        # Frameworks and watchers hold connections open; the usual limit remains for other clients.
-        http_max=config.frameworks_max + WATCHERS_MAX + CONNECTIONS_MAX,
+        room_for_agents=connections.agents,
     )
     server = new_grpc_server(limits, connections_max=connections.grpc)
     cluster_pb2_grpc.add_ClusterServicer_to_server(cluster, server)
@@ -330,7 +331,7 @@ async def run_master(config: MasterConfig) -> None:
         throttle,
         forwarding,
     ).mount(app)
-    zookeeper = ZooKeeperServer(access.users, throttle, prometheus)
+    zookeeper = ZooKeeperServer(access.users, throttle, prometheus, connections.other * 4 // 5)
     publisher = LeaderPublisher(leader_check, registry_log.state, zookeeper)
     on_epoch.append(publisher.epoch_begun)
     http = HttpServer(
@@ -340,6 +341,12 @@ async def run_master(config: MasterConfig) -> None:
         connections_max=connections.http,
         tls=None if access.identity is None else access.identity.server_context(),
     )
+    files = FileWatch(
+        connections,
+        prometheus,
+        agents=partial(limits.count_open, Caller.AGENT),
+        http=http.count_connections,
+    )
     dns = None
     try:
         grpc_port = await access.start_grpc(server)
@@ -347,19 +354,21 @@ async def run_master(config: MasterConfig) -> None:
         if config.dns_port is not None:
             from master.discovery.dns_server import dns_server  # The import is slow.
 
-            dns = dns_server(addresses, config.dns_server, prometheus)
+            dns = dns_server(addresses, config.dns_server, prometheus, connections.other // 5)
             await dns.start(config.host, config.dns_port)
         if config.zookeeper_port is not None:
             await zookeeper.start(config.host, config.zookeeper_port)
         grpc_address = join_host_port(config.host, grpc_port)
         if not config.peers:
             directory.set_own_ports(grpc=grpc_port, http=http.port)
-        log.info("master_started", id=own_id, grpc=grpc_address, http=http.address)
+        room = min(config.agents_max, connections.agents)
+        log.info("master_started", id=own_id, grpc=grpc_address, http=http.address, agents_max=room)
         if config.ready_file is not None:
             write_ready_file(config.ready_file, id=own_id, http=http.address, grpc=grpc_address)
         systemd.ready()
         background_tasks = [
             start_critical_task(transfer_when_partitioned(leader_check, admission)),
+            start_critical_task(files.run()),
             start_critical_task(access.run(leadership.submit)),
             start_critical_task(replicator.run()),
             start_critical_task(deaf_time.run(throttle)),

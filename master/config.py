@@ -180,8 +180,8 @@ class MasterConfig:
     """Maximum number of open calls and streams per user at each master, except for operators."""
     heartbeat_ms: int = 2_000
     """Interval between heartbeats to a framework. At least 50."""
-    agents_max: int = 10_000
-    """Maximum number of connected agents. Each needs a file descriptor."""
+    agents_max: int = 20_000
+    """Maximum number of connected agents. A low limit of open files lowers it."""
     frameworks_max: int = 2_000
     """Maximum number of subscribed frameworks, separately for gRPC and for HTTP."""
     operator_calls_max: int = 1_000

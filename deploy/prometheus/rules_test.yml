@@ -556,6 +556,19 @@ tests:
               runbook_url: "docs/runbook.md#trimastcronjobfails"
   - interval: 1m
     input_series:
+      - {series: 'trimast_master_open_files_short{cluster="c", instance="h1"}', values: "0x2 1x5"}
+      - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x8"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: TrimastOpenFilesShort}
+      - eval_time: 5m
+        alertname: TrimastOpenFilesShort
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, instance: h1, master: m1}
+            exp_annotations:
+              summary: "Master m1 is running out of file descriptors."
+              runbook_url: "docs/runbook.md#trimastopenfilesshort"
+  - interval: 1m
+    input_series:
       - {series: 'trimast_master_backup_failing{cluster="c", instance="h1"}', values: "1x20"}
       - {series: 'trimast_master_restore_hold{cluster="c", instance="h1"}', values: "1x20"}
       - {series: 'trimast_log_has_leader{cluster="c", instance="h1"}', values: "1x20"}

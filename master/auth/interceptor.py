@@ -35,14 +35,13 @@ from trimast.auth.principal import (
     set_current_principal,
 )
 from trimast.net.metrics import RESPONSE_BUCKETS_S
+from trimast.net.open_files import REMEDY
 from trimast.process.clock import monotonic_ms
 
 log = structlog.get_logger()
 
 LOG_EVERY_MS: Final = 10_000
 FIRST_MESSAGE_MAX_S: Final = 1.0
-OTHER_FILES: Final = 4_000
-"""File descriptors reserved for operators, watchers, other masters and the log."""
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 _Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
@@ -87,6 +86,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
         identify: Returns the principal that made a call. Raises Unidentified.
         begin_access_log: Called with the client's IP address. See `AccessLog.begin_call`.
         clients: Limits the calls of each user.
+        room_for_agents: The number of agents for which there are file descriptors.
 
     Attributes:
         idle_agents, idle_frameworks: The streams that have not sent a first message, as reported by
@@ -104,7 +104,11 @@ class CallLimits(grpc.aio.ServerInterceptor):
         identify: Callable[[_Context], Principal] = lambda _context: ANYBODY,
         begin_access_log: Callable[[str], None] = lambda _peer: None,
         clients: ClientCalls | None = None,
+        room_for_agents: int | None = None,
     ) -> None:
+        self._remedies = {kind: f"raise {name} on every master" for kind, name in _SETTING.items()}
+        if room_for_agents is not None and room_for_agents < agents_max:
+            agents_max, self._remedies[Caller.AGENT] = room_for_agents, REMEDY
         self._clients = clients or ClientCalls(operator_calls_max)
         self._begin_access_log = begin_access_log
         self._own_id = own_id
@@ -175,6 +179,9 @@ class CallLimits(grpc.aio.ServerInterceptor):
 
         return stream if inspect.isasyncgenfunction(behavior) else unary
 
+    def count_open(self, caller: Caller) -> int:
+        return self._open[caller]
+
     def refusal(self, caller: Caller, open_now: int, peer: str) -> str | None:
         """Return the reason to refuse another call while `open_now` are open, or None.
 
@@ -229,14 +236,14 @@ class CallLimits(grpc.aio.ServerInterceptor):
 
     def _limit_message(self, caller: Caller) -> str:
         limit = self._limit(caller)
-        setting = _SETTING.get(caller)
-        if setting is None:
+        remedy = self._remedies.get(caller)
+        if remedy is None:
             what = "the leader" if caller is Caller.LOOKUP else "the next leader"
             return f"{self._own_id} serves at most {limit} calls at a time for {what}; try again"
         what = "operator calls" if caller is Caller.OPERATOR else f"{caller}s"
         return (
             f"{self._own_id} serves at most {limit} {what} at a time, and the limit is reached; "
-            f"raise {setting} on every master, or try again later"
+            f"{remedy}, or try again later"
         )
 
     def _count_refusal(self, caller: Caller, peer: str) -> None:
@@ -251,7 +258,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
             "calls_refused",
             kind=caller.value,
             limit=self._max[caller],
-            setting=_SETTING.get(caller, ""),
+            remedy=self._remedies.get(caller, ""),
             refused=self._unlogged.pop(caller),
             last_peer=peer,
         )
@@ -265,18 +272,6 @@ async def _refuse(context: _Context, request: Any, code: grpc.StatusCode, error:
                 await anext(request, None)
     await abort(context, code, error)
     raise AssertionError("abort raises")
-
-
-def check_open_files(open_files: int, *, agents_max: int, frameworks_max: int) -> None:
-    """Warn if the limit of open files is too low for the configured number of connections."""
-    needed = agents_max + 2 * frameworks_max + OTHER_FILES  # Frameworks connect over gRPC and HTTP.
-    if open_files < needed:
-        log.warning(
-            "open_files_limit_low",
-            limit=open_files,
-            needed=needed,
-            remedy="raise the hard limit of open files (LimitNOFILE=), or lower agents_max",
-        )
 
 
 def caller_of(method: str) -> Caller:

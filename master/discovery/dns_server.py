@@ -40,8 +40,14 @@ _CODES: Final = ("NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSE
 
 
 class DnsServer:
-    def __init__(self, handler: QueryHandler, prometheus: CollectorRegistry | None = None) -> None:
+    def __init__(
+        self,
+        handler: QueryHandler,
+        prometheus: CollectorRegistry | None = None,
+        connections_max: int = CONNECTIONS_MAX,
+    ) -> None:
         self._handler = handler
+        self._connections_max = connections_max
         self._throttle = Throttle(slice_s=SLICE_S)
         self._queries: set[asyncio.Task[None]] = set()
         self._connections: dict[asyncio.StreamWriter, None] = {}
@@ -112,7 +118,7 @@ class DnsServer:
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections[writer] = None
-        if len(self._connections) > CONNECTIONS_MAX:
+        if len(self._connections) > self._connections_max:
             oldest = next(iter(self._connections))
             del self._connections[oldest]
             oldest.transport.abort()
@@ -156,6 +162,7 @@ def dns_server(
     reader: AddressReader,
     forward: tuple[str, int] | None = None,
     prometheus: CollectorRegistry | None = None,
+    connections_max: int = CONNECTIONS_MAX,
 ) -> DnsServer:
     """Create a DNS server.
 
@@ -164,7 +171,7 @@ def dns_server(
             None, they are refused.
     """
     forwarder = None if forward is None else Forwarder(*forward)
-    return DnsServer(QueryHandler(reader, HostAddresses(), forwarder), prometheus)
+    return DnsServer(QueryHandler(reader, HostAddresses(), forwarder), prometheus, connections_max)
 
 
 class _UdpProtocol(asyncio.DatagramProtocol):

@@ -196,6 +196,9 @@ class HttpServer:
     def address(self) -> str:
         return join_host_port(self.host, self.port)
 
+    def count_connections(self) -> int:
+        return len(self._guard)
+
     async def start(self) -> None:
         """Start listening, or raise CannotListen."""
         if self.port in REFUSED_BY_BROWSERS:

@@ -13,7 +13,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from master.auth.interceptor import CallCounts, Caller, CallLimits, caller_of, check_open_files
+from master.auth.interceptor import CallCounts, Caller, CallLimits, caller_of
 from master.server.streams import IdleStreamError, IdleStreams
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import (
@@ -312,16 +312,17 @@ def test_the_kind_of_caller_follows_from_the_method(method: str, caller: Caller)
     assert caller_of(method) is caller
 
 
-def test_a_limit_of_open_files_that_is_too_low_for_all_agents_is_logged() -> None:
-    with capture_logs() as logs:
-        check_open_files(15_000, agents_max=9_000, frameworks_max=1_000)
-        check_open_files(14_999, agents_max=9_000, frameworks_max=1_000)
-    [logged] = logs
-    assert (logged["event"], logged["limit"], logged["needed"]) == (
-        "open_files_limit_low",
-        14_999,
-        15_000,
+def test_agents_that_lack_file_descriptors_are_told_so() -> None:
+    limits = CallLimits(
+        "m1",
+        agents_max=9,
+        frameworks_max=1,
+        operator_calls_max=1,
+        registry=CollectorRegistry(),
+        room_for_agents=2,
     )
+    assert limits.refusal(Caller.AGENT, 1, "peer") is None
+    assert "raise the hard limit of open files" in str(limits.refusal(Caller.AGENT, 2, "peer"))
 
 
 async def _greet(client: _Client) -> None:

@@ -28,12 +28,16 @@ OTHER = make_query("example.org", "A")
 
 @asynccontextmanager
 async def serving(
-    forward: tuple[str, int] | None = None, metrics: CollectorRegistry | None = None
+    forward: tuple[str, int] | None = None,
+    metrics: CollectorRegistry | None = None,
+    connections_max: int = 100,
 ) -> AsyncIterator[int]:
     """A server for a service with one address. Yields its port."""
     cluster = a_service()
     report(cluster, 0)
-    server = dns_server(AddressReader(cluster.registry, FakeAppliedLog()), forward, metrics)
+    server = dns_server(
+        AddressReader(cluster.registry, FakeAppliedLog()), forward, metrics, connections_max
+    )
     address = await server.start("127.0.0.1", 0)
     try:
         yield int(address.rpartition(":")[2])
@@ -112,11 +116,9 @@ def test_a_client_that_has_got_too_much_over_udp_comes_back_over_tcp(
     asyncio.run(story())
 
 
-def test_silent_connections_make_room_for_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(subject, "CONNECTIONS_MAX", 2)
-
+def test_silent_connections_make_room_for_new_ones() -> None:
     async def story() -> None:
-        async with serving() as port:
+        async with serving(connections_max=2) as port:
             opening = (asyncio.open_connection("127.0.0.1", port) for _ in range(5))
             silent = await asyncio.gather(*opening)
             assert len(texts(await over_tcp(port))) == 1

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from trimast.net.open_files import ConnectionShares, share_open_files
+from trimast.net.open_files import OWN_FILES_MAX, share_open_files
 
 SCRIPT = """
 import resource
@@ -41,4 +41,13 @@ def test_the_limit_of_open_files_is_raised_to_the_maximum() -> None:
     ],
 )
 def test_each_port_gets_a_share_of_the_open_files(open_files: int, grpc: int, http: int) -> None:
-    assert share_open_files(open_files, http_max=5_000) == ConnectionShares(grpc=grpc, http=http)
+    shares = share_open_files(open_files, http_max=5_000)
+    assert (shares.grpc, shares.http) == (grpc, http)
+
+
+@pytest.mark.parametrize("agents_max", [15_000, 20_000])
+@pytest.mark.parametrize("other_max", [0, 2_500])
+def test_15_000_agents_fit_into_20_000_files(agents_max: int, other_max: int) -> None:
+    shares = share_open_files(20_000, http_max=5_000, agents_max=agents_max, other_max=other_max)
+    assert shares.agents >= 15_000
+    assert shares.grpc + shares.http + shares.other == 20_000 - OWN_FILES_MAX

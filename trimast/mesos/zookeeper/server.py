@@ -40,8 +40,13 @@ class ZooKeeperServer:
     """
 
     def __init__(
-        self, users: LocalUsers, throttle: Throttle, prometheus: CollectorRegistry | None = None
+        self,
+        users: LocalUsers,
+        throttle: Throttle,
+        prometheus: CollectorRegistry | None = None,
+        sessions_max: int = SESSIONS_MAX,
     ) -> None:
+        self._sessions_max = sessions_max
         self._users = users
         self._throttle = throttle
         self._nodes = Nodes()
@@ -106,8 +111,8 @@ class ZooKeeperServer:
         try:
             if self._users.refusal_on("zookeeper", writer.transport) is not None:
                 self._refused.labels("user").inc()  # The refusal is already logged.
-            elif len(self._sessions) >= SESSIONS_MAX:
-                self._refuse("limit", peer, f"{SESSIONS_MAX} clients are connected already")
+            elif len(self._sessions) >= self._sessions_max:
+                self._refuse("limit", peer, f"{self._sessions_max} clients are connected already")
             elif self._is_open:
                 await self._serve(reader, writer)
         except BadRequest as error:

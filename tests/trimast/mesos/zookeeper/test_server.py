@@ -8,7 +8,6 @@ from prometheus_client import CollectorRegistry
 
 from tests.trimast.mesos.zookeeper.requests import connect, int32, read, request, set_watches
 from trimast.auth.local_users import LocalUsers
-from trimast.mesos.zookeeper import server as subject
 from trimast.mesos.zookeeper import wire
 from trimast.mesos.zookeeper.nodes import GROUP, nodes_for
 from trimast.mesos.zookeeper.server import (
@@ -44,11 +43,11 @@ class Client:
 Story = Callable[[ZooKeeperServer, Callable[[], Awaitable[Client]]], Awaitable[None]]
 
 
-def told(story: Story) -> CollectorRegistry:
+def told(story: Story, sessions_max: int = 100) -> CollectorRegistry:
     registry = CollectorRegistry()
 
     async def tell() -> None:
-        server = ZooKeeperServer(LocalUsers(), Throttle(), registry)
+        server = ZooKeeperServer(LocalUsers(), Throttle(), registry, sessions_max)
         host, _, port = (await server.start("127.0.0.1", 0)).rpartition(":")
         clients: list[Client] = []
 
@@ -134,14 +133,12 @@ def test_a_request_that_is_too_long_is_refused(size: int) -> None:
     assert refused(told(story), "request") == 1
 
 
-def test_clients_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(subject, "SESSIONS_MAX", 1)
-
+def test_clients_are_limited() -> None:
     async def story(_server: ZooKeeperServer, new_client: Callable[[], Awaitable[Client]]) -> None:
         await (await new_client()).ask(connect())
         assert await (await new_client()).is_disconnected()
 
-    assert refused(told(story), "limit") == 1
+    assert refused(told(story, sessions_max=1), "limit") == 1
 
 
 FIRST, SECOND = nodes_for(1, b"one"), nodes_for(2, b"two")
