@@ -36,4 +36,5 @@ class PeriodicTask(IntEnum):
     REMOVE_AGENTS = auto()
     COUNT_PAST_USAGE = auto()
     REVOKE_PREFETCHES = auto()
+    RESUME_ACCEPTS = auto()
     RESOLVE_DIFFERENCES = auto()

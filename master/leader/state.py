@@ -86,6 +86,7 @@ class LeaderState:
         deaf_ms: The time during which this leader could not hear its clients. The server sets it.
         launching: The launches that the log has not decided yet.
         accepts: The ACCEPT calls that wait for the log, by correlation id.
+        paused_accepts: The ids of those that only wait for a later event loop iteration.
         accepted: The tasks of queued launches, and whether each should be killed instead.
         deliveries: The unacknowledged status updates.
         operation_deliveries: The unacknowledged operation results.
@@ -108,6 +109,7 @@ class LeaderState:
     allocator: Allocator = field(default_factory=Allocator)
     launching: dict[TaskKey, LaunchTask | LaunchGroup] = field(default_factory=dict)
     accepts: dict[int, Accept] = field(default_factory=dict)
+    paused_accepts: deque[int] = field(default_factory=deque)
     accepted: dict[TaskKey, bool] = field(default_factory=dict)
     deliveries: Deliveries = field(default_factory=Deliveries)
     operation_deliveries: dict[OperationKey, OperationDelivery] = field(default_factory=dict)

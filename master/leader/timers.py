@@ -9,6 +9,7 @@ from master.leader.agents.drain import drain_agents
 from master.leader.agents.loss import drop_unresponsive_links, mark_lost_agents, remove_agents
 from master.leader.allocation import allocate
 from master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder, propose
+from master.leader.frameworks.accept_steps import resume_paused
 from master.leader.frameworks.offers import expire_filters, rescind_expired
 from master.leader.frameworks.operation_feedback import repeat_operation_updates
 from master.leader.frameworks.status_updates import retry_deliveries
@@ -144,5 +145,6 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.REMOVE_AGENTS: remove_agents,
     PeriodicTask.COUNT_PAST_USAGE: count_past_usage,
     PeriodicTask.REVOKE_PREFETCHES: revoke_overdue_prefetches,
+    PeriodicTask.RESUME_ACCEPTS: resume_paused,
     PeriodicTask.RESOLVE_DIFFERENCES: resolve_differences,
 }

@@ -173,14 +173,22 @@ def milli_text(milli: int) -> str:
 
 
 def total_of(amounts: Iterable[Resources]) -> Resources:
-    total = NOTHING
-    for amount in amounts:
-        total += amount
-    return total
+    parts = list(amounts)
+    if len(parts) <= 1:
+        return parts[0] if parts else NOTHING
+    ranges: dict[str, list[Span]] = {}
+    sets: dict[str, list[str]] = {}
+    for part in [each for each in parts if each.ranges or each.sets]:
+        for name, spans in part.ranges:
+            ranges.setdefault(name, []).extend(spans)
+        for name, items in part.sets:
+            sets.setdefault(name, []).extend(items)
+    rest = Resources.of(None, ranges, sets)
+    return Resources(total_scalars(parts).scalars, rest.ranges, rest.sets)
 
 
 def total_scalars(amounts: Iterable[Resources]) -> Resources:
-    """Return the sum of the scalars only, which is much faster than `total_of`."""
+    """Return the sum of the scalars only."""
     sums: dict[str, int] = {}
     for amount in amounts:
         for name, milli in amount.scalars:

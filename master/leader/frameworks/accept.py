@@ -14,10 +14,11 @@ from master.leader.frameworks.decline import add_filter
 from master.leader.frameworks.launch_proposals import ids_of, reject_task, tasks_of
 from master.leader.frameworks.offers import withdraw_own_offers
 from master.leader.frameworks.operation_feedback import report_failed_operation
+from master.leader.frameworks.paced_responses import respond_in_batches
 from master.leader.presence import FrameworkStream
 from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from master.leader.state import Accept, LeaderState
-from master.leader.steps import InvalidOperation, TaskGroup
+from master.leader.steps import InvalidOperation, Step, TaskGroup
 from master.registry.ownership import owner_of_framework
 from master.registry.records import Participant
 from master.registry.retention import RECORD_BYTES
@@ -112,21 +113,18 @@ def _validate_accept(
 def _reject_steps(
     state: LeaderState, stream: FrameworkStream, event: OffersAccepted, reason: str, now_ms: int
 ) -> list[LeaderEffect]:
-    effects: list[LeaderEffect] = []
-    for step in event.launches:
+    def reject(step: Step, now_ms: int) -> list[LeaderEffect]:
         if isinstance(step, Operation | InvalidOperation):
             message = f"Operation {reason}"
-            effects += report_failed_operation(
-                state, stream.framework_id, AgentId(""), step, message
-            )
-        else:
-            message = f"Task launched {reason}"
-            agent_id = next((task.agent_id for task in tasks_of(step)), None)
-            effects += [
-                reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
-                for task_id in ids_of(step)
-            ]
-    return effects
+            return report_failed_operation(state, stream.framework_id, AgentId(""), step, message)
+        message = f"Task launched {reason}"
+        agent_id = next((task.agent_id for task in tasks_of(step)), None)
+        return [
+            reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
+            for task_id in ids_of(step)
+        ]
+
+    return respond_in_batches(stream, event.launches, reject, now_ms)
 
 
 def _close_offers(

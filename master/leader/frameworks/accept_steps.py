@@ -20,6 +20,7 @@ from master.leader.frameworks.operation_feedback import (
     report_failed_operation,
     send_operation_update,
 )
+from master.leader.periodic import PeriodicTask
 from master.leader.presence import FrameworkStream, LinkStage
 from master.leader.requests import respond_to_request
 from master.leader.state import Accept, LeaderState
@@ -41,8 +42,8 @@ from trimast.model.resources import NOTHING, Resources, milli_text
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
-LAUNCHES_MAX: Final = 100
-"""The most launches to propose at once. The rest follow when the last one is decided."""
+STEPS_MAX: Final = 100
+"""The most steps to execute at once. The rest follow when the last launch is decided."""
 
 
 def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
@@ -54,7 +55,7 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
     effects: list[LeaderEffect] = []
     agent_id, framework_id = accept.agent_id, accept.framework_id
     stream = state.frameworks.subscribed(accept.stream_id)
-    launches = 0
+    done = 0
     while accept.steps and stream is not None:
         step = accept.steps.popleft()
         is_killed = _forget(state, framework_id, step)
@@ -83,20 +84,34 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
         elif not _is_agent_usable(state, accept):
             effects += _drop(state, stream, agent_id, step, now_ms)
         else:
-            more = propose_launch(state, stream, accept, step, now_ms)
-            effects += more
-            launches += 1
-            last = more[-1] if more else None  # An empty group has no tasks to report about.
-            if launches >= LAUNCHES_MAX and accept.steps and isinstance(last, Propose):
-                effects[-1] = replace(last, correlation_id=_wait(state, accept))
-                return effects
-    if accept.request:  # The log decides in order, so the last launch is the last to be decided.
-        for place in reversed(range(len(effects))):
-            last = effects[place]
-            if isinstance(last, Propose):
-                effects[place] = replace(last, correlation_id=_wait(state, accept))
-                return effects
+            effects += propose_launch(state, stream, accept, step, now_ms)
+        done += 1
+        if done >= STEPS_MAX and accept.steps:
+            if not _wait_for_last(state, accept, effects):
+                state.paused_accepts.append(_wait(state, accept))
+                state.schedule_by(PeriodicTask.RESUME_ACCEPTS, now_ms, now_ms)
+            return effects
+    if accept.request and _wait_for_last(state, accept, effects):
+        return effects
     return effects + _finish(state, accept, now_ms)
+
+
+def _wait_for_last(state: LeaderState, accept: Accept, effects: list[LeaderEffect]) -> bool:
+    """Wait for the last proposal, which the log decides last. Return False if there is none."""
+    for place in reversed(range(len(effects))):
+        last = effects[place]
+        if isinstance(last, Propose):
+            effects[place] = replace(last, correlation_id=_wait(state, accept))
+            return True
+    return False
+
+
+def resume_paused(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Continue one ACCEPT whose last batch of steps has proposed nothing."""
+    if not state.paused_accepts:
+        return []
+    state.schedule_by(PeriodicTask.RESUME_ACCEPTS, now_ms, now_ms)
+    return resume_steps(state, state.paused_accepts.popleft(), now_ms)
 
 
 def resume_steps(state: LeaderState, correlation_id: int, now_ms: int) -> list[LeaderEffect]:

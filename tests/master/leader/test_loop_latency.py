@@ -1,4 +1,4 @@
-"""Event loop turns of a leader stay short with 100,000 tasks, 1,000 agents and 100 frameworks.
+"""Event loop turns of a leader stay short with 200,000 tasks, 10,000 agents and 100 frameworks.
 
 During a turn the leader sends no heartbeats, and its followers may start an election.
 """
@@ -14,21 +14,29 @@ import pytest
 
 from master.leader import effects as fx
 from master.leader import events as ev
+from master.leader.frameworks.accept_steps import STEPS_MAX
 from master.leader.presence import StreamId
 from master.registry.jobs.submission import SubmitJob
-from tests.bench.crowded import crowded_registry
+from tests.bench.crowded import (
+    agent_id_of,
+    agent_info,
+    crowded_registry,
+    framework_id_of,
+    framework_info,
+    held_by,
+)
 from tests.master.job_cluster import an_agent
-from tests.master.led_cluster import LedCluster, a_report
+from tests.master.led_cluster import ONE_CORE, STREAM, LedCluster, a_report, a_task, updates_in
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
-from trimast.model.agent_link import KillTask, LinkId
-from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.agent_link import KillTask, LinkId, RunTask
+from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import TaskState
 
-TASKS: Final = 100_000
-TASKS_AN_AGENT: Final = 100
+TASKS: Final = 200_000
+TASKS_AN_AGENT: Final = 20
 AGENTS: Final = TASKS // TASKS_AN_AGENT
 FRAMEWORKS: Final = 100
 TURN_S_MAX: Final = 0.020
@@ -100,7 +108,7 @@ def test_no_turn_of_a_leader_takes_long_at_full_size(cluster: TimedLeader) -> No
     assert cluster.sent[fx.SendUpdate.__name__] == TASKS
 
     offers = [e for e in cluster.wait(2_000) if isinstance(e, fx.SendOffers)]
-    assert sum(len(e.offers) for e in offers) == AGENTS
+    assert 0 < sum(len(e.offers) for e in offers) < AGENTS / 4
     for sent in offers:
         ids = tuple(offer.offer_id for offer in sent.offers)
         cluster.feed(ev.OffersDeclined(sent.stream_id, ids, refuse_ms=5_000))
@@ -129,6 +137,44 @@ def test_no_turn_of_a_leader_takes_long_at_full_size(cluster: TimedLeader) -> No
     check_turns(cluster)
 
 
+@pytest.mark.long
+def test_a_new_leader_offers_and_starts_a_job_at_once_at_full_size() -> None:
+    cluster = TimedLeader(crowded_registry(TASKS, TASKS_AN_AGENT))
+    fields = {"name": "job", "command": "x", "cpus": 1, "memory": 1}
+    cluster.feed(ev.CommandRequested(1, SubmitJob(job_from_fields(fields))))
+    digest = inventory_digest(held_by(0, TASKS_AN_AGENT))
+    took_s: list[float] = []
+    for _ in range(MACHINE_HELD_UP_MAX):
+        began_s = thread_time()
+        cluster.elect()
+        cluster.framework_subscribes(framework_id_of(0), info=framework_info(0))
+        cluster.feed(agent_link.Hello(LinkId(0), agent_id_of(0), agent_info(0), digest, 0))
+        if not took_s:  # Afterwards, the agent has the job's task, and its digest differs.
+            assert cluster.offers_within(5)
+            assert cluster.sent[RunTask.__name__] == 1
+        took_s.append(thread_time() - began_s)
+    assert min(took_s) < TURN_S_MAX
+
+
+@pytest.mark.parametrize("problem", ["none", "too large", "offer closed", "offer invalid"])
+def test_an_accept_with_many_tasks_is_handled_in_batches(problem: str) -> None:
+    cluster, count = LedCluster(holds_reading=True), 5 * STEPS_MAX
+    cluster.agent_connects(info=an_agent(cpus=count, mem_mib=1_000 * count))
+    cluster.framework_subscribes()
+    offer_id = cluster.next_offer().offer_id
+    if problem == "offer closed":
+        cluster.feed(ev.OffersDeclined(STREAM, (offer_id,), refuse_ms=5_000))
+    size = ONE_CORE.times(2 * count if problem == "too large" else 1)
+    tasks = [a_task(TaskId(f"t{number}"), size) for number in range(count)]
+    cluster.holds_log = True
+    first = cluster.accept(*tasks, offers=[OfferId("x") if "invalid" in problem else offer_id])
+    assert len(updates_in(first)) + len(cluster.held_back) == STEPS_MAX
+    cluster.holds_reading = False
+    rest = cluster.feed(ev.StreamDrained(STREAM)) + cluster.release_log() + cluster.wait(50)
+    assert len(updates_in(first + rest)) + len(cluster.registry.tasks) == count
+    assert not cluster.leader.state.accepts
+
+
 def check_turns(cluster: TimedLeader) -> None:
     too_long = {name: s for name, s in cluster.longest_s.items() if s[0] > TURN_S_MAX}
     assert not too_long, f"longer than {TURN_S_MAX} s: {too_long}"
@@ -136,9 +182,10 @@ def check_turns(cluster: TimedLeader) -> None:
 
 def test_no_turn_takes_long_while_all_instances_of_a_large_job_fail_at_once() -> None:
     """Case 11 of jobs: they are retried later, and not all at the same time."""
-    agents, count = 100, 100 * TASKS_AN_AGENT
+    agents, each = 100, 100
+    count = agents * each
     cluster = TimedLeader()
-    info, digest = an_agent(cpus=TASKS_AN_AGENT, mem_mib=TASKS_AN_AGENT), inventory_digest(())
+    info, digest = an_agent(cpus=each, mem_mib=each), inventory_digest(())
     for number in range(agents):
         cluster.feed(agent_link.Hello(LinkId(number), AgentId(f"A-{number}"), info, digest, 0))
     fields = {"name": "job", "command": "x", "cpus": 1, "memory": 1, "count": count, "retries": 3}

@@ -19,7 +19,7 @@ SEEDS = range(1_000, 1_015)
 @pytest.fixture(autouse=True)
 def one_by_one(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(paced_responses, "BATCH_EFFECTS_MAX", 1)
-    monkeypatch.setattr(accept_steps, "LAUNCHES_MAX", 1)
+    monkeypatch.setattr(accept_steps, "STEPS_MAX", 1)
     monkeypatch.setattr(subscription, "RETIRED_MAX", 1)
     told.cache_clear()
     yield

@@ -123,6 +123,15 @@ groups:
         annotations:
           summary: "Master {{ $labels.master }} has {{ $value | humanize1024 }}B of disk left."
           runbook_url: "docs/runbook.md#trimastmasterdisknearlyfull"
+      - alert: TrimastOpenFilesShort
+        expr: >
+          (trimast_master_open_files_short == 1)
+          * on (cluster, instance) group_left (master) trimast_master_info
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Master {{ $labels.master }} is running out of file descriptors."
+          runbook_url: "docs/runbook.md#trimastopenfilesshort"
       - alert: TrimastSnapshotsFail
         expr: >
           (increase(trimast_log_snapshots_failed_total[1h]) > 0)

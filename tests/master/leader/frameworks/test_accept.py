@@ -162,7 +162,7 @@ def test_a_refused_launch_gives_its_resources_back() -> None:
 
 
 def test_many_launches_are_proposed_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(accept_steps, "LAUNCHES_MAX", 2)
+    monkeypatch.setattr(accept_steps, "STEPS_MAX", 2)
     cluster = a_cluster_with_agent_and_framework()
     offer = cluster.next_offer()
     small = Resources.of({"cpus": 10, "mem": 1_000})

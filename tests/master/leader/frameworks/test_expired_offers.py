@@ -210,3 +210,16 @@ def test_a_task_can_be_killed_before_its_agent_has_returned() -> None:
     effects = cluster.feed(Inventory(LinkId(2), ()))
     assert [run.task.task_id for run in orders_in(effects, RunTask)] == [TASK, SECOND]
     assert [kill.task_id for kill in orders_in(effects, KillTask)] == [TASK]
+
+
+def test_a_launch_does_not_wait_behind_one_for_an_agent_that_is_still_reconnecting() -> None:
+    cluster, back = a_cluster(), AgentId("a2")
+    cluster.agent_connects(back, link_id=LinkId(2))
+    offers = {offer.agent_id: offer.offer_id for offer in cluster.offers_within(30)}
+    cluster.elect("m2")
+    cluster.framework_subscribes()
+    cluster.agent_connects(back, link_id=LinkId(2))
+    assert cluster.accept(a_task(), offers=[offers[AGENT]]) == []
+    effects = cluster.accept(a_task(SECOND, agent_id=back), offers=[offers[back]])
+    assert [each.task.task_id for each in orders_in(effects, RunTask)] == [SECOND]
+    assert len(cluster.registry.tasks) == 2
