@@ -66,6 +66,22 @@ MessageT = TypeVar("MessageT")
 ValueT = TypeVar("ValueT")
 
 
+class OrderDecoder:
+    """Decodes the messages of one link, and joins the parts of access rules."""
+
+    def __init__(self) -> None:
+        self._parts = pb.MasterMessage()
+
+    def decode(self, message: pb.MasterMessage) -> ev.Order | None:
+        """Return the order, or None if further parts follow. See `order_from_proto`."""
+        if message.HasField("access"):
+            self._parts.MergeFrom(message)
+            if message.access.has_more:
+                return None
+            message, self._parts = self._parts, pb.MasterMessage()
+        return order_from_proto(message)
+
+
 def order_from_proto(message: pb.MasterMessage) -> ev.Order:
     """Decode an order from a master.
 
@@ -125,7 +141,10 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
                 pb.HeldTask(framework_id=t.framework_id, task_id=t.task_id, fence=t.fence)
                 for t in message.tasks
             ]
-            yield pb.AgentMessage(inventory=pb.Inventory(tasks=held))
+            parts = list(in_batches(held)) or [[]]
+            for part in parts:
+                inventory = pb.Inventory(tasks=part, has_more=part is not parts[-1])
+                yield pb.AgentMessage(inventory=inventory)
         case MessageFromExecutor(_, framework_id, executor_id, data):
             executor = {"framework_id": framework_id, "executor_id": executor_id}
             yield pb.AgentMessage(from_executor=pb.ExecutorMessage(**executor, data=data))

@@ -21,7 +21,7 @@ from master.server.leadership import ActiveLeader
 from master.server.streams import IdleStreams, Streams
 from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, cluster_pb2
 from protos.trimast.v1 import agent_link_pb2 as pb
-from trimast.auth.codec import access_rules_to_proto
+from trimast.auth.codec import access_rules_to_proto, split_access_rules
 from trimast.auth.principal import Principal, current_principal
 from trimast.mesos.codecs.agents import (
     KILL,
@@ -64,6 +64,7 @@ log = structlog.get_logger()
 
 REPORTS_PER_BATCH_MAX: Final = 100
 GREETING_CACHED_MS: Final = 20
+INVENTORY_TASKS_MAX: Final = 1_000_000
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -203,6 +204,7 @@ class _Receiver:
         self._ip_address = ip_address
         self._link_id = link_id
         self._has_received_hello = False
+        self._inventory: list[HeldTask] = []
 
     def receive(self, message: agent_link_pb2.AgentMessage) -> None:
         try:
@@ -219,6 +221,13 @@ class _Receiver:
         if is_hello is self._has_received_hello:
             raise BadMessage("an agent sends its hello first, and only once")
         self._has_received_hello = True
+        if isinstance(event, agent_link.Inventory):
+            self._inventory += event.tasks
+            if len(self._inventory) > INVENTORY_TASKS_MAX:
+                raise BadMessage(f"an agent may have at most {INVENTORY_TASKS_MAX} tasks")
+            if message.inventory.has_more:
+                return
+            event, self._inventory = replace(event, tasks=tuple(self._inventory)), []
         self._leader.submit(event)
 
 
@@ -309,6 +318,24 @@ def event_from_message(
             assert_never(never)
 
 
+class _AccessMessages:
+    """A cache of the encoded access rules, which every agent receives."""
+
+    def __init__(self) -> None:
+        self._rules: AccessRules | None = None
+        self._messages: list[pb.MasterMessage] = []
+
+    def of(self, rules: AccessRules, epoch: int) -> list[pb.MasterMessage]:
+        if rules is not self._rules or epoch != self._messages[0].epoch:
+            parts = split_access_rules(access_rules_to_proto(rules))
+            self._messages = [pb.MasterMessage(epoch=epoch, access=part) for part in parts]
+            self._rules = rules
+        return self._messages
+
+
+_ACCESS_MESSAGES: Final = _AccessMessages()
+
+
 def _raise_cannot_send(order: Order, reason: str) -> NoReturn:
     raise CannotSend(f"{type(order).__name__}: {reason}")
 
@@ -329,6 +356,10 @@ def messages_from_orders(
     last_bytes = 0
     previous: Order | None = None
     for order in _split_order(orders):
+        if isinstance(order, AccessRules):
+            messages += _ACCESS_MESSAGES.of(order, epoch)
+            previous = order
+            continue
         message = pb.MasterMessage(epoch=epoch)
         try:
             _put(message, order)
@@ -426,8 +457,6 @@ def _put(message: pb.MasterMessage, order: Order) -> None:
             KILL.fill(message.kill.tasks.add(), order)
         case PauseTask():
             PAUSE.fill(message.pause.tasks.add(), order)
-        case AccessRules():
-            message.access.CopyFrom(access_rules_to_proto(order))
         case _:
             name = _FIELD_OF[type(order)]
             content = getattr(message, name)

@@ -1,11 +1,13 @@
 """Converts permissions and identities to and from protobuf."""
 
+from functools import partial
 from typing import Final
 
 from protos.trimast.v1 import access_pb2, agent_link_pb2
 from trimast.model.access import AccessRules, Grant, KnownIdentity
 from trimast.model.identity import IdentityKind
 from trimast.net.message_map import MessageMap
+from trimast.net.messages import BATCH_BYTES_MAX, in_batches
 
 _GRANT: Final = MessageMap(Grant, access_pb2.Grant)
 
@@ -41,6 +43,18 @@ def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
         identities=identities,
         grants=(client_grant_to_proto(client, grant) for client, grant in rules.grants),
     )
+
+
+def split_access_rules(rules: agent_link_pb2.AccessRules) -> list[agent_link_pb2.AccessRules]:
+    """Return parts that each fit into a message, and that merge into `rules` again."""
+    if rules.ByteSize() <= BATCH_BYTES_MAX:
+        return [rules]
+    part = partial(agent_link_pb2.AccessRules, has_more=True)
+    return [
+        *(part(identities=batch) for batch in in_batches(rules.identities)),
+        *(part(grants=batch) for batch in in_batches(rules.grants)),
+        part(version=rules.version, authorities_pem=rules.authorities_pem, has_more=False),
+    ]
 
 
 def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:

@@ -428,16 +428,20 @@ class Inventory(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     TASKS_FIELD_NUMBER: _builtins.int
+    HAS_MORE_FIELD_NUMBER: _builtins.int
+    has_more: _builtins.bool
+    """The next inventory message continues this one."""
     @_builtins.property
     def tasks(self) -> _containers.RepeatedCompositeFieldContainer[Global___HeldTask]: ...
     def __init__(
         self,
         *,
         tasks: _abc.Iterable[Global___HeldTask] | None = ...,
+        has_more: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["tasks", b"tasks"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_more", b"has_more", "tasks", b"tasks"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -639,9 +643,12 @@ class AccessRules(_message.Message):
     AUTHORITIES_PEM_FIELD_NUMBER: _builtins.int
     IDENTITIES_FIELD_NUMBER: _builtins.int
     GRANTS_FIELD_NUMBER: _builtins.int
+    HAS_MORE_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     authorities_pem: _builtins.bytes
     """All trusted certificate authorities."""
+    has_more: _builtins.bool
+    """The next message with access rules continues this one. The rules apply once they are complete."""
     @_builtins.property
     def identities(self) -> _containers.RepeatedCompositeFieldContainer[_access_pb2.IdentityRecord]:
         """The identities of masters and users."""
@@ -655,10 +662,11 @@ class AccessRules(_message.Message):
         authorities_pem: _builtins.bytes = ...,
         identities: _abc.Iterable[_access_pb2.IdentityRecord] | None = ...,
         grants: _abc.Iterable[_access_pb2.UserGrant] | None = ...,
+        has_more: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorities_pem", b"authorities_pem", "grants", b"grants", "identities", b"identities", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorities_pem", b"authorities_pem", "grants", b"grants", "has_more", b"has_more", "identities", b"identities", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
