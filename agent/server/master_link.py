@@ -14,7 +14,7 @@ import structlog
 
 from agent.core.events import LinkClosed, LinkOpened, Order, OrderReceived, UnreadableOrder
 from agent.core.tasks.unsent_reports import UnsentReports
-from agent.server.link_codec import message_to_protos, order_from_proto, reports_to_protos
+from agent.server.link_codec import OrderDecoder, message_to_protos, reports_to_protos
 from agent.server.standby_streams import Call, Invitation, StandbyStreams
 from agent.server.tls_diagnosis import diagnose_tls
 from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
@@ -275,15 +275,18 @@ class MasterLink:
         self, invitation: Invitation, link_id: LinkId, heartbeats: Heartbeats
     ) -> tuple[str, bool]:
         """Submit orders until the link closes. Return why, and whether the agent was registered."""
-        is_registered = False
+        is_registered, decoder = False, OrderDecoder()
         try:
             async for message in invitation.messages:
                 heartbeats.received()
+                order: Order | None
                 if message is None:  # gRPC logs why it is not valid.
                     epoch, order = invitation.epoch, _NOT_PROTOBUF
                 else:
                     _record_next_heartbeat(message, heartbeats)
-                    epoch, order = message.epoch, order_from_proto(message)
+                    epoch, order = message.epoch, decoder.decode(message)
+                if order is None:
+                    continue
                 self._submit(OrderReceived(link_id, epoch, order))
                 is_registered = is_registered or isinstance(order, Welcome)
         except BadMessage as error:

@@ -35,7 +35,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, MasterId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason
-from trimast.model.task_lifecycle import TaskState
+from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
 
 
 def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[LeaderEffect]:
@@ -127,7 +127,8 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
     link.last_message_ms = now_ms
     held = set(event.tasks)
     effects: list[LeaderEffect] = []
-    for task in _expected_tasks(state, link.agent_id):
+    tasks = _expected_tasks(state, link.agent_id)
+    for task in tasks:
         expected = _held_task(task)
         if expected in held:
             held.discard(expected)
@@ -145,7 +146,7 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
             link.unknown_tasks[key] = extra.fence
         else:
             effects.append(SendOrder(link.link_id, KillTask(*key, grace_ms=None)))
-    return effects + _activate(state, link, now_ms)
+    return effects + _activate(state, link, tasks, now_ms)
 
 
 def _reconnect_deadline_ms(state: LeaderState, now_ms: int) -> int:
@@ -153,7 +154,8 @@ def _reconnect_deadline_ms(state: LeaderState, now_ms: int) -> int:
 
 
 def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
-    expected = inventory_digest(_held_task(t) for t in _expected_tasks(state, link.agent_id))
+    tasks = _expected_tasks(state, link.agent_id)
+    expected = inventory_digest(map(_held_task, tasks))
     # A new agent sends its inventory once its id is on disk. Until then it could crash and return
     # with another id, and tasks that were sent to it would be lost.
     differs = link.is_new or link.digest != expected
@@ -176,16 +178,18 @@ def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEff
     if volumes is not None:
         # Sent before any task that may use them.
         effects.append(SendOrder(link.link_id, KeepVolumes(volumes)))
-    return effects if differs else effects + _activate(state, link, now_ms)
+    return effects if differs else effects + _activate(state, link, tasks, now_ms)
 
 
-def _activate(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
+def _activate(
+    state: LeaderState, link: AgentLink, tasks: list[TaskRecord], now_ms: int
+) -> list[LeaderEffect]:
     link.stage = LinkStage.ACTIVE
     if not link.is_short_of_space:
         offer_resources_of(state, link.agent_id, now_ms)
     effects: list[LeaderEffect] = [
         SendOrder(link.link_id, KillTask(task.framework_id, task.info.task_id, task.kill.grace_ms))
-        for task in _expected_tasks(state, link.agent_id)
+        for task in tasks
         if task.kill is not None
     ]
     if link.was_unreachable:
@@ -211,7 +215,7 @@ def _fit_account(state: LeaderState, agent_id: AgentId) -> list[LeaderEffect]:
 
 def _expected_tasks(state: LeaderState, agent_id: AgentId) -> list[TaskRecord]:
     """Return the tasks that the agent should have."""
-    return [t for t in state.registry.tasks_of_agent(agent_id) if not t.state.is_terminal]
+    return [t for t in state.registry.tasks_of_agent(agent_id) if t.state not in TERMINAL_STATES]
 
 
 def _held_task(task: TaskRecord) -> HeldTask:

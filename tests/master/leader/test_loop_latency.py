@@ -99,6 +99,7 @@ def test_no_turn_of_a_leader_takes_long_at_full_size(cluster: TimedLeader) -> No
         info = registry.agents[agent_id].info
         digest = inventory_digest(held)
         cluster.feed(agent_link.Hello(LinkId(number), agent_id, info, digest, 0))
+        cluster.wait(1 if number % 5 == 0 else 0)
     for number in range(FRAMEWORKS):
         framework_id = FrameworkId(f"F-{number}")
         info_of_framework = registry.frameworks[framework_id].info
@@ -131,7 +132,8 @@ def test_no_turn_of_a_leader_takes_long_at_full_size(cluster: TimedLeader) -> No
     assert cluster.sent[KillTask.__name__] >= TASKS // FRAMEWORKS - 2
     for number in range(AGENTS):
         cluster.feed(ev.AgentDisconnected(LinkId(number)))
-    cluster.wait(60_000)
+        cluster.wait(1 if number % 20 == 0 else 0)
+    cluster.wait(200_000)
 
     assert {"DeadlinePassed", "CommandDecided", "StreamDrained"} <= set(cluster.longest_s)
     check_turns(cluster)
