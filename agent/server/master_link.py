@@ -51,6 +51,8 @@ SEARCH_AFTER_S: Final = 0.5
 SEARCH_AFTER_PER_AGENT_S: Final = 0.005
 SEARCH_AFTER_MAX_S: Final = 20.0
 """An agent without an invitation asks the masters for the leader after one to two times this."""
+TURNED_AWAY_S: Final = 300.0
+"""A search takes a connection, and a full master needs its last ones for operators."""
 SMALL_CLUSTER: Final = 100
 """Up to this size, agents without a leader ask all the time."""
 CONNECTING_ATTEMPTS: Final = 10
@@ -240,6 +242,7 @@ class MasterLink:
 
         This finds new masters and dead streams, reports a partition, and explains other failures.
         """
+        searched_s = time.monotonic()
         for attempt in count():
             size = self._standby.cluster_size
             is_small = size <= SMALL_CLUSTER
@@ -249,6 +252,9 @@ class MasterLink:
             is_connecting = not self._standby.has_heard and attempt < CONNECTING_ATTEMPTS
             if is_connecting or self._standby.cluster_size > 2 * max(size, SMALL_CLUSTER):
                 continue
+            if self._standby.is_turned_away and time.monotonic() < searched_s + TURNED_AWAY_S:
+                continue
+            searched_s = time.monotonic()
             try:
                 timeout_s = NO_LEADER_LOG_INTERVAL_S if is_small else QUERY_TIMEOUT_S
                 leader = await self._finder.find(timeout_s, epoch_min=self._epoch_min or 0)

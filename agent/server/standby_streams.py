@@ -81,6 +81,12 @@ class StandbyStreams:
         self._changed = asyncio.Event()
         self._refusals: dict[str, str] = {}
 
+    @property
+    def is_turned_away(self) -> bool:
+        """Whether a master has had no room for this agent at the last attempt."""
+        exhausted = grpc.StatusCode.RESOURCE_EXHAUSTED.name
+        return any(reason.startswith(exhausted) for reason in self._refusals.values())
+
     def start(self) -> None:
         """Connect to the masters that have no stream yet, and stop pausing for lack of need."""
         for address in self._finder.addresses:
