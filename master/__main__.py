@@ -4,6 +4,7 @@ import trimast.process.lean_imports  # noqa: F401
 
 # isort: split
 import asyncio
+import gc
 import sys
 from typing import NoReturn
 
@@ -56,6 +57,7 @@ def start(config: MasterConfig) -> None:
         raise click.UsageError(str(error)) from error
     try:
         asyncio.run(run_master(config))
+        gc.freeze()  # Otherwise Python spends seconds on freeing a large registry as it exits.
     except (
         CannotListen,
         CredentialsRefused,

@@ -1,6 +1,7 @@
 """Starts a single master or agent with its own settings, and ends it after the test."""
 
 import json
+import os
 import subprocess
 import sys
 import time
@@ -40,12 +41,15 @@ def running_master(
     *settings: str,
     open_files_max: int | None = None,
     program: tuple[str, ...] = (),
+    log: Path | None = None,
 ) -> Iterator[LoneProcess]:
     program = program or ("-m", module_name("master"))
     ports = ("--http-port", "0", "--grpc-port", "0", "--raft-port", "0")
     own = ("--data-dir", str(directory / "m1"), *ports)
     ready_file = directory / "master.json"
-    with _running(program, ready_file, *own, *settings, open_files_max=open_files_max) as master:
+    with _running(
+        program, ready_file, *own, *settings, open_files_max=open_files_max, log=log
+    ) as master:
         yield master
 
 
@@ -59,12 +63,19 @@ def running_agent(directory: Path, *settings: str, grpc: str) -> Iterator[LonePr
 
 @contextmanager
 def _running(
-    program: tuple[str, ...], ready_file: Path, *settings: str, open_files_max: int | None = None
+    program: tuple[str, ...],
+    ready_file: Path,
+    *settings: str,
+    open_files_max: int | None = None,
+    log: Path | None = None,
 ) -> Iterator[LoneProcess]:
     command = [sys.executable, *program, "--ready-file", str(ready_file), *settings]
     if open_files_max is not None:
         command = ["sh", "-c", f'ulimit -n {open_files_max}; exec "$@"', "sh", *command]
-    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
+    with (
+        (log or Path(os.devnull)).open("wb") as stderr,
+        subprocess.Popen(command, stderr=stderr) as process,
+    ):
         try:
             yield LoneProcess(psutil.Process(process.pid), ready_file)
         finally:
