@@ -51,8 +51,10 @@ SEARCH_AFTER_S: Final = 0.5
 SEARCH_AFTER_PER_AGENT_S: Final = 0.005
 SEARCH_AFTER_MAX_S: Final = 20.0
 """An agent without an invitation asks the masters for the leader after one to two times this."""
-TURNED_AWAY_S: Final = 300.0
+TURNED_AWAY_S: Final = 180.0
 """A search takes a connection, and a full master needs its last ones for operators."""
+SEARCHES_IN_VAIN_MAX: Final = 10
+"""A leader that is found this often, but accepts no stream, probably has no connection left."""
 SMALL_CLUSTER: Final = 100
 """Up to this size, agents without a leader ask all the time."""
 CONNECTING_ATTEMPTS: Final = 10
@@ -242,7 +244,7 @@ class MasterLink:
 
         This finds new masters and dead streams, reports a partition, and explains other failures.
         """
-        searched_s = time.monotonic()
+        searched_s, in_vain = time.monotonic(), 0
         for attempt in count():
             size = self._standby.cluster_size
             is_small = size <= SMALL_CLUSTER
@@ -252,19 +254,22 @@ class MasterLink:
             is_connecting = not self._standby.has_heard and attempt < CONNECTING_ATTEMPTS
             if is_connecting or self._standby.cluster_size > 2 * max(size, SMALL_CLUSTER):
                 continue
-            if self._standby.is_turned_away and time.monotonic() < searched_s + TURNED_AWAY_S:
+            is_full = self._standby.is_turned_away or in_vain >= SEARCHES_IN_VAIN_MAX
+            if is_full and time.monotonic() < searched_s + TURNED_AWAY_S:
                 continue
             searched_s = time.monotonic()
             try:
                 timeout_s = NO_LEADER_LOG_INTERVAL_S if is_small else QUERY_TIMEOUT_S
                 leader = await self._finder.find(timeout_s, epoch_min=self._epoch_min or 0)
             except NoLeader as error:
+                in_vain = 0
                 self._standby.start()
                 await self._log_no_leader(error)
                 continue
             self._standby.start()
             await asyncio.sleep(SEARCH_AFTER_S)  # Its invitation may be under way.
             if not leader.backlog:
+                in_vain += 1
                 self._standby.restart(leader.master_id, leader.grpc)
 
     async def _log_no_leader(self, error: NoLeader) -> None:
