@@ -32,6 +32,7 @@ class Verdict(Enum):
     DECLINED = "declined by the framework, and the filter has not expired"
     IGNORED = "backing off because the framework ignored the last offer"
     SHARED = "backing off because another new framework of the same user ignored an offer"
+    PACED = "waiting because unused offers are limited per second: launch tasks, or send REVIVE"
     OPEN = "will be offered when the framework is next in line"
 
 
@@ -75,7 +76,7 @@ def _verdict_for(
             return Verdict.IGNORED
         has_declined = agent_id in allocator.filters.of(participant)
         return Verdict.DECLINED if has_declined else Verdict.SHARED
-    return Verdict.OPEN
+    return Verdict.OPEN if allocator.pacer.allows(participant, agent_id) else Verdict.PACED
 
 
 def reasons(
