@@ -5,6 +5,7 @@ while after the registry has forgotten their tasks, so the caller names the agen
 """
 
 import asyncio
+import errno
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -324,8 +325,12 @@ class SandboxRoutes:
                     raise ApiError(status, f"the agent reported: {detail}")
                 yield response
         except (ClientError, TimeoutError) as error:
-            reason = str(error) or "no response in time"
-            raise ApiError(503, f"the agent at {peer} cannot be read: {reason}") from error
+            is_refused = getattr(error, "errno", None) == errno.ECONNREFUSED
+            reason = "connection refused" if is_refused else str(error) or "no response in time"
+            remedy = "if the task's job has a result store, use: trimast logs JOB"
+            raise ApiError(
+                503, f"the agent at {peer} cannot be read: {reason}; {remedy}"
+            ) from error
 
     def _file_query(
         self, call: Call, framework_id: str, task_id: str, path: str, fence: int

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.request import urlopen
 
+import pytest
 from playwright.sync_api import Page
 
 from tests.bench.scale.masters import Masters, start_masters
@@ -112,6 +113,16 @@ def test_each_run_of_a_task_has_its_own_page(shared_cluster: ClusterFile) -> Non
         page.locator(".sum").get_by_role("link").click()
         page.locator("pre", has_text="first").wait_for()
         assert page.locator("pre", has_text="second").count() == 0
+
+
+@pytest.mark.long
+def test_rotated_output_is_not_taken_for_the_whole(shared_cluster: ClusterFile) -> None:
+    masters = shared_cluster.master_addresses
+    job = submit("touch stdout.rotated.1", clean=True, masters=masters)
+    job.wait()
+    with a_page(shared_cluster.masters[0].http) as page:
+        page.goto(f"http://{shared_cluster.masters[0].http}/#/task/{job.name}.0.0?framework=jobs")
+        page.get_by_text("This is only the newest part of stdout").wait_for()
 
 
 def test_a_huge_log_is_read_in_parts(start_cluster: StartCluster) -> None:

@@ -20,11 +20,16 @@ export function output(state) {
   failed(error),
   !answer && !error && "Loading",
   answer && !error && [
+    isRotated(state, file) && h("p", { class: "quiet sum" }, `This is only the newest part of ${file}. trimast task logs prints the older parts, too.`),
     parts(route, answer),
     h("div", { class: route.query.at ? "output" : "output live", tabindex: 0, role: "region", "aria-label": file },
       h("pre", {}, answer.text || (answer.bytes ? "Nothing more." : "Nothing written yet."))),
     answer.bytes > 0 && h("p", { class: "pages" }, download(state, file, `download all ${size(answer.bytes)}`)),
   ]);
+}
+
+function isRotated({ answers }, file) {
+  return answers.directory?.answer?.entries.some(({ name }) => name === `${file}.rotated.1`) ?? false;
 }
 
 function parts(route, { begin, bytes }) {
