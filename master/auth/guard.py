@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry
 from master.auth.audit import AuditLog, LaunchLog
 from master.auth.basic_auth import Authentication, Credentials, authenticate
 from master.auth.grpc_users import GrpcUsers
+from master.auth.interceptor import end_call
 from master.auth.permissions import MASTER_ROUTES
 from master.config import MasterConfig
 from master.leader.events import CommandRequested, LeaderEvent
@@ -281,7 +282,7 @@ class MasterAccess:
             reason = self._identifier.validate_connection(*presented)
             if reason is not None:
                 log.warning("call_cancelled", reason=reason)
-                task.cancel()
+                end_call(task, reason)
         if self._http is not None:
             self._http.close_outdated_connections()
 

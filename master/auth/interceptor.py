@@ -168,8 +168,14 @@ class CallLimits(grpc.aio.ServerInterceptor):
                     self._admit(method, context, request),
                     aclosing(behavior(request, context)) as replies,
                 ):
-                    async for reply in replies:
-                        yield reply
+                    try:
+                        async for reply in replies:
+                            yield reply
+                    except asyncio.CancelledError as cancelled:
+                        # gRPC sends no status for a cancelled task, so its client would wait on.
+                        if cancelled.args and isinstance(reason := cancelled.args[0], Unidentified):
+                            await abort(context, grpc.StatusCode.UNAVAILABLE, str(reason))
+                        raise
 
         async def unary(request: Any, context: _Context) -> Any:
             with self._counts.counting(method, context, is_timed=caller is not Caller.WATCHER):
@@ -262,6 +268,11 @@ class CallLimits(grpc.aio.ServerInterceptor):
             refused=self._unlogged.pop(caller),
             last_peer=peer,
         )
+
+
+def end_call(task: asyncio.Task[Any], reason: str) -> None:
+    """Cancel the task of a call whose credentials are outdated. A stream's client is told why."""
+    task.cancel(Unidentified(reason))
 
 
 async def _refuse(context: _Context, request: Any, code: grpc.StatusCode, error: str) -> NoReturn:

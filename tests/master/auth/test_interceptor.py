@@ -13,7 +13,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from master.auth.interceptor import CallCounts, Caller, CallLimits, caller_of
+from master.auth.interceptor import CallCounts, Caller, CallLimits, caller_of, end_call
 from master.server.streams import IdleStreamError, IdleStreams
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import (
@@ -379,3 +379,23 @@ def test_streams_are_not_timed() -> None:
         pass
     timed = "trimast_master_grpc_call_seconds_count"
     assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) is None
+
+
+def test_a_client_learns_that_its_stream_was_ended_for_its_credentials() -> None:
+    """Otherwise an agent would keep waiting at a master that will never invite it."""
+    tasks: list[Any] = []
+
+    def identify(_context: _Context) -> Principal:
+        tasks.append(asyncio.current_task())
+        return Principal(IdentityKind.AGENT, "a1", None)
+
+    async def story() -> None:
+        async with _limited(CollectorRegistry(), identify=identify) as client:
+            call = client.agents.Connect()
+            await call.read()
+            await call.write(_HELLO)
+            end_call(tasks[0], "it has expired")
+            with pytest.raises(grpc.aio.AioRpcError, match="it has expired"):
+                await asyncio.wait_for(call.read(), 20)
+
+    asyncio.run(story())
