@@ -92,4 +92,5 @@ def listings_say_what_is(user: User) -> Seen:
         shown["failures"][0]["number"],
         type(shown["job"]["submitted_at_ms"]),
     )
-    return Seen(seen, ("draining", "why\n", True, 0, int))
+    logs = "why\ntrimast: instance 0 failed; see: trimast job attempts bad\n"
+    return Seen(seen, ("draining", logs, True, 0, int))
