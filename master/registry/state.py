@@ -46,7 +46,7 @@ from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, Operation
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
-from trimast.model.task_lifecycle import TaskState
+from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
 
 COMPLETED_TASKS_MAX: Final = 10_000
 COMPLETED_FRAMEWORKS_MAX: Final = 1_000
@@ -179,8 +179,12 @@ class RegistryState:
 
     def number_holding_on(self, agent_id: AgentId) -> int:
         """Return the number of tasks that hold resources on this agent."""
-        counts = self._states_on.get(agent_id, Counter[TaskState]())
-        return sum(number for state, number in counts.items() if not state.is_terminal)
+        total = 0  # The brake asks this for every lost agent, so it avoids a generator.
+        counts = self._states_on.get(agent_id)
+        for state, number in counts.items() if counts else ():
+            if state not in TERMINAL_STATES:
+                total += number
+        return total
 
     def number_holding_of(self, framework_id: FrameworkId) -> int:
         """Return the number of this framework's tasks that hold resources."""
