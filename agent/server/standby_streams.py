@@ -120,6 +120,8 @@ class StandbyStreams:
                 if self._finder.validate_port_owner(address, is_connected=False) is None:
                     channel = channel or self._finder.open_agent_channel(address)
                     master_id, was_registered = await self._stand_by(address, channel)
+                if (task := asyncio.current_task()) is not None and task.cancelling():
+                    return  # gRPC may report the status of a failed call instead of a cancellation.
                 self.has_heard = True
                 is_ready = channel and channel.get_state() is grpc.ChannelConnectivity.READY
                 if channel is not None and not (master_id and is_ready):

@@ -23,10 +23,11 @@ from trimast.net import grpc_channel
 from trimast.net.grpc_channel import open_channel
 from trimast.net.leader_finder import LeaderFinder
 
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+
 STREAMS = 2_000
 
 
-@pytest.mark.long
 def test_a_master_with_thousands_of_streams_stops_quietly(tmp_path: Path) -> None:
     async def story(address: str) -> float:
         greeted = asyncio.Semaphore(0)
@@ -88,7 +89,6 @@ class LinkOnly:
             self.welcomes += 1
 
 
-@pytest.mark.long
 def test_a_master_without_files_says_so_and_keeps_serving(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
