@@ -78,8 +78,7 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
             yield agent_link_pb2.MasterMessage(epoch=self.epoch, greeting=greeting)
         self.links += 1
         outbox: asyncio.Queue[agent_link_pb2.MasterMessage | None] = asyncio.Queue()
-        self._outbox = outbox
-        reading = asyncio.create_task(self._read(request_iterator))
+        reading = asyncio.create_task(self._read(request_iterator, outbox))
         try:
             while (message := await outbox.get()) is not None:
                 yield message
@@ -128,8 +127,14 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
     def of_kind(self, kind: str) -> list[agent_link_pb2.AgentMessage]:
         return [message for message in self.said if message.WhichOneof("what") == kind]
 
-    async def _read(self, messages: AsyncIterator[agent_link_pb2.AgentMessage]) -> None:
+    async def _read(
+        self,
+        messages: AsyncIterator[agent_link_pb2.AgentMessage],
+        outbox: asyncio.Queue[agent_link_pb2.MasterMessage | None],
+    ) -> None:
         async for message in messages:
+            if message.HasField("hello"):  # The agent may decline an invitation.
+                self._outbox = outbox
             self.said.append(message)
             self._answer(message)
             async with self._changed:
