@@ -34,6 +34,7 @@ from trimast.model.task_lifecycle import TaskState
 from trimast.net.leader_finder import LeaderFinder
 from trimast.net.open_files import raise_open_files_limit
 from trimast.process.clock import wall_ms
+from trimast.process.garbage_collector import enable_incremental_gc
 
 AGENTS_PER_PROCESS_MAX: Final = 3_000
 """Each agent may have two connections to each of three masters, and a process 20,000 files."""
@@ -223,7 +224,8 @@ def _contexts(path: Path, numbers: range) -> Iterable[ssl.SSLContext]:
 async def simulate(options: argparse.Namespace) -> None:
     raise_open_files_limit()
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger("critical"))
-    gc.set_threshold(100_000, 50, 50)  # One agent would not pause for the objects of all others.
+    enable_incremental_gc(soon=asyncio.get_running_loop().call_soon_threadsafe)
+    gc.set_threshold(100_000)  # One agent would not pause for the objects of all others.
     numbers = range(options.first, options.first + options.agents)
     random, totals, masters = (
         Random(options.first),

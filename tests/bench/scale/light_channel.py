@@ -6,9 +6,12 @@ every call that ends early has the status UNAVAILABLE.
 """
 
 import asyncio
+import errno
+import socket
 import ssl
 from collections import deque
 from collections.abc import Callable
+from functools import cache
 from struct import Struct
 from typing import Any, Final, Self
 
@@ -41,6 +44,7 @@ _PREFACE: Final = (
 )
 
 
+@cache
 def _encode_headers(path: str) -> bytes:
     """Return literals of HPACK, for names and values of less than 127 bytes."""
     fields = {":method": "POST", ":scheme": "http", ":path": path, ":authority": MASTER_HOST}
@@ -52,6 +56,20 @@ def _encode_headers(path: str) -> bytes:
 def _unavailable(reason: str) -> grpc.aio.AioRpcError:
     none = grpc.aio.Metadata()
     return grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, none, none, reason)
+
+
+_closed_ports: Final[dict[tuple[str, int], "asyncio.Task[None]"]] = {}
+"""The attempts to reach a dead master fail only when it is back. They would cost it nothing, but
+they would take half of a core from the others."""
+
+
+async def _wait_for_port(address: tuple[str, int]) -> None:
+    while True:
+        await asyncio.sleep(0.2)
+        with socket.socket() as probe:
+            if not probe.connect_ex(address):
+                del _closed_ports[address]
+                return
 
 
 class LightCall:
@@ -184,12 +202,17 @@ class LightChannel(asyncio.Protocol):
             self._transport.write(data)
 
     async def _connect(self) -> None:
-        name = MASTER_HOST if self._tls else None
+        name, loop = MASTER_HOST if self._tls else None, asyncio.get_running_loop()
         try:
-            await asyncio.get_running_loop().create_connection(
+            if self._address in _closed_ports:
+                await asyncio.shield(_closed_ports[self._address])
+                raise ConnectionRefusedError
+            await loop.create_connection(
                 lambda: self, *self._address, ssl=self._tls, server_hostname=name
             )
         except OSError as error:
+            if error.errno == errno.ECONNREFUSED and self._address not in _closed_ports:
+                _closed_ports[self._address] = asyncio.create_task(_wait_for_port(self._address))
             self.connection_lost(error)
 
     def connection_made(self, transport: Any) -> None:
