@@ -64,6 +64,7 @@ class WorkerThread:
             self._is_done.release()
 
 
+EXACT_RSS_BYTES_MIN: Final = 256 * 1024 * 1024
 VFORK_PIDS_MIN: Final = 8
 """With a lower limit, the launcher's thread might not fit into the cgroup beside the task."""
 _OUTPUT: Final = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -226,9 +227,9 @@ def can_vfork(order: StartTask) -> bool:
         and order.streams is None
         and order.bridge is None
         and not wanted.rlimits
-        # With vfork, the hard RLIMIT_RSS is set a moment after the start. That is good enough only
-        # for prefetched tasks, which are short.
-        and (not order.rss_bytes or order.predecessor is not None)
+        # With vfork, the hard RLIMIT_RSS is set a moment after the start. That is good enough for
+        # prefetched tasks, which are short, and for tasks that are too small for Dask.
+        and (order.rss_bytes < EXACT_RSS_BYTES_MIN or order.predecessor is not None)
         and not wanted.namespaces
         and (wanted.capabilities is None or _is_usual(wanted) or os.geteuid() != 0)
         and (pids_max is None or pids_max >= VFORK_PIDS_MIN)
