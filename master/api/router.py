@@ -254,7 +254,11 @@ class Router:
         self, owner: object, declared: Route, request: web.Request
     ) -> web.StreamResponse:
         arguments = _parse_query(declared, request)
-        reading, page = (_pop_options(group, arguments) for group in (ReadOptions, PageRequest))
+        reading, page = (
+            # A route without a group may have a parameter of the same name.
+            _pop_options(group, arguments if group in declared.options else {})
+            for group in (ReadOptions, PageRequest)
+        )
         arguments |= {name: _convert(name, text, str) for name, text in request.match_info.items()}
         needs_leader = not (declared.is_local or reading.stale)
         if needs_leader and self._leader_check.leadership.leader is None:

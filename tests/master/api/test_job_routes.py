@@ -166,6 +166,18 @@ async def test_the_states_of_many_jobs_come_in_one_response(edge: JobEdge, send:
     assert (unknown, known["name"]) == (None, "a")
 
 
+@served
+async def test_a_request_for_states_blocks_until_the_job_ends(edge: JobEdge, send: Send) -> None:
+    """Otherwise every waiting client polls the leader as fast as it can."""
+    edge.cluster.submit(name="a")
+    waiting = asyncio.ensure_future(send("POST /v1/job-states?wait_ms=60000", {"names": ["a"]}))
+    while not (edge.waits._waiting or waiting.done()):
+        await send("GET /v1/jobs/a")
+    edge.cluster.end("a.0.0")
+    edge.waits.changed()
+    assert (await waiting)["jobs"][0]["state"] == "done"
+
+
 @pytest.mark.parametrize("for_all", [False, True])
 def test_a_request_waits_for_any_or_all_jobs(for_all: bool) -> None:
     async def story() -> None:
