@@ -51,6 +51,7 @@ async def job_s(cluster: ClusterFile, count: int) -> float:
         "count": count,
         "cpus": CPUS_A_TASK,
         "memory": 1,
+        "clean": True,  # Otherwise each task first changes to the directory of this process.
     }
     client = connect(cluster.master_addresses)
     began_s = time.perf_counter()
