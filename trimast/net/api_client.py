@@ -306,6 +306,8 @@ class ApiClient:
         while True:
             try:
                 return self._exchange(method, path, query, body)
+            except OutcomeUnknown as error:  # A read has no effect to be unsure about.
+                raise NoLeader(f"{str(error).partition(';')[0]}; try again") from None
             except _Lost as lost:
                 if time.monotonic() > deadline_s:
                     raise NoLeader(f"{lost} failed during this request; try again") from None

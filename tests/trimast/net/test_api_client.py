@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -16,7 +17,7 @@ from trimast.auth import renewal
 from trimast.auth.identity_directory import MASTERS_FILE, MASTERS_HEADER, write_masters
 from trimast.net import api_client
 from trimast.net.api_client import ApiClient
-from trimast.net.errors import ClusterError, Denied, ErrorCode, NotFound, OutcomeUnknown
+from trimast.net.errors import ClusterError, Denied, ErrorCode, NoLeader, NotFound, OutcomeUnknown
 from trimast.net.http_server import json_error
 
 Story = Callable[[ApiClient, FakeMaster], object]
@@ -94,6 +95,18 @@ def test_a_frozen_leader_is_left_for_its_successor(api: ApiClient, leader: FakeM
     assert api.write("POST", "/v1/things") == {"by": "m1"}
     leader.api.is_frozen, leader.leads, successor.leads = True, False, True
     assert api.write("POST", "/v1/things") == {"by": "m2"}
+
+
+@told
+def test_a_read_from_frozen_masters_finds_no_leader(api: ApiClient, leader: FakeMaster) -> None:
+    leader.api.responses["GET /v1/things"] = {}
+    api.get("/v1/things")
+    leader.api.is_frozen = True
+    with (
+        patch.multiple("trimast.net.api_client", ELECTION_MAX_S=0.0, OVERDUE_S=0.01),
+        pytest.raises(NoLeader, match=r"m1 has not responded for 0\.01 s; try again"),
+    ):
+        api.limited_to(0.01).get("/v1/things")
 
 
 def test_frequent_requests_do_not_postpone_the_renewal_of_a_certificate(
