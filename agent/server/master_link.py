@@ -61,6 +61,7 @@ CONNECTING_ATTEMPTS: Final = 10
 """How many searches are left out while the first connections are still being established."""
 NO_LEADER_LOG_INTERVAL_S: Final = 10.0
 TLS_LOG_INTERVAL_S: Final = 60.0
+TLS_CONFIRMED_AFTER_S: Final = 1.0
 _NOT_PROTOBUF: Final[Order] = UnreadableOrder(("a message that is not valid protobuf",))
 
 
@@ -276,6 +277,9 @@ class MasterLink:
         if time.monotonic() < self._quiet_until_s:
             return
         failure = await diagnose_tls(self._finder.failing, self._finder.identity)
+        if failure is not None:  # A master that is just starting also closes connections.
+            await asyncio.sleep(TLS_CONFIRMED_AFTER_S)
+            failure = await diagnose_tls([failure.master], self._finder.identity)
         if failure is None:
             log.warning("no_leader_found", reason=str(error))
             return
