@@ -25,6 +25,7 @@ _END_STREAM = _ACK = 1
 _END_HEADERS: Final = 4
 _FRAME_BYTES_MAX: Final = 16_384
 _FIRST_WINDOW: Final = 65_535
+_ENDED_AT_ONCE: Final = 5
 _OWN_WINDOW: Final = 2**30
 _INITIAL_WINDOW_SIZE: Final = 4
 _HEAD: Final = Struct(">IBI")
@@ -127,6 +128,18 @@ class LightCall:
             self._waiter.set_result(None)
 
 
+_ending: Final[deque[tuple[LightCall, str]]] = deque()
+
+
+def _end_some_calls() -> None:
+    """End calls in batches. A real agent does not wait while thousands notice a dead leader."""
+    for _ in range(min(len(_ending), _ENDED_AT_ONCE)):
+        call, reason = _ending.popleft()
+        call.end(reason)
+    if _ending:
+        asyncio.get_running_loop().call_later(0.01, _end_some_calls)
+
+
 class LightChannel(asyncio.Protocol):
     """One connection at a time, which is opened by the first call."""
 
@@ -222,7 +235,9 @@ class LightChannel(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         for call in self._calls.values():
-            call.end(f"the connection is closed: {type(error).__name__}")
+            _ending.append((call, f"the connection is closed: {type(error).__name__}"))
+            if len(_ending) == 1:
+                asyncio.get_running_loop().call_soon(_end_some_calls)
         self._transport = self._connecting = None
         self._calls, self._pending, self._received, self._next_number = {}, [_PREFACE], b"", 1
         self._window = self._stream_window = _FIRST_WINDOW
