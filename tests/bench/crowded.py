@@ -66,7 +66,9 @@ def framework_id_of(number: int) -> FrameworkId:
 
 
 def framework_info(number: int) -> FrameworkInfo:
-    return FrameworkInfo(f"f{number}", failover_timeout_ms=_AWAY_MAX_MS, checkpoint=True)
+    return FrameworkInfo(
+        f"f{number}", failover_timeout_ms=_AWAY_MAX_MS, checkpoint=True, principal="admin"
+    )
 
 
 def held_by(agent: int, tasks_an_agent: int, frameworks: int = FRAMEWORKS) -> list[HeldTask]:
