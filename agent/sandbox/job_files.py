@@ -211,11 +211,10 @@ def read_results(
     Raises:
         OSError: The sandbox, or a file that exists, cannot be read.
     """
-    rule = Contents.load(sandbox) if has_wildcard(pattern) else Contents((), {})
-    rule = replace(rule, outputs=outputs or rule.outputs)
     root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
-        for path in _paths(root, pattern, rule):
+        is_name = not has_wildcard(pattern)
+        for path in [pattern] if is_name else _paths(sandbox, root, pattern, outputs):
             file = _open_or_read_link(root, path)
             if not isinstance(file, int):
                 yield from [({"path": path, "link": file}, ())] if file else ()
@@ -223,6 +222,9 @@ def read_results(
             try:
                 info = os.fstat(file)
                 if not stat.S_ISREG(info.st_mode):
+                    continue
+                if path in NAMES and (data := _read_short(root, path, file, rotation)) is not None:
+                    yield {"path": path, "size": len(data), "dropped": 0}, (data,)
                     continue
                 if path in NAMES:
                     whole = WholeOutput(root, path, rotation)
@@ -236,6 +238,16 @@ def read_results(
                 os.close(file)
     finally:
         os.close(root)
+
+
+def _read_short(root: int, name: str, file: int, rotation: threading.Lock) -> bytes | None:
+    """Return an output at once if it is short and was never rotated, as most are."""
+    with rotation:
+        is_rotated = os.access(f"{name}{ROTATED}1", os.F_OK, dir_fd=root, follow_symlinks=False)
+        if is_rotated or dropped_bytes(file):
+            return None
+        data = os.pread(file, SHORT_BYTES, 0)
+    return data if len(data) < SHORT_BYTES else None
 
 
 def _open_or_read_link(root: int, path: str) -> int | str | None:
@@ -269,10 +281,9 @@ def _contents(file: int, path: str, end: int) -> Iterator[bytes]:
         yield data
 
 
-def _paths(root: int, pattern: str, rule: Contents) -> Iterator[str]:
-    if not has_wildcard(pattern):
-        yield pattern
-        return
+def _paths(sandbox: Path, root: int, pattern: str, outputs: Collection[str]) -> Iterator[str]:
+    rule = Contents.load(sandbox)
+    rule = replace(rule, outputs=outputs or rule.outputs)
     for directory, directories, names, parent in os.fwalk(".", dir_fd=root, onerror=_raise):
         if directory == "." and TMP in directories and not pattern.startswith(TMP):
             directories.remove(TMP)  # `*` does not match temporary files.
@@ -308,6 +319,7 @@ def _raise(error: OSError) -> None:
 
 _NOT_A_FILE: Final = {errno.ENOENT, errno.ENOTDIR, errno.ENXIO}
 BATCH_BYTES: Final = 1024 * 1024
+SHORT_BYTES: Final = 32 * 1024
 
 
 @dataclass(frozen=True, slots=True)

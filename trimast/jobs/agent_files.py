@@ -3,10 +3,9 @@
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
 from http.client import HTTPException
 from io import BufferedReader
-from typing import IO, Final
+from typing import IO, Final, NamedTuple
 from urllib.error import HTTPError
 from urllib.parse import quote, urlencode
 
@@ -20,8 +19,7 @@ PIECE_BYTES: Final = 1024 * 1024
 TIMEOUT_S: Final = 30.0
 
 
-@dataclass(frozen=True, slots=True)
-class JobFile:
+class JobFile(NamedTuple):
     """A file of one attempt. One without a path marks the end of that attempt's files.
 
     Attributes:
@@ -107,8 +105,10 @@ def _read_header(response: IO[bytes]) -> JobFile | None:
 
 def _pieces(response: IO[bytes], left: int) -> Iterator[bytes]:
     while left:
-        with _connection_errors():
+        try:
             data = response.read(min(left, PIECE_BYTES))
+        except (OSError, HTTPException, ValueError) as error:
+            raise ConnectionError(str(error)) from None
         if not data:
             raise ConnectionError("the response was truncated")
         left -= len(data)
