@@ -26,6 +26,8 @@ if TYPE_CHECKING:  # See `http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity
 
 QUERY_TIMEOUT_S: Final = 0.5
+PATIENCE_MAX_S: Final = 8.0
+"""The longest time that a client gives to a leader that others name, but that has not answered."""
 SECOND_OPINION_S: Final = 0.02
 """How long to wait for other responses after one master claims to lead, since another one may
 lead a later epoch.
@@ -271,11 +273,12 @@ class LeaderFinder:
                 left_s = None if end_ms is None else (end_ms - monotonic_ms()) / 1000
                 if left_s is not None and left_s <= 0 and rounds:
                     raise self.no_leader()
+                patience_s = self._patience_s()
                 leader = await self._query_all(
                     self._addresses_to_query(rounds),
-                    _at_most(QUERY_TIMEOUT_S, left_s),
+                    _at_most(max(QUERY_TIMEOUT_S, patience_s), left_s),
                     epoch_min,
-                    STRAGGLERS_S * (rounds + 1),
+                    max(STRAGGLERS_S * (rounds + 1), patience_s),
                 )
                 if leader is not None:
                     return leader
@@ -351,6 +354,13 @@ class LeaderFinder:
         self._stubs.clear()
         for channel in channels:
             await channel.close()
+
+    def _patience_s(self) -> float:
+        """Return how long to wait for a leader that others keep naming. It may be overloaded."""
+        since_ms = self._leader_unreachable_since_ms
+        if since_ms is None or self.agent:  # Agents wait for an invitation instead.
+            return 0.0
+        return min(PATIENCE_MAX_S, (monotonic_ms() - since_ms) / 2000)
 
     def _wait_ms(self, rounds: int) -> int:
         eager = _has(ResponseKind.SERVES, self._responses) and rounds < EAGER_ROUNDS

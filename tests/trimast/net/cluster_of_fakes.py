@@ -20,6 +20,7 @@ class Answering(cluster_pb2_grpc.ClusterServicer):
         refuses: reason for refusing all clients; "" to serve them.
         serves_from: clients are served from this request on.
         is_silent: do not answer any more.
+        needs_s: do not answer requests that allow less time than this, as if overloaded.
         cut_off: agents that reported that they cannot reach the leader; "" for requests without
             that.
     """
@@ -30,6 +31,7 @@ class Answering(cluster_pb2_grpc.ClusterServicer):
         self.refuses = ""
         self.serves_from = 0
         self.is_silent = False
+        self.needs_s = 0.0
         self.cut_off: set[str] = set()
         self.address = ""
 
@@ -42,7 +44,7 @@ class Answering(cluster_pb2_grpc.ClusterServicer):
         if self.asked == self.serves_from:
             self.refuses = ""
         self.cut_off.add(request.partitioned_agent)
-        if self.is_silent:
+        if self.is_silent or (self.needs_s and context.time_remaining() < self.needs_s):
             await asyncio.Event().wait()
         if self.refuses:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, self.refuses)

@@ -215,6 +215,23 @@ def test_a_refused_client_fails_at_once_and_an_agent_keeps_trying() -> None:
     asyncio.run(main())
 
 
+def test_a_client_gives_more_and_more_time_to_a_leader_that_the_followers_name(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def main() -> None:
+        async with (
+            master(master_id="m-1", leading=True, epoch=1) as overloaded,
+            master(master_id="m-2", leader_id="m-1", leader_grpc=overloaded.address) as follower,
+            finder(follower.address, overloaded.address) as finding,
+        ):
+            overloaded.needs_s = 4.0
+            # For the finder, each question to the follower takes five seconds.
+            monkeypatch.setattr(leader_finder, "monotonic_ms", lambda: 5000 * follower.asked)
+            assert (await finding.find(100)).master_id == "m-1"
+
+    asyncio.run(main())
+
+
 def test_without_addresses_the_search_fails() -> None:
     with pytest.raises(ValueError, match="specify at least one master"):
         LeaderFinder([], random=Random(1))
