@@ -109,7 +109,7 @@ class _Watched:
         is_whole = await self.is_whole_since(killed_s, patience_s)
         cpu_after_s = self._cpu_s(former.master_id)
         await submitting
-        last = await masters.leader(epoch_min=former.epoch + 1)
+        last = await masters.leader(patience_s, epoch_min=former.epoch + 1)
         heard = self._frameworks.figures
         offers_s = [at_s for at_s in heard["first_offers_s"] if at_s > killed_s]
         return {
