@@ -23,6 +23,7 @@ from trimast.auth.local_users import LocalUsers
 from trimast.model.access import FULL_ACCESS, NO_RULES, AccessRules, Grant, Verb
 from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
+from trimast.model.ids import TaskKey
 from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.http_server import json_error
 
@@ -94,9 +95,9 @@ class AgentAccess:
         if self.identity is not None:
             self._ordered.record(runs)
 
-    def owner_of_launch(self, fence: int) -> str:
+    def owner_of_launch(self, key: TaskKey, fence: int) -> str:
         """Return the user who started a launch's framework or job; "" if owners are not tracked."""
-        return self._ordered.owner_of(fence)
+        return self._ordered.owner_of(key, fence)
 
 
 def _load_identity(directory: Path) -> "OwnIdentity":

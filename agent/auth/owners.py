@@ -11,6 +11,7 @@ from agent.sandbox.files import PathLookup
 from agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
 
 ORDERED_MAX: Final = 20_000
 UNKNOWN: Final = ""
@@ -21,18 +22,26 @@ class OrderedLaunches:
     """The owners of the most recently ordered launches, which may not have a sandbox yet."""
 
     def __init__(self) -> None:
-        self._owners: dict[int, str] = {}
+        self._owners: dict[tuple[TaskKey, int], str] = {}
 
     def record(self, runs: Iterable[RunTask]) -> None:
         for run in runs:
             if run.owner:
-                self._owners[run.fence] = run.owner
+                self._owners[_launch_of(run.key, run.fence)] = run.owner
         while len(self._owners) > ORDERED_MAX:
             del self._owners[next(iter(self._owners))]
 
-    def owner_of(self, fence: int) -> str:
-        """Return the owner of all tasks of a launch, or "" if it is unknown."""
-        return self._owners.get(fence, UNKNOWN)
+    def owner_of(self, key: TaskKey, fence: int) -> str:
+        """Return the owner of a launched task or executor, or "" if it is unknown."""
+        return self._owners.get(_launch_of(key, fence), UNKNOWN)
+
+
+def _launch_of(key: TaskKey, fence: int) -> tuple[TaskKey, int]:
+    """Return what determines an owner. One command may start the jobs of several users.
+
+    The tasks of a framework share their owner with their executors, which have other ids.
+    """
+    return key if key.framework_id == JOBS else TaskKey(key.framework_id, TaskId("")), fence
 
 
 class RequestOwners:

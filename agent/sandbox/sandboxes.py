@@ -57,7 +57,7 @@ class Sandboxes:
 
     Args:
         needs_recovery: Whether the directory may have sandboxes that `recover` has yet to find.
-        owner_of: Returns the user who started a launch, by its fence; "" if unknown.
+        owner_of: Returns the user who started a launch, by its key and fence; "" if unknown.
         host_of: Returns the executor in whose sandbox a task runs, and the fence of its launch;
             None for a task with its own sandbox.
 
@@ -72,7 +72,7 @@ class Sandboxes:
         root: Path,
         *,
         needs_recovery: bool = False,
-        owner_of: Callable[[int], str] = lambda _fence: "",
+        owner_of: Callable[[TaskKey, int], str] = lambda _key, _fence: "",
         host_of: Callable[[TaskKey, int | None], tuple[TaskKey, int] | None] = lambda *_: None,
     ) -> None:
         self.root: Final = root
@@ -112,7 +112,7 @@ class Sandboxes:
         if not _make_passable(runs) and stat.S_IMODE(os.stat(runs).st_mode) == PRIVATE:
             _close_to_containers(path.parent)
         path.mkdir(PRIVATE)
-        owner = self._owner_of(fence)
+        owner = self._owner_of(key, fence)
         try:
             if owner:
                 write_note(path, Note.OWNER, owner.encode())

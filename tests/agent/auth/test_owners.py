@@ -93,4 +93,17 @@ def test_owners_of_orders_are_kept_until_there_are_many(monkeypatch: pytest.Monk
     key = TaskKey(FrameworkId("f1"), TaskId("t1"))
     for fence in (1, 2, 3):
         ordered.record([run(key, fence, "bob")])
-    assert [ordered.owner_of(fence) for fence in (1, 2, 3)] == ["", "bob", "bob"]
+    assert [ordered.owner_of(key, fence) for fence in (1, 2, 3)] == ["", "bob", "bob"]
+
+
+def test_jobs_that_one_command_starts_keep_their_own_owners() -> None:
+    keys = {name: TaskKey(FrameworkId("jobs"), TaskId(f"{name}.0.0")) for name in ("alice", "bob")}
+    ordered = OrderedLaunches()
+    ordered.record([run(key, 4, name) for name, key in keys.items()])
+    assert [ordered.owner_of(key, 4) for key in keys.values()] == ["alice", "bob"]
+
+
+def test_an_executor_has_the_owner_of_its_tasks() -> None:
+    ordered = OrderedLaunches()
+    ordered.record([run(TaskKey(FrameworkId("f1"), TaskId("t1")), 4, "carl")])
+    assert ordered.owner_of(TaskKey(FrameworkId("f1"), TaskId("executor")), 4) == "carl"

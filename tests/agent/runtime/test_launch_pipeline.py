@@ -58,7 +58,7 @@ def test_a_task_that_cannot_be_prepared_fails_alone(error: Exception, why: str) 
 
 
 def test_a_framework_gets_only_the_stored_files_of_its_owner(tmp_path: Path) -> None:
-    sandbox = Sandboxes(tmp_path, owner_of=lambda _: "bob").create(AGENT, KEY, 7)
+    sandbox = Sandboxes(tmp_path, owner_of=lambda *_: "bob").create(AGENT, KEY, 7)
     uris = tuple(Uri(f"trimast:{user}#sha256={'0' * 64}") for user in ("", "ann"))
     order = StartProcess(
         AGENT, KEY, 7, replace(task_info(), command=CommandInfo("", uris=uris)), ""

@@ -100,7 +100,7 @@ def test_a_later_job_with_the_same_name_has_only_its_own_files(tmp_path: Path) -
 
 def test_a_client_gets_files_of_its_own_launches_only(tmp_path: Path) -> None:
     owners = {0: "ann", 1: "bob", 10: "bob"}
-    boxes = Sandboxes(tmp_path, owner_of=owners.__getitem__)
+    boxes = Sandboxes(tmp_path, owner_of=lambda _, fence: owners[fence])
     for number, attempt in ((0, 0), (0, 1), (1, 0)):
         (sandbox(boxes, number, attempt) / "stdout").write_text("x")
     found = {}
@@ -116,7 +116,7 @@ def test_a_client_keeps_its_files_when_another_has_reused_the_names_of_its_tasks
     tmp_path: Path,
 ) -> None:
     owners = {1: "ann", 2: "bob"}
-    boxes = Sandboxes(tmp_path, owner_of=owners.__getitem__)
+    boxes = Sandboxes(tmp_path, owner_of=lambda _, fence: owners[fence])
     for fence in owners:
         sandbox(boxes, 0, 0, fence=fence)
     with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))):
@@ -125,7 +125,7 @@ def test_a_client_keeps_its_files_when_another_has_reused_the_names_of_its_tasks
 
 
 def test_reading_files_of_others_and_refusals_are_in_the_access_log(tmp_path: Path) -> None:
-    boxes = Sandboxes(tmp_path / "boxes", owner_of=lambda _: "ann")
+    boxes = Sandboxes(tmp_path / "boxes", owner_of=lambda *_: "ann")
     sandbox(boxes, 0, 0)
     log = AccessLog(tmp_path)
     levels = {"ann": Level.DEVELOPER, "bob": Level.DEVELOPER, "op": Level.OPERATOR}

@@ -188,7 +188,7 @@ def test_after_a_restart_the_newest_launch_of_a_task_is_found(tmp_path: Path) ->
 
 
 def test_an_agent_that_has_restarted_knows_the_owner(tmp_path: Path) -> None:
-    path = Sandboxes(tmp_path, owner_of=lambda _: "ann").create(AGENT, KEY, 7)
+    path = Sandboxes(tmp_path, owner_of=lambda *_: "ann").create(AGENT, KEY, 7)
     restarted = Sandboxes(tmp_path)
     asyncio.run(restarted.recover(()))
     assert [each.owner for each in restarted.take_released()] == [owner_of(path)] == ["ann"]
@@ -203,7 +203,7 @@ def test_a_sandbox_that_is_released_during_recovery_is_collected(tmp_path: Path)
 
 
 def test_the_other_runs_of_a_task_stay(tmp_path: Path) -> None:
-    boxes = Sandboxes(tmp_path, owner_of=lambda _: "ann")
+    boxes = Sandboxes(tmp_path, owner_of=lambda *_: "ann")
     second = [boxes.create(AGENT, KEY, fence) for fence in (7, 8)][1]
     boxes.release(AGENT, KEY, 7)
     collect(boxes, lambda: len(os.listdir(second.parent)) == 3, kept_max=0)

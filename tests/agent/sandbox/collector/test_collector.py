@@ -40,7 +40,7 @@ class Rig:
         self.restart(kept_max=100)
 
     def restart(self, kept_max: int) -> None:
-        self.boxes = Sandboxes(self.root, owner_of=self._owners.__getitem__)
+        self.boxes = Sandboxes(self.root, owner_of=lambda _, fence: self._owners[fence])
         self.registry = CollectorRegistry()
         self.collector = Collector(
             self.boxes,
