@@ -9,9 +9,12 @@
 * Processes do not load the machine's list of certificate authorities, which no test needs: that is
   a tenth of their start.
 * Tests neither see nor change the logins of the user who runs them.
+* The garbage collector cannot disturb the parsing of source code.
 * Ordinary users learn at the end which tests only root can run.
 """
 
+import ast
+import gc
 import os
 import re
 import signal
@@ -19,6 +22,7 @@ import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -32,6 +36,23 @@ settings.load_profile("trimast")
 
 _OF_PROCESSES = ("tests/conformance/", "tests/incident/", "tests/integration/")
 """Tests that start clusters of processes. In each directory they run one at a time, to save CPU."""
+
+
+def _parse_without_collection(*arguments: Any, parse: Any = ast.parse, **options: Any) -> Any:
+    """Call `ast.parse`, which is not reentrant in early releases of Python 3.11 (gh-106905).
+
+    A finalizer that an earlier test has left behind may log a traceback, which parses source code.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        return parse(*arguments, **options)
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+ast.parse = _parse_without_collection
 
 
 class _ByFile(LoadScopeScheduling):  # type: ignore[misc]

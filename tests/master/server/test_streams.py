@@ -177,7 +177,8 @@ def test_the_longest_silent_stream_is_displaced_first() -> None:
         assert not second.done()
         assert streams.evict_oldest()
         assert not streams.evict_oldest()
-        await asyncio.wait([second])
+        with pytest.raises(IdleStreamError):
+            await second
 
     asyncio.run(main())
 
