@@ -61,11 +61,13 @@ class Submission:
 
     Attributes:
         name: The name of the job.
+        index: The job's `index`, which tells it from a later job of the same name.
         is_changed: False if an identical job was already waiting or running.
         warnings: Why no agent can ever run the job. It is empty if one can.
     """
 
     name: str
+    index: int
     is_changed: bool
     warnings: list[str]
 
@@ -216,7 +218,8 @@ class JobRoutes:
         response = await call.commit(SubmitJob(job, request_id))
         log.info("job_submitted", job=job.name, instances=job.count)
         is_changed = not isinstance(response.outcome, Refused)
-        return Submission(job.name, is_changed, warnings_about(state, job.name))
+        index = _find(call, job.name).index
+        return Submission(job.name, index, is_changed, warnings_about(state, job.name))
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
     async def get_job_states(

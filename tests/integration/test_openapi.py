@@ -74,6 +74,7 @@ def test_answers_have_the_described_form(ask: Ask) -> None:
     for role in ("master", "agent", "other"):
         ask("GET", f"/v1/prometheus/targets?role={role}", "/v1/prometheus/targets")
     submitted = ask("POST", "/v1/jobs", body=JOB)
+    assert submitted.pop("index") > 0
     assert submitted == {"name": "described", "is_changed": True, "warnings": []}
     job = "/v1/jobs/{name}"
     ask("POST", "/v1/jobs/described/hold", f"{job}/hold", {"reason": "x"})

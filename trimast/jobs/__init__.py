@@ -16,7 +16,13 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from trimast.jobs.calls.executor import Executor
     from trimast.jobs.calls.parallel_map import as_completed, map, results  # noqa: A004 - Its own name.
-    from trimast.jobs.errors import JobFailed, NeverStarts, PartialResults, ResultsMissing
+    from trimast.jobs.errors import (
+        FailedInstances,
+        JobFailed,
+        NeverStarts,
+        PartialResults,
+        ResultsMissing,
+    )
     from trimast.jobs.groups import list_jobs, states, wait_all, wait_any
     from trimast.jobs.job import Attempt, Failure, Instance, Job, Progress, submit
     from trimast.net.errors import (
@@ -32,7 +38,13 @@ else:
     _MODULES = {
         "jobs.calls.executor": ("Executor",),
         "jobs.calls.parallel_map": ("as_completed", "map", "results"),
-        "jobs.errors": ("JobFailed", "NeverStarts", "PartialResults", "ResultsMissing"),
+        "jobs.errors": (
+            "FailedInstances",
+            "JobFailed",
+            "NeverStarts",
+            "PartialResults",
+            "ResultsMissing",
+        ),
         "jobs.groups": ("list_jobs", "states", "wait_all", "wait_any"),
         "net.errors": (
             "ClusterError",
@@ -65,6 +77,7 @@ __all__ = [
     "Conflict",
     "Denied",
     "Executor",
+    "FailedInstances",
     "Failure",
     "Instance",
     "InvalidRequest",

@@ -50,8 +50,10 @@ class JobApi:
 
         def find_outcome() -> Document:
             shown = self._find(name)
-            is_this = shown is not None and shown["request_id"] == request_id
-            return is_this and {"name": name, "is_changed": True, "warnings": []}
+            if shown is None or shown["request_id"] != request_id:
+                return False
+            index = shown["job"]["index"]
+            return {"name": name, "index": index, "is_changed": True, "warnings": []}
 
         return self.api.write(
             "POST", "/v1/jobs", body, find_outcome=find_outcome, request_id=request_id

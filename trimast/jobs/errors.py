@@ -28,6 +28,10 @@ class PartialResults(UserWarning):
     """The output of some instances was left out, as requested. The message names them."""
 
 
+class FailedInstances(UserWarning):
+    """Some of the output comes from instances that have failed. The message names them."""
+
+
 class NeverStarts(UserWarning):
     """No agent can ever run the submitted job. The message gives the reason."""
 

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.job import Job
+from trimast.jobs.locations import JobRow
 
 
 def states(jobs: Iterable[Job | str]) -> dict[str, str]:
@@ -13,8 +14,8 @@ def states(jobs: Iterable[Job | str]) -> dict[str, str]:
     Raises:
         NotFound: One of the jobs is unknown.
     """
-    client, names, _ = _resolve(jobs)
-    rows = client.states(names)
+    client, names, found = _resolve(jobs)
+    rows = _check_rows(found, client.states(names))
     return {name: row["state"] for name, row in zip(names, rows, strict=True)}
 
 
@@ -29,7 +30,7 @@ def wait_any(jobs: Iterable[Job | str], timeout: float | None = None) -> Job:
     client, names, found = _resolve(jobs)
     if not names:
         raise ValueError("jobs: is empty, so none can finish")
-    rows = enumerate(client.wait(names, "any", timeout))
+    rows = enumerate(_check_rows(found, client.wait(names, "any", timeout)))
     return found[min((row["ended_at_ms"], at) for at, row in rows if has_finished(row))[1]]
 
 
@@ -41,7 +42,7 @@ def wait_all(jobs: Iterable[Job | str], timeout: float | None = None) -> None:
         TimeoutError: Some have not finished after `timeout` seconds.
     """
     client, names, found = _resolve(jobs)
-    for job, row in zip(found, client.wait(names, "all", timeout), strict=True):
+    for job, row in zip(found, _check_rows(found, client.wait(names, "all", timeout)), strict=True):
         if row["state"] != "done":
             job.wait()
 
@@ -64,7 +65,14 @@ def list_jobs(
     label = [f"{key}={value}" for key, value in (labels or {}).items()]
     query = {"name": name, "label": label, "state": state, "owner": owner, "completed": completed}
     addresses = as_addresses(masters)
-    return [Job(row["name"], addresses) for row in connect(masters).api.list("/v1/jobs", **query)]
+    rows = connect(masters).api.list("/v1/jobs", **query)
+    return [Job(row["name"], addresses, row["index"]) for row in rows]
+
+
+def _check_rows(jobs: Sequence[Job], rows: list[JobRow]) -> list[JobRow]:
+    for job, row in zip(jobs, rows, strict=True):
+        job.check_row(row)
+    return rows
 
 
 def _resolve(jobs: Iterable[Job | str]) -> tuple[JobApi, list[str], list[Job]]:

@@ -4,7 +4,7 @@ import inspect
 import reprlib
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -12,10 +12,11 @@ from trimast.jobs import outputs
 from trimast.jobs.api import JobApi
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
-from trimast.jobs.errors import JobFailed, PartialResults, find_remedy, warn_about
-from trimast.jobs.locations import Gaps, JobLocations, locate
+from trimast.jobs.errors import FailedInstances, JobFailed, PartialResults, find_remedy, warn_about
+from trimast.jobs.locations import Gaps, JobLocations, JobRow, format_instances, locate
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
+from trimast.net.errors import NotFound
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,10 +88,13 @@ class Job:
 
     Attributes:
         masters: gRPC addresses, or () for the cluster that the CLI would use.
+        index: Set by `submit` and `list_jobs`. If the job is forgotten and another one takes its
+            name, methods raise `NotFound` instead of acting on that job.
     """
 
     name: str
     masters: tuple[str, ...] = ()
+    index: int | None = field(default=None, compare=False, repr=False)
 
     def wait(self, timeout: float | None = None) -> None:
         """Block until the job has finished.
@@ -100,6 +104,7 @@ class Job:
             TimeoutError: It has not finished after `timeout` seconds. It continues.
         """
         [row] = self._client.wait([self.name], timeout_s=timeout)
+        self.check_row(row)
         if row["state"] != "done":
             failed = Job(row["name"], self.masters).failures
             messages = [f"{row['name']}.{each.number}: {each.message}" for each in failed[-3:]]
@@ -116,6 +121,7 @@ class Job:
     @property
     def progress(self) -> Progress:
         [row] = self._client.states([self.name])
+        self.check_row(row)
         return Progress(*(row[name] for name in Progress.__slots__))
 
     @property
@@ -127,7 +133,7 @@ class Job:
     @property
     def attempts(self) -> list[Attempt]:
         """The finished attempts, by instance. `pandas.DataFrame(job.attempts)` tabulates them."""
-        return _to_attempts(self._client.attempts(self.name))
+        return _to_attempts(self._checked.attempts(self.name))
 
     def __getitem__(self, number: int) -> "Instance":
         count = self.progress.count
@@ -170,11 +176,12 @@ class Job:
             ResultsMissing: See `outputs`.
             FileExistsError: The files were copied, but are mixed with others that were there.
         """
-        found = locate(self._client, self.name)
+        found = self._locate()
         target = Path(directory or found.job["name"])
         decided = self._select_decided(found, is_partial=partial)
         paths, gaps = outputs.fetch(decided, pattern, target)
         self._report(found, gaps, is_partial=partial)
+        _warn_about_failed(found, stacklevel=3)
         stale = outputs.find_stale(found, pattern, target, paths)
         if error := outputs.validate_not_stale(found.job, stale):
             if not partial:
@@ -185,7 +192,8 @@ class Job:
     def outputs(self, file: str = "stdout", *, partial: bool = False) -> dict[int, bytes]:
         """Return the stdout or stderr of each instance's deciding attempt, by instance number.
 
-        That is its successful attempt or, if the instance has failed, its last one.
+        That is its successful attempt or, if the instance has failed, its last one. The stdout of
+        a failed instance comes with the warning `FailedInstances`, as do its files.
 
         Args:
             partial: Return what can be read, and warn with `PartialResults` about the rest.
@@ -197,7 +205,7 @@ class Job:
 
     def cancel(self, reason: str = "") -> None:
         """Stop all instances, without waiting for them. This does nothing to a finished job."""
-        self._client.cancel(self.name, reason)
+        self._checked.cancel(self.name, reason)
 
     def retry(self, *, lost: bool = False) -> bool:
         """Start the failed and cancelled instances again, and return whether there were any.
@@ -206,17 +214,32 @@ class Job:
             lost: Also start those that are done, but whose results are gone.
         """
         if lost:
-            return outputs.retry_lost(self._client, self.name)[1]
-        return bool(self._client.control(self.name, "retry")["is_changed"])
+            return outputs.retry_lost(self._checked, self.name)[1]
+        return bool(self._checked.control(self.name, "retry")["is_changed"])
 
     def forget(self) -> None:
         """Remove the job, which must have finished, so that its name can be used again."""
-        self._client.control(self.name, "forget")
+        self._checked.control(self.name, "forget")
+
+    def check_row(self, row: JobRow) -> None:
+        """Raise NotFound if a row of the HTTP API describes a later job of this name."""
+        if self.index not in (None, row["index"]):
+            raise NotFound(
+                f"{self.name} was forgotten, and another job has its name now; "
+                f"to refer to that one: Job({self.name!r})"
+            )
+
+    def _locate(self, number: int | None = None) -> JobLocations:
+        found = locate(self._client, self.name, number)
+        self.check_row(found.job)
+        return found
 
     def _read(self, file: str, *, is_partial: bool) -> dict[int, bytes]:
-        found = locate(self._client, self.name)
+        found = self._locate()
         contents, gaps = outputs.collect(self._select_decided(found, is_partial=is_partial), file)
         self._report(found, gaps, is_partial=is_partial)
+        if file != "stderr":
+            _warn_about_failed(found, stacklevel=4)
         return contents
 
     def _select_decided(self, found: JobLocations, *, is_partial: bool) -> JobLocations:
@@ -230,7 +253,16 @@ class Job:
         gaps.report(found.job, is_partial=is_partial)
 
     def _show(self) -> Any:
-        return self._client.show(self.name)
+        shown = self._client.show(self.name)
+        self.check_row(shown["job"])
+        return shown
+
+    @property
+    def _checked(self) -> JobApi:
+        """The client, after a check that the name still refers to this job."""
+        if self.index is not None:
+            self.check_row(self._client.states([self.name])[0])
+        return self._client
 
     @property
     def _client(self) -> JobApi:
@@ -247,16 +279,16 @@ class Instance:
     @property
     def state(self) -> str:
         """Waiting, running, done, failed, cancelled, or a transient state; see docs/jobs.md."""
-        return str(self.job._client.instance(self.job.name, self.number)["state"])
+        return str(self.job._checked.instance(self.job.name, self.number)["state"])
 
     def cancel(self) -> None:
         """Stop this instance, or keep it from starting. The other instances continue."""
-        self.job._client.control(self.job.name, "cancel", number=self.number)
+        self.job._checked.control(self.job.name, "cancel", number=self.number)
 
     @property
     def attempts(self) -> list[Attempt]:
         """The finished attempts, oldest first."""
-        return _to_attempts(self.job._client.attempts(self.job.name, self.number))
+        return _to_attempts(self.job._checked.attempts(self.job.name, self.number))
 
     @property
     def logs(self) -> str:
@@ -267,7 +299,7 @@ class Instance:
         Raises:
             ResultsMissing: The output cannot be read.
         """
-        found, text = locate(self.job._client, self.job.name, self.number), ""
+        found, text = self.job._locate(self.number), ""
         for file in ("stdout", "stderr"):
             contents, gaps = outputs.collect(found, file)
             if gaps.truncated:
@@ -276,6 +308,12 @@ class Instance:
                 gaps.report(found.job, is_partial=False, option="")
             text += contents.get(self.number, b"").decode(errors="replace")
         return text
+
+
+def _warn_about_failed(found: JobLocations, stacklevel: int) -> None:
+    if failed := [n for each in found.in_states("failed").locations for n in each.numbers]:
+        message = f"{format_instances(failed)} of {found.job['name']} failed; see its `attempts`"
+        warnings.warn(message, FailedInstances, stacklevel=stacklevel)
 
 
 def _to_attempts(rows: Iterable[Mapping[str, Any]]) -> list[Attempt]:
@@ -303,16 +341,17 @@ def submit(
         ClusterError: the cluster cannot be reached, or refuses the job.
     """
     described = description(command, name=name, **fields)
-    warn_about(connect(masters).submit(described))
-    return Job(described["name"], as_addresses(masters))
+    submission = connect(masters).submit(described)
+    warn_about(submission)
+    return Job(described["name"], as_addresses(masters), submission["index"])
 
 
 def _derive_signature() -> inspect.Signature:
     """Return the signature of `submit` with a keyword per field, for `help` and for completion."""
     written = inspect.signature(submit)
     parameters = {name: each for name, each in written.parameters.items() if name != "fields"}
-    for name, field in fields_of(ClientJobSpec).items():
-        default = None if field.doc.default_with or field.nested else field.default
+    for name, each in fields_of(ClientJobSpec).items():
+        default = None if each.doc.default_with or each.nested else each.default
         keyword = inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default)
         parameters.setdefault(name, keyword)
     return written.replace(parameters=list(parameters.values()))

@@ -17,7 +17,16 @@ from tests.trimast.jobs.served_cluster import ServedCluster
 from trimast.auth.principal import Principal
 from trimast.cli.errors import Failed, cli_errors
 from trimast.cli.job.commands import job as job_commands
-from trimast.jobs import ClusterError, Job, JobFailed, PartialResults, ResultsMissing
+from trimast.jobs import (
+    ClusterError,
+    FailedInstances,
+    Job,
+    JobFailed,
+    NotFound,
+    PartialResults,
+    ResultsMissing,
+    submit,
+)
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName, TaskId
@@ -126,7 +135,27 @@ def test_an_instance_that_could_not_be_launched_has_empty_output(served: ServedC
     agent_id = served.agent_of("job.0.0")
     update = served.core.ended(TaskId("job.0.0"), TaskState.FAILED, agent_id)
     served.core.report_from(agent_id, replace(update, reason=StatusReason.CONTAINER_LAUNCH_FAILED))
-    assert JOB.outputs() == {0: b""}
+    with pytest.warns(FailedInstances, match="instance 0 of job failed"):
+        assert JOB.outputs() == {0: b""}
+
+
+def test_a_handle_does_not_follow_its_name_to_another_job(served: ServedCluster) -> None:
+    first = submit("true", name="job")
+    served.core.wait(2_000)
+    served.finish("job.0.0")
+    assert first.outputs() == {0: b"job.0.0\n"}
+    first.forget()
+    second = submit("false", name="job")
+    uses: list[Callable[[], object]] = [
+        first.outputs,
+        first.cancel,
+        lambda: first.state,
+        lambda: first.attempts,
+    ]
+    for use in uses:
+        with pytest.raises(NotFound, match="another job has its name now"):
+            use()
+    assert second.state == JOB.state != "cancelled"
 
 
 def test_an_unfinished_job_has_logs_but_no_results(served: ServedCluster, tmp_path: Path) -> None:
