@@ -35,7 +35,7 @@ _ASK_OPERATOR: Final = "an operator can add the store to the agents' --result-st
 
 
 class DirectoryWriter:
-    """Writes the objects of one attempt. They are durable after `sync`. Methods raise StoreError.
+    """Writes the objects of one user. They are durable after `sync`. Methods raise StoreError.
 
     The store is never created: on an agent that has not mounted it, that would be a false success.
 
@@ -43,6 +43,9 @@ class DirectoryWriter:
         owner: The directory of the job's owner.
         task_uid: The uid that must itself be able to write to the store; None if the agent may
             write there for any job.
+
+    Attributes:
+        syncs_whole: Whether `sync` syncs the file system at once, instead of each file.
     """
 
     def __init__(self, root: str, owner: str, task_uid: int | None) -> None:
@@ -55,7 +58,7 @@ class DirectoryWriter:
                 self._own = self._directories[owner] = self._open_own(store, owner, task_uid)
             finally:
                 os.close(store)
-            self._syncs_whole = can_sync_whole(os.fstat(self._own).st_dev)
+            self.syncs_whole = can_sync_whole(os.fstat(self._own).st_dev)
 
     def write(self, key: str, size: int, chunks: Iterable[bytes]) -> None:
         path, _, name = key.rpartition("/")
@@ -72,7 +75,7 @@ class DirectoryWriter:
                 self._give_away(file)
                 for chunk in chunks:
                     write_all(file, chunk)
-                if size > _SMALL_BYTES or not self._syncs_whole:
+                if size > _SMALL_BYTES or not self.syncs_whole:
                     os.fsync(file)
             except BaseException:
                 with suppress(OSError):
@@ -83,7 +86,7 @@ class DirectoryWriter:
 
     def sync(self) -> None:
         with _translate_errors():
-            if self._syncs_whole:
+            if self.syncs_whole:
                 sync_whole(self._own)
             self._sync(list(self._directories))
 
@@ -93,7 +96,7 @@ class DirectoryWriter:
 
     def _sync(self, paths: list[str]) -> None:
         for path in reversed(paths):
-            if not self._syncs_whole:
+            if not self.syncs_whole:
                 os.fsync(self._directories[path])
             os.close(self._directories.pop(path))
 

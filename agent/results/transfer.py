@@ -5,8 +5,9 @@ import os
 import posixpath
 import threading
 import time
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,7 +29,12 @@ from trimast.net.result_store import (
 )
 
 FILES_MAX: Final = 100_000
+SMALL_ENTRIES_MAX: Final = 32
+SMALL_BYTES_MAX: Final = 256 * 1024
+"""With more files or bytes than these, an attempt would delay the others in a batch."""
 _NO_UID: Final = -1
+
+_File = tuple[Mapping[str, Any], Iterable[bytes]]
 
 
 class Transfer:
@@ -67,20 +73,55 @@ class Transfer:
         plan = self._plan
         if plan.outputs:
             with closing(self._read()) as files:
-                links = {fields["path"]: fields.get("link", "") for fields, _ in files}
-            self.missing = find_missing(plan.outputs, links)
+                self._check_outputs(files)
         if not plan.store:
             return
         if not plan.is_default_store:
             check_listed(plan.store, self._stores)
-        if not plan.store.startswith(FILE_SCHEME):
-            self._copy(open_bucket(plan.store))
-            return
-        self._stored.clear()  # After a failed fsync, nothing is certain.
-        root, owner = plan.store.removeprefix(FILE_SCHEME), plan.prefix.partition("/")[0]
-        with closing(DirectoryWriter(root, owner, self._find_task_uid())) as directory:
-            self._copy(directory)
-            directory.sync()
+        with closing(self._read()) as files:
+            if not plan.store.startswith(FILE_SCHEME):
+                self._copy(files, open_bucket(plan.store))
+                return
+            self._stored.clear()  # After a failed fsync, nothing is certain.
+            with closing(DirectoryWriter(*self._find_destination())) as directory:
+                self._copy(files, directory)
+                directory.sync()
+
+    def write_if_small(
+        self, open_directory: Callable[[str, str, int | None], DirectoryWriter]
+    ) -> DirectoryWriter | None:
+        """Write small results to a local directory, and return it unsynced. Raises StoreError."""
+        if not self._plan.is_default_store:
+            check_listed(self._plan.store, self._stores)
+        directory = open_directory(*self._find_destination())
+        if not directory.syncs_whole:
+            return None  # Each file needs an fsync, and those are faster in parallel.
+        with closing(self._read(SMALL_ENTRIES_MAX)) as files:
+            small: list[_File] = []
+            size = 0
+            for fields, contents in files:
+                size += fields.get("size", 0)
+                if size > SMALL_BYTES_MAX:
+                    return None
+                try:
+                    small.append((fields, [*contents]))
+                except OSError as error:
+                    raise _unreadable(error) from None
+        self._check_outputs(small)
+        self._copy(small, directory)
+        return directory
+
+    def _check_outputs(self, files: Iterable[_File]) -> None:
+        links = {fields["path"]: fields.get("link", "") for fields, _ in files}
+        self.missing = find_missing(self._plan.outputs, links)
+
+    def _find_destination(self) -> tuple[str, str, int | None]:
+        """Return the arguments of a `DirectoryWriter`."""
+        root, owner = (
+            self._plan.store.removeprefix(FILE_SCHEME),
+            self._plan.prefix.partition("/")[0],
+        )
+        return root, owner, self._find_task_uid()
 
     def _find_task_uid(self) -> int | None:
         """Return the uid whose rights limit the upload, or None if those of the agent apply."""
@@ -94,29 +135,28 @@ class Transfer:
             raise _unreadable(error) from None
         return None if uid == os.geteuid() else uid
 
-    def _copy(self, store: Bucket | DirectoryWriter) -> None:
+    def _copy(self, files: Iterable[_File], store: Bucket | DirectoryWriter) -> None:
         prefix, self._position, self._read_error = self._plan.prefix, 0, None
-        with closing(self._read()) as files:
-            for fields, contents in files:
-                path, size = fields["path"], fields.get("size", 0)
-                if path in self._stored:
-                    self._position += size + 1
-                    continue
-                digest = hashlib.sha256()
-                if "link" not in fields and (size or path not in NAMES):
-                    try:
-                        store.write(f"{prefix}/{path}", size, self._track(contents, digest))
-                    except Exception as error:  # obstore wraps the exceptions of an iterator.
-                        raise self._read_error or error from None
-                self._advance(1)
-                mode = 0o755 if fields.get("is_executable") else 0o644
-                dropped, link = fields.get("dropped", 0), fields.get("link", "")
-                self._stored[path] = StoredFile(path, size, digest.hexdigest(), mode, dropped, link)
+        for fields, contents in files:
+            path, size = fields["path"], fields.get("size", 0)
+            if path in self._stored:
+                self._position += size + 1
+                continue
+            digest = hashlib.sha256()
+            if "link" not in fields and (size or path not in NAMES):
+                try:
+                    store.write(f"{prefix}/{path}", size, self._track(contents, digest))
+                except Exception as error:  # obstore wraps the exceptions of an iterator.
+                    raise self._read_error or error from None
+            self._advance(1)
+            mode = 0o755 if fields.get("is_executable") else 0o644
+            dropped, link = fields.get("dropped", 0), fields.get("link", "")
+            self._stored[path] = StoredFile(path, size, digest.hexdigest(), mode, dropped, link)
         manifest = encode_manifest(prefix, Manifest([*self._stored.values()], self._plan.outputs))
         store.write(prefix + MANIFEST_SUFFIX, len(manifest), [manifest])
 
-    def _read(self) -> Generator[tuple[Mapping[str, Any], Iterable[bytes]], None, None]:
-        files = read_results(self._sandbox, "*", self._rotation, self._plan.outputs)
+    def _read(self, entries_max: int | None = None) -> Generator[_File, None, None]:
+        files = read_results(self._sandbox, "*", self._rotation, self._plan.outputs, entries_max)
         try:
             for count, file in enumerate(files):
                 self._check_abandoned()
@@ -152,6 +192,30 @@ class Transfer:
     def _check_abandoned(self) -> None:
         if self.is_abandoned:
             raise StoreError("the upload was abandoned")
+
+
+def store_batch(transfers: Iterable[Transfer]) -> set[Transfer]:
+    """Store small results in a local directory with one sync, and return those that are durable.
+
+    The others need `Transfer.run`, which also reports their errors.
+    """
+    written: dict[DirectoryWriter, list[Transfer]] = {}
+    stored: set[Transfer] = set()
+    with ExitStack() as stack:
+
+        @cache  # The uid is part of the key, so no attempt writes with the rights of another.
+        def open_directory(root: str, owner: str, task_uid: int | None) -> DirectoryWriter:
+            return stack.enter_context(closing(DirectoryWriter(root, owner, task_uid)))
+
+        for transfer in transfers:
+            with suppress(StoreError):
+                if directory := transfer.write_if_small(open_directory):
+                    written.setdefault(directory, []).append(transfer)
+        for directory, its_transfers in written.items():
+            with suppress(StoreError):
+                directory.sync()
+                stored.update(its_transfers)
+    return stored
 
 
 def _unreadable(error: OSError) -> StoreError:

@@ -2,6 +2,9 @@
 
 Each user has a queue for each store, so a store that hangs delays no other. The threads are daemons
 and nothing waits for them, because a call on a hung file system cannot be interrupted.
+
+Uploads to a directory that wait at the same time are first tried as a batch. They then share one
+thread and one sync, and their reports share one entry in the masters' log.
 """
 
 import asyncio
@@ -11,8 +14,10 @@ from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from queue import Empty, SimpleQueue
+from random import Random
 from typing import Final
 
 import prometheus_client
@@ -20,18 +25,20 @@ import structlog
 
 from agent.core.effects import UploadResults
 from agent.core.events import UploadEnded
-from agent.results.transfer import Transfer
+from agent.results.transfer import Transfer, store_batch
 from agent.runtime.errors import report_internal_error
+from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import LaunchId
-from trimast.net.result_store import StoreError
+from trimast.net.result_store import FILE_SCHEME, StoreError
 
 log = structlog.get_logger()
 
 THREADS_PER_USER: Final = 8
 THREADS_PER_QUEUE: Final = 4
 THREADS_MAX: Final = 32
-BACKOFF_FIRST_S: Final = 0.25
-BACKOFF_MAX_S: Final = 8.0
+BATCH_MAX: Final = 64
+BACKOFF_FIRST_MS: Final = 250
+BACKOFF_MAX_MS: Final = 8_000
 PERMANENT_TRIES: Final = 3
 """The number of tries after an error that is unlikely to pass."""
 QUEUED_TRIES_MAX: Final = 10
@@ -45,14 +52,23 @@ class _Queue:
     """The uploads of one user to one store.
 
     Attributes:
-        running: The uploads that have a thread, including abandoned ones.
+        running: The uploads of each thread, including abandoned ones.
         success_s: When one of them last succeeded.
     """
 
     user: str
     waiting: deque["_Upload"] = field(default_factory=deque)
-    running: set["_Upload"] = field(default_factory=set)
+    running: set[tuple["_Upload", ...]] = field(default_factory=set)
     success_s: float = 0.0
+
+    def take(self) -> tuple["_Upload", ...]:
+        """Remove the next upload or batch, and return what is not abandoned."""
+        taken, waiting = [self.waiting.popleft()], self.waiting
+        while taken[0].may_batch and waiting and waiting[0].may_batch and len(taken) < BATCH_MAX:
+            taken.append(waiting.popleft())
+        for upload in taken:
+            upload.is_queued = False
+        return tuple(upload for upload in taken if not upload.transfer.is_abandoned)
 
 
 @dataclass(slots=True, eq=False)
@@ -60,6 +76,7 @@ class _Upload:
     """An upload that has not ended.
 
     Attributes:
+        may_batch: Whether it is yet to be tried in a batch, which does not count as a try.
         waited_s: When the uploads before it in its queue last made progress.
         due_s: When it is abandoned even if it makes progress, because its task is being killed.
         error: Why the latest try failed, or "".
@@ -68,6 +85,7 @@ class _Upload:
     order: UploadResults
     transfer: Transfer
     begun_s: float
+    may_batch: bool
     waited_s: float = 0.0
     due_s: float = float("inf")
     is_queued: bool = False
@@ -96,24 +114,28 @@ class Uploader:
         timeout_ms: int,
         rotation: threading.Lock,
         registry: prometheus_client.CollectorRegistry,
-        backoff_first_s: float = BACKOFF_FIRST_S,
+        backoff_first_ms: int = BACKOFF_FIRST_MS,
     ) -> None:
         self._submit = submit
         self._stores = stores
         self._timeout_s = timeout_ms / 1000
         self._rotation = rotation
-        self._backoff_first_s = backoff_first_s
+        self._backoff_first_ms = backoff_first_ms
+        self._random = Random()
         self._loop = asyncio.get_running_loop()
         self._uploads: dict[LaunchId, _Upload] = {}
         self._queues: dict[tuple[str, str], _Queue] = {}
         self._running = Counter[str]()
         self._threads = DaemonThreads()
         self._timer: asyncio.TimerHandle | None = None
+        self._is_dispatch_due = False
         self._metrics = _Metrics(registry, lambda: len(self._uploads))
 
     def start(self, order: UploadResults, sandbox: Path) -> None:
         transfer = Transfer(order.plan, sandbox, self._stores, self._rotation)
-        upload = _Upload(order, transfer, time.monotonic())
+        upload = _Upload(
+            order, transfer, time.monotonic(), order.plan.store.startswith(FILE_SCHEME)
+        )
         self._uploads[LaunchId(order.key, order.fence)] = upload
         self._enqueue(upload)
         if self._timer is None:
@@ -134,23 +156,54 @@ class Uploader:
     def _enqueue(self, upload: _Upload) -> None:
         name, upload.is_queued = upload.queue_name, True
         self._queues.setdefault(name, _Queue(name[0])).waiting.append(upload)
-        self._dispatch()
+        if not self._is_dispatch_due:
+            self._is_dispatch_due = True
+            self._loop.call_soon(self._dispatch)  # Exits arrive in bursts.
 
     def _dispatch(self) -> None:
+        self._is_dispatch_due = False
         for name, queue in list(self._queues.items()):
             while queue.waiting and self._has_thread_for(queue):
-                upload = queue.waiting.popleft()
-                upload.is_queued = False
-                if not upload.transfer.is_abandoned:
-                    queue.running.add(upload)
+                if uploads := queue.take():
+                    queue.running.add(uploads)
                     self._running[queue.user] += 1
-                    self._threads.run(self._try, upload)
+                    work: Callable[..., None] = (
+                        self._try_batch if uploads[0].may_batch else self._try
+                    )
+                    self._threads.run(partial(work, *uploads))
             if not (queue.waiting or queue.running):
                 del self._queues[name]
 
     def _has_thread_for(self, queue: _Queue) -> bool:
         is_full = len(queue.running) >= THREADS_PER_QUEUE or self._running.total() >= THREADS_MAX
         return not is_full and self._running[queue.user] < THREADS_PER_USER
+
+    def _try_batch(self, *uploads: _Upload) -> None:
+        """Store the small uploads of a batch. Runs in a thread."""
+        stored: set[Transfer] = set()
+        try:
+            stored = store_batch([upload.transfer for upload in uploads])
+        except Exception as problem:
+            report_internal_error(uploads[0].order.key, uploads[0].order.fence, problem)
+        with suppress(RuntimeError):  # The loop is closed.
+            self._loop.call_soon_threadsafe(self._on_batch_tried, uploads, stored)
+
+    def _on_batch_tried(self, uploads: tuple[_Upload, ...], stored: set[Transfer]) -> None:
+        self._release_thread(uploads, has_succeeded=bool(stored))
+        for upload in uploads:
+            upload.may_batch = False
+            if upload.transfer not in stored:
+                self._enqueue(upload)
+            elif not upload.transfer.is_abandoned:
+                self._end(upload, "")
+
+    def _release_thread(self, uploads: tuple[_Upload, ...], *, has_succeeded: bool) -> None:
+        queue = self._queues[uploads[0].queue_name]
+        queue.running.remove(uploads)
+        self._running -= Counter([queue.user])
+        if has_succeeded:
+            queue.success_s = time.monotonic()
+        self._dispatch()
 
     def _try(self, upload: _Upload) -> None:
         """Make one try. Runs in a thread."""
@@ -166,13 +219,8 @@ class Uploader:
             self._loop.call_soon_threadsafe(self._on_tried, upload, error)
 
     def _on_tried(self, upload: _Upload, error: StoreError | None) -> None:
-        queue = self._queues[upload.queue_name]
-        queue.running.remove(upload)
-        self._running -= Counter([queue.user])
+        self._release_thread((upload,), has_succeeded=error is None)
         upload.tries += 1
-        if error is None:
-            queue.success_s = time.monotonic()
-        self._dispatch()
         if upload.transfer.is_abandoned:
             return
         upload.error = "" if error is None else str(error)
@@ -180,8 +228,10 @@ class Uploader:
             self._end(upload, upload.error)
             return
         self._metrics.retries.inc()
-        delay_s = min(BACKOFF_MAX_S, self._backoff_first_s * 2 ** min(upload.tries - 1, 10))
-        self._loop.call_later(delay_s, self._enqueue, upload)
+        delay_ms = retry_delay_ms(
+            upload.tries - 1, self._random, first_ms=self._backoff_first_ms, max_ms=BACKOFF_MAX_MS
+        )
+        self._loop.call_later(delay_ms / 1000, self._enqueue, upload)
 
     def _expire(self) -> None:
         now_s = time.monotonic()
@@ -202,7 +252,8 @@ class Uploader:
         queue = self._queues.get(upload.queue_name)
         if queue is not None and upload.is_queued and upload.tries < QUEUED_TRIES_MAX:
             queues = [queue] if queue.running else list(self._queues.values())
-            others = (other.transfer.progress_s for each in queues for other in each.running)
+            batches = (batch for each in queues for batch in each.running)
+            others = (other.transfer.progress_s for batch in batches for other in batch)
             upload.waited_s = max(upload.waited_s, queue.success_s, *others)
         return max(upload.begun_s, upload.waited_s, upload.transfer.progress_s)
 
@@ -224,23 +275,23 @@ class DaemonThreads:
     """Runs each call at once, in an idle thread or in a new one."""
 
     def __init__(self) -> None:
-        self._calls = SimpleQueue[tuple[Callable[[_Upload], None], _Upload]]()
+        self._calls = SimpleQueue[Callable[[], None]]()
         self._idle = threading.Semaphore(0)
 
-    def run(self, function: Callable[[_Upload], None], upload: _Upload) -> None:
-        self._calls.put((function, upload))
+    def run(self, function: Callable[[], None]) -> None:
+        self._calls.put(function)
         if not self._idle.acquire(blocking=False):
             threading.Thread(target=self._work, name="upload", daemon=True).start()
 
     def _work(self) -> None:
         while True:
             try:
-                function, upload = self._calls.get(timeout=_IDLE_S)
+                function = self._calls.get(timeout=_IDLE_S)
             except Empty:
                 if self._idle.acquire(blocking=False):
                     return
                 continue
-            function(upload)
+            function()
             self._idle.release()
 
 

@@ -200,21 +200,26 @@ def _response_parts(
 
 
 def read_results(
-    sandbox: Path, pattern: str, rotation: threading.Lock, outputs: Collection[str] = ()
+    sandbox: Path,
+    pattern: str,
+    rotation: threading.Lock,
+    outputs: Collection[str] = (),
+    entries_max: int | None = None,
 ) -> Generator[_File, None, None]:
     """Yield the matching files and links, without following the sandbox's untrusted symlinks.
 
     Args:
         pattern: `*` for the results. Another pattern also selects scratch, and a name any file.
         outputs: The job's `outputs`, if the caller knows them.
+        entries_max: The most files and directories to examine.
 
     Raises:
-        OSError: The sandbox, or a file that exists, cannot be read.
+        OSError: The sandbox, or a file that exists, cannot be read, or there are too many.
     """
     root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         is_name = not has_wildcard(pattern)
-        for path in [pattern] if is_name else _paths(sandbox, root, pattern, outputs):
+        for path in [pattern] if is_name else _paths(sandbox, root, pattern, outputs, entries_max):
             file = _open_or_read_link(root, path)
             if not isinstance(file, int):
                 yield from [({"path": path, "link": file}, ())] if file else ()
@@ -281,10 +286,16 @@ def _contents(file: int, path: str, end: int) -> Iterator[bytes]:
         yield data
 
 
-def _paths(sandbox: Path, root: int, pattern: str, outputs: Collection[str]) -> Iterator[str]:
+def _paths(
+    sandbox: Path, root: int, pattern: str, outputs: Collection[str], entries_max: int | None
+) -> Iterator[str]:
     rule = Contents.load(sandbox)
     rule = replace(rule, outputs=outputs or rule.outputs)
+    entries = 0
     for directory, directories, names, parent in os.fwalk(".", dir_fd=root, onerror=_raise):
+        entries += len(directories) + len(names)
+        if entries_max is not None and entries > entries_max:
+            raise OSError(errno.E2BIG, "too many files")
         if directory == "." and TMP in directories and not pattern.startswith(TMP):
             directories.remove(TMP)  # `*` does not match temporary files.
         links = [name for name in directories if _is_link(parent, name)]

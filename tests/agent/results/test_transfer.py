@@ -1,7 +1,9 @@
 """An agent stores exactly the results, and only where the job may write."""
 
 import asyncio
+import errno
 import os
+import shutil
 import sys
 import threading
 from collections.abc import Iterator
@@ -17,7 +19,13 @@ from agent.core.events import UploadEnded
 from agent.results import directory, uploader
 from agent.results.access import locate_object
 from agent.results.directory import ConfinedReader, DirectoryWriter
-from agent.results.transfer import Transfer, find_missing
+from agent.results.transfer import (
+    SMALL_BYTES_MAX,
+    SMALL_ENTRIES_MAX,
+    Transfer,
+    find_missing,
+    store_batch,
+)
 from agent.results.uploader import THREADS_PER_QUEUE, Uploader
 from tests.agent.one_agent import AGENT, KEY
 from trimast.model.jobs.results import ResultPlan, normalize_store, owner_directory
@@ -173,7 +181,7 @@ def test_uploads_are_retried_and_a_hanging_store_delays_no_other(
             timeout_ms=3_600_000,
             rotation=threading.Lock(),
             registry=registry,
-            backoff_first_s=0,
+            backoff_first_ms=0,
         )
         for fence, store in enumerate(["hanging"] * 9 + ["flaky", "denied"]):
             uploads.start(UploadResults(AGENT, KEY, fence, plan_for(sandbox, store=store)), sandbox)
@@ -188,3 +196,84 @@ def test_uploads_are_retried_and_a_hanging_store_delays_no_other(
     assert tries.count("hanging") <= THREADS_PER_QUEUE
     assert registry.get_sample_value("trimast_agent_uploads_total", {"result": "failed"}) == 10
     assert registry.get_sample_value("trimast_agent_upload_retries_total") == 6
+
+
+def upload_at_once(sandboxes: list[Path], events: list[object]) -> None:
+    """Upload each sandbox as the instance with its index, and append how the uploads end."""
+
+    async def story() -> None:
+        ended = asyncio.Queue[UploadEnded]()
+
+        def submit(event: UploadEnded) -> None:
+            events.append(event)
+            ended.put_nowait(event)
+
+        uploads = Uploader(
+            submit,
+            stores=(),
+            timeout_ms=3_600_000,
+            rotation=threading.Lock(),
+            registry=CollectorRegistry(),
+            backoff_first_ms=0,
+        )
+        for number, each in enumerate(sandboxes):
+            plan = plan_for(each, prefix=f"ann/{JOB}/{number}/0")
+            uploads.start(UploadResults(AGENT, KEY, number, plan), each)
+        for _ in sandboxes:
+            await ended.get()
+
+    asyncio.run(story())
+
+
+def copy_of(sandbox: Path, name: str) -> Path:
+    return shutil.copytree(sandbox, sandbox.parent / name)
+
+
+def test_small_uploads_share_one_sync_and_do_not_wait_for_large_ones(
+    sandbox: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, events = sandbox.parent / "store", list[object]()
+    large, crowded, empty = (copy_of(sandbox, name) for name in ("large", "crowded", "empty"))
+    (large / "out/a").write_bytes(bytes(SMALL_BYTES_MAX))
+    for number in range(SMALL_ENTRIES_MAX):
+        (crowded / f"scratch{number}").touch()
+    (empty / "out/a").unlink()
+
+    def sync(_file: int) -> None:
+        events.append({int(each.parent.name) for each in store.glob("*/*/*/*.manifest.json")})
+
+    monkeypatch.setattr(directory, "can_sync_whole", lambda _device: True)
+    monkeypatch.setattr(directory, "sync_whole", sync)
+    upload_at_once([large, sandbox, crowded, empty], events)
+    assert events[:3] == [{1, 3}, UploadEnded(KEY, 1, "", ()), UploadEnded(KEY, 3, "", ("out",))]
+    assert UploadEnded(KEY, 0, "", ()) in events
+    assert UploadEnded(KEY, 2, "", ()) in events
+    reader, prefix = open_store(f"file://{store}"), f"ann/{JOB}/1/0"
+    files = read_manifest(reader, prefix).files
+    contents = {each.path: b"".join(read_verified(reader, prefix, each)) for each in files}
+    assert contents == {"stdout": b"42", "stderr": b"", "out/a": b"a"}
+
+
+def test_no_upload_of_a_batch_succeeds_if_the_sync_fails(
+    sandbox: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(_file: int) -> None:
+        raise OSError(errno.EROFS, "Read-only")
+
+    monkeypatch.setattr(directory, "can_sync_whole", lambda _device: True)
+    monkeypatch.setattr(directory, "sync_whole", fail)
+    upload_at_once([sandbox] * 2, events := list[object]())
+    error = "read-only; mount it for writing"
+    assert set(events) == {UploadEnded(KEY, number, error, ()) for number in range(2)}
+
+
+def test_each_attempt_in_a_batch_has_only_its_own_rights(
+    sandbox: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(directory, "can_sync_whole", lambda _device: True)
+    monkeypatch.setattr(directory, "sync_whole", lambda _file: None)
+    plan, lock = plan_for(sandbox), threading.Lock()
+    allowed = Transfer(plan, sandbox, (), lock)
+    in_container = Transfer(replace(plan, has_image=True), sandbox, (), lock)
+    unlisted = Transfer(plan, sandbox, ("s3://other",), lock)
+    assert store_batch([allowed, in_container, unlisted]) == {allowed}
