@@ -14,8 +14,7 @@ from typing import Final
 
 from agent.launcher.durable_files import write_all
 from agent.results.syncfs import can_sync_whole, sync_whole
-from agent.sandbox.open_beneath import open_beneath
-from trimast.net.result_store import DirectoryReader, StoreError
+from trimast.net.result_store import StoreError
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -204,20 +203,3 @@ def _translate_errors() -> Iterator[None]:
         remedy = _REMEDIES.get(error.errno or 0, "check its file system")
         message = f"{str(error.strerror).lower()}; {remedy}"
         raise StoreError(message, is_permanent=error.errno in _PERMANENT) from None
-
-
-class ConfinedReader(DirectoryReader):
-    """Reads for a job, which must not get files from outside of its owner's directory."""
-
-    def _open(self, key: str) -> int:
-        store = os.open(self._root, _DIRECTORY)
-        try:
-            own = os.stat(key.partition("/")[0], dir_fd=store, follow_symlinks=False)
-            file = open_beneath(store, key, os.O_RDONLY)
-        finally:
-            os.close(store)
-        info = os.fstat(file)
-        if info.st_nlink > 1 and info.st_uid != own.st_uid and stat.S_ISREG(info.st_mode):
-            os.close(file)
-            raise StoreError("it is a hard link to the file of another user")
-        return file

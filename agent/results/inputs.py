@@ -5,20 +5,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
-from agent.results.directory import ConfinedReader
 from agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from agent.sandbox.fetcher.settings import FetchFailed
 from agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag
 from trimast.model.jobs.results import INPUTS_DIRECTORY, JobInput
-from trimast.net.result_store import (
-    FILE_SCHEME,
-    ObjectLost,
-    StoreError,
-    StoreReader,
-    open_bucket,
-    read_manifest,
-    read_verified,
-)
+from trimast.net.confined_store import open_confined
+from trimast.net.result_store import ObjectLost, StoreError, read_manifest, read_verified
 
 _THREADS: Final = 8
 
@@ -26,7 +18,7 @@ _THREADS: Final = 8
 def download_object(url: str, key: str, writer: CheckedWriter, stop: StopFlag) -> None:
     """Copy one object. Raises FetchFailed, OSError, Stopped."""
     try:
-        for chunk in _open(url).read(key):
+        for chunk in open_confined(url).read(key):
             stop.check()
             writer.write(chunk)
     except ObjectLost:
@@ -59,7 +51,7 @@ def _copy_instance(
     prefix = f"{wanted.prefix}/{number}/{wanted.attempts[number]}"
     target = f"{INPUTS_DIRECTORY}/{wanted.job}/{number}"
     try:
-        store = _open(wanted.store)
+        store = open_confined(wanted.store)
         files = read_manifest(store, prefix).files
         tree.directory(target)
         for file in files:
@@ -84,8 +76,3 @@ def _copy_instance(
     except FetchFailed as error:
         raise FetchFailed(f"instance {number}: {error}") from None
     return sum(file.size for file in files)
-
-
-def _open(url: str) -> StoreReader:
-    is_directory = url.startswith(FILE_SCHEME)
-    return ConfinedReader(url.removeprefix(FILE_SCHEME)) if is_directory else open_bucket(url)

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple, TypeVar
 
 from msgspec import DecodeError, msgpack
 
-from agent.sandbox.open_beneath import open_beneath
 from trimast.model.command import is_output_name
 from trimast.model.jobs.patterns import has_wildcard, is_within_outputs, matches_output
+from trimast.process.open_beneath import open_beneath
 
 TMP: Final = ".tmp"
 """The directory in a sandbox that is /tmp for tasks with an allocated uid."""

@@ -16,10 +16,10 @@ from prometheus_client import CollectorRegistry, Counter
 from agent.core.events import DiskExceeded
 from agent.core.state import AgentState
 from agent.core.tasks.task import OverDisk, Phase, Task
-from agent.sandbox.open_beneath import open_beneath
 from agent.sandbox.sandboxes import Sandboxes
 from trimast.model.resource_syntax import resources_from_text
 from trimast.process.clock import monotonic_ms
+from trimast.process.open_beneath import open_beneath
 
 log = structlog.get_logger()
 

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from agent.core.container_ids import fence_of
-from agent.sandbox.open_beneath import open_beneath
 from agent.sandbox.sandboxes import Sandboxes, validate_read_access
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
+from trimast.process.open_beneath import open_beneath
 
 PATH_CHARS_MAX: Final = 8192
 

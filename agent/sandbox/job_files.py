@@ -11,6 +11,7 @@ attempts instead of the newest. With `list`, the contents are omitted.
 `since` is the log index of the job. An earlier job with the same name has lower fences.
 
 stdout and stderr include their rotated parts. `dropped` counts the bytes that rotation deleted.
+With `length`, and optionally `offset`, only that `FileRange` follows; `size` is still the file's.
 """
 
 import asyncio
@@ -32,7 +33,6 @@ from aiohttp import web
 
 from agent.sandbox.contents import TMP, Contents, FileKind, validate_not_deleted
 from agent.sandbox.log_rotation import NAMES, dropped_bytes
-from agent.sandbox.open_beneath import open_beneath
 from agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
@@ -41,7 +41,9 @@ from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.choices import DELETED_HEADER, ROTATED
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.jobs.patterns import has_wildcard
+from trimast.net.file_range import FileRange
 from trimast.net.http_server import json_error
+from trimast.process.open_beneath import open_beneath
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +58,7 @@ class Run:
 _File = tuple[Mapping[str, object], Iterable[bytes]]
 """The fields of a file's header, and its contents, which must be consumed before the next file."""
 _Found = Mapping[int, Run]
+_WHOLE: Final = FileRange(0, 2**63)
 
 
 def add_job_files_route(
@@ -81,6 +84,10 @@ def add_job_files_route(
         attempt = request.query.get("attempt")
         if attempt is not None and not (chosen and re.fullmatch(r"\d{1,19}", attempt, re.ASCII)):
             raise web.HTTPBadRequest(text="attempt: must be a number, and needs `numbers`")
+        offset, length = (request.query.get(name) for name in ("offset", "length"))
+        if not all(re.fullmatch(r"\d{1,19}", each or "0", re.ASCII) for each in (offset, length)):
+            raise web.HTTPBadRequest(text="offset, length: must be numbers")
+        part = FileRange(int(offset) if offset else None, int(length)) if length else _WHOLE
         numbers = {int(number) for number in chosen.split(",")} if chosen else None
         job = JobName(request.match_info["name"])
         if attempt is None:
@@ -96,7 +103,7 @@ def add_job_files_route(
             for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
                 record_read(what, owner)
         parts = _response_parts(
-            sandboxes, job, found, pattern, rotation, is_listing="list" in request.query
+            sandboxes, job, found, pattern, rotation, part, is_listing="list" in request.query
         )
         batch = await asyncio.to_thread(_batch, parts)
         headers = {DELETED_HEADER: explain_deletion(job, int(since))}
@@ -172,12 +179,13 @@ def _response_parts(
     found: _Found,
     pattern: str,
     rotation: threading.Lock,
+    part: FileRange,
     *,
     is_listing: bool,
 ) -> Iterator[bytes]:
     for number, run in found.items():
         head = f'{{"number": {number}, "attempt": {run.attempt}, "fence": {run.fence}'
-        files, error = read_results(run.sandbox, pattern, rotation), ""
+        files, error = read_results(run.sandbox, pattern, rotation, part=part), ""
         may_lack_files = pattern not in NAMES
         while True:
             try:
@@ -205,6 +213,7 @@ def read_results(
     rotation: threading.Lock,
     outputs: Collection[str] = (),
     entries_max: int | None = None,
+    part: FileRange = _WHOLE,
 ) -> Generator[_File, None, None]:
     """Yield the matching files and links, without following the sandbox's untrusted symlinks.
 
@@ -212,6 +221,7 @@ def read_results(
         pattern: `*` for the results. Another pattern also selects scratch, and a name any file.
         outputs: The job's `outputs`, if the caller knows them.
         entries_max: The most files and directories to examine.
+        part: The range of each file whose contents are wanted.
 
     Raises:
         OSError: The sandbox, or a file that exists, cannot be read, or there are too many.
@@ -229,16 +239,19 @@ def read_results(
                 if not stat.S_ISREG(info.st_mode):
                     continue
                 if path in NAMES and (data := _read_short(root, path, file, rotation)) is not None:
-                    yield {"path": path, "size": len(data), "dropped": 0}, (data,)
+                    yield (
+                        {"path": path, "size": len(data), "dropped": 0},
+                        (data[slice(*part.clip(len(data)))],),
+                    )
                     continue
                 if path in NAMES:
                     whole = WholeOutput(root, path, rotation)
                     sizes = {"size": whole.kept_bytes, "dropped": whole.dropped_bytes}
-                    yield {"path": path, **sizes}, whole.contents()
+                    yield {"path": path, **sizes}, whole.contents(part)
                     continue
                 mode = {"is_executable": True} if info.st_mode & stat.S_IXUSR else {}
                 fields = {"path": path, "size": info.st_size, **mode}
-                yield fields, _contents(file, path, info.st_size)
+                yield fields, _contents(file, path, *part.clip(info.st_size))
             finally:
                 os.close(file)
     finally:
@@ -276,8 +289,7 @@ def _open_or_read_link(root: int, path: str) -> int | str | None:
         os.close(directory)
 
 
-def _contents(file: int, path: str, end: int) -> Iterator[bytes]:
-    begin = 0
+def _contents(file: int, path: str, begin: int, end: int) -> Iterator[bytes]:
     while begin < end:
         data = os.pread(file, min(BATCH_BYTES, end - begin), begin)
         if not data:
@@ -367,9 +379,12 @@ class WholeOutput:
         self.kept_bytes = sum(end - begin for begin, end in self._ranges)
         self.dropped_bytes = self._ranges[-1][1] - self.kept_bytes
 
-    def contents(self) -> Iterator[bytes]:
-        """Yield `kept_bytes` of output in chunks. Raises OSError if a part is deleted meanwhile."""
-        for begin, end in self._ranges:
+    def contents(self, part: FileRange = _WHOLE) -> Iterator[bytes]:
+        """Yield the kept output in chunks. Raises OSError if a part is deleted meanwhile."""
+        first, last = part.clip(self.kept_bytes, self.dropped_bytes)
+        for start, stop in self._ranges:
+            begin, end = start + max(0, first), min(stop, start + last)
+            first, last = first - (stop - start), last - (stop - start)
             while begin < end:
                 data = self._read(begin, min(BATCH_BYTES, end - begin))
                 begin += len(data)

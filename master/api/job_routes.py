@@ -103,12 +103,14 @@ class OutputLocations:
         locations: Groups that together contain each instance of the range once.
         next: The `start` of the next range, or null if no later instance has ever started.
         end: The number after the last instance of the range.
+        refusal: Why the caller may not read the output, or "".
     """
 
     job: JobRow
     locations: list[OutputLocation]
     next: int | None
     end: int
+    refusal: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,7 +259,7 @@ class JobRoutes:
         name = _find(call, name).info.name
         addresses = await read_addresses(call.registry, name)
         job = _find(call, name)
-        number = None if instance is None else _parse_number(job, str(instance))
+        number = None if instance is None else parse_number(job, str(instance))
         return job_details(call.registry, job, number, addresses)
 
     @route("GET", "/v1/jobs/{name}/attempts", Verb.VIEW)
@@ -270,7 +272,7 @@ class JobRoutes:
             name: The name of the job, or `last`.
             instance: Only the attempts of the instance with this number.
         """
-        job = _find_with_attempts(call, name)
+        job = find_with_attempts(call, name)
         numbers = _numbers_of(job, instance)
 
         def seek(page: PageRequest) -> Iterator[AttemptRow]:
@@ -295,13 +297,14 @@ class JobRoutes:
             start: The first of up to 5,000 instances.
             instance: Only the instance with this number.
         """
-        job = _find_with_attempts(call, name)
+        job = find_with_attempts(call, name)
         numbers = _numbers_of(job, instance)
         start = min(max(start, numbers.start), numbers.stop)
         end = min(start + LOCATED_MAX, numbers.stop)
         locations = locate_outputs(call.registry, job, start, end)
         following = end if end < numbers.stop else None
-        return OutputLocations(job_row(call.registry, job), locations, following, end)
+        refusal = current_principal().validate_permission(Verb.LOGS, job.owner) or ""
+        return OutputLocations(job_row(call.registry, job), locations, following, end, refusal)
 
     @route("GET", "/v1/jobs/{name}/explanation", Verb.VIEW)
     async def explain_job(self, call: Call, name: str) -> Explanation:
@@ -375,7 +378,7 @@ class JobRoutes:
             number: The number of the instance, from 0.
         """
         job = _find(call, name)
-        return instance_row(call.registry, job, _parse_number(job, number))
+        return instance_row(call.registry, job, parse_number(job, number))
 
     @route("POST", "/v1/jobs/{name}/instances/{number}/cancel", Verb.CONTROL)
     async def cancel_instance(self, call: Call, name: str, number: str) -> JobActionResult:
@@ -386,7 +389,7 @@ class JobRoutes:
             number: The number of the instance, from 0.
         """
         job = _find(call, name)
-        name, index = job.info.name, _parse_number(job, number)
+        name, index = job.info.name, parse_number(job, number)
         if job.info.is_service or job.info.is_gang or job.schedule is not None:
             raise ApiError(
                 409,
@@ -408,7 +411,7 @@ class JobRoutes:
             number: The number of the instance, from 0.
         """
         job = _find(call, name)
-        name, index = job.info.name, _parse_number(job, number)
+        name, index = job.info.name, parse_number(job, number)
         instance = call.registry.jobs.instance(name, index)
         is_running = instance is not None and instance.is_running and not instance.stopping
         if is_running and not can_move(call.leader.state, job, index):
@@ -452,7 +455,7 @@ def _find(call: Call, name: str) -> JobRecord:
     raise ApiError(404, f"there is no job {name:.250}; {advice}")
 
 
-def _find_with_attempts(call: Call, name: str) -> JobRecord:
+def find_with_attempts(call: Call, name: str) -> JobRecord:
     job, jobs = _find(call, name), call.registry.jobs
     name = job.info.name
     if job.schedule is not None:
@@ -473,7 +476,7 @@ def _numbers_of(job: JobRecord, instance: int | None) -> range:
     """Return this instance, or all that may have started."""
     if instance is None:
         return range(job.next)
-    return range(_parse_number(job, str(instance)), instance + 1)
+    return range(parse_number(job, str(instance)), instance + 1)
 
 
 def _suggest_name(call: Call, name: str) -> str | None:
@@ -502,7 +505,7 @@ def _item_of(job: JobRecord, number: int) -> str:
     return job.info.items[number] if number < len(job.info.items) else ""
 
 
-def _parse_number(job: JobRecord, text: str) -> int:
+def parse_number(job: JobRecord, text: str) -> int:
     count = max(job.info.count, job.next)
     if not (text.isascii() and text.isdecimal() and len(text) < 20 and int(text) < count):
         known = "its only instance is 0" if count == 1 else f"its instances are 0 to {count - 1}"

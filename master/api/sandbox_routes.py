@@ -1,20 +1,31 @@
 """The routes that read the files and the usage of tasks from their agents.
 
 They are for clients that cannot reach the agents, such as browsers. Agents keep sandboxes for a
-while after the registry has forgotten their tasks, so the caller names the agent.
+while after the registry has forgotten their tasks, so the caller names the agent, or else an
+instance of a job. What an agent does not deliver of a job is read from the job's result store.
 """
 
 import asyncio
 import errno
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+import json
+from codecs import getincrementaldecoder
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from itertools import islice
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 from urllib.parse import quote
 
 import msgspec
 from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, web
 
+from master.api.attempt_results import (
+    LocatedAttempt,
+    StoredAttempt,
+    find_instance,
+    find_task,
+    read_attempt,
+)
 from master.api.router import ApiError, Call, Count, route
 from master.registry.ownership import owner_of_task
 from trimast.auth.access_log import record_read, record_refused
@@ -23,8 +34,12 @@ from trimast.auth.http_guard import on_behalf_of
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.ids import AgentId, FrameworkId, TaskId
+from trimast.model.jobs.choices import DELETED_HEADER
 from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.patterns import escape_pattern
+from trimast.net.file_range import FileRange
 from trimast.net.http_peer import HttpPeer, detail_in
+from trimast.net.result_store import NotStored, list_stored
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity
@@ -40,6 +55,7 @@ OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
 REPLACEMENT_CHARACTER: Final = "\ufffd"
 
 _TASK: Final = "/v1/agents/{agent_id}/tasks/{framework_id}/{task_id}"
+_INSTANCE: Final = "/v1/jobs/{name}/instances/{number}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,13 +74,39 @@ class FilePart:
 
 
 @dataclass(frozen=True, slots=True)
+class AttemptFilePart:
+    """A part of a text file that an attempt of a job's instance has written.
+
+    Attributes:
+        text: The part. Bytes that are not UTF-8 are replaced.
+        begin: The offset of the part, in bytes.
+        end: The offset of the next part.
+        bytes: The size of the whole file, including `dropped`.
+        dropped: How many bytes of a long stdout or stderr the agent has deleted.
+        attempt: The number of the attempt. Pass it on, so that all parts are of one attempt.
+        is_deciding: Whether this attempt is the result of its instance, which is done or failed.
+        source: Where the part was read.
+    """
+
+    text: str
+    begin: int
+    end: int
+    bytes: int
+    dropped: int
+    attempt: int
+    is_deciding: bool
+    source: Literal["agent", "store"]
+
+
+@dataclass(frozen=True, slots=True)
 class DirectoryEntry:
     """A file or directory in a sandbox.
 
     Attributes:
         name: Its name.
         bytes: Its size.
-        changed_at_ms: When it was last modified, in milliseconds since the Unix epoch.
+        changed_at_ms: When it was last modified, in milliseconds since the Unix epoch; 0 in a
+            result store.
         kind: The first letter in the output of `ls -l`, such as `-`, `d` or `l`.
     """
 
@@ -211,6 +253,24 @@ class SandboxRoutes:
         """
         # Without the slash, a file would look like an empty directory.
         query = self._file_query(call, framework_id, task_id, f"{path}/", fence)
+
+        async def from_store(stored: StoredAttempt) -> Directory:
+            try:
+                found = await asyncio.to_thread(list_stored, await stored.read_manifest(), path)
+            except NotStored as error:
+                raise ApiError(404, str(error)) from None
+            entries = [
+                DirectoryEntry(name, file.size, 0, "l" if file.link else "-")
+                if file
+                else DirectoryEntry(name, 0, 0, "d")
+                for name, file in islice(found.items(), ENTRIES_MAX)
+            ]
+            return Directory(entries, len(found) - len(entries))
+
+        attempt = find_task(call, agent_id, framework_id, task_id, fence)
+        return await read_attempt(attempt, lambda: self._browse(call, agent_id, query), from_store)
+
+    async def _browse(self, call: Call, agent_id: str, query: dict[str, str]) -> Directory:
         query["limit"] = str(ENTRIES_MAX)
         async with self._get(call, agent_id, "/files/browse", query) as response:
             found = await response.json()
@@ -247,12 +307,23 @@ class SandboxRoutes:
             offset: Where the part begins, in bytes. By default, it is the end of the file.
         """
         query = self._file_query(call, framework_id, task_id, path, fence)
-        size = (await self._get_json(call, agent_id, "/files/read", **query))["offset"]
-        begin = max(0, size - PART_BYTES) if offset is None else min(offset, size)
-        query |= {"offset": str(begin), "length": str(PART_BYTES)}
-        text = (await self._get_json(call, agent_id, "/files/read", **query))["data"]
-        # The part may begin in the middle of a character.
-        return FilePart(text.lstrip(REPLACEMENT_CHARACTER) if begin else text, begin, size)
+        wanted = FileRange(offset, PART_BYTES)
+
+        async def from_agent() -> FilePart:
+            size = (await self._get_json(call, agent_id, "/files/read", **query))["offset"]
+            begin, _ = wanted.clip(size)
+            part = query | {"offset": str(begin), "length": str(PART_BYTES)}
+            text = (await self._get_json(call, agent_id, "/files/read", **part))["data"]
+            return FilePart(_trim(text, begin), begin, size)
+
+        async def from_store(stored: StoredAttempt) -> FilePart:
+            file = await stored.find(path)
+            begin, end = wanted.clip(file.size)
+            text = (await stored.read_part(file, begin, end)).decode(errors="replace")
+            return FilePart(_trim(text, begin), begin, file.size)
+
+        attempt = find_task(call, agent_id, framework_id, task_id, fence)
+        return await read_attempt(attempt, from_agent, from_store)
 
     @route(
         "GET",
@@ -279,19 +350,165 @@ class SandboxRoutes:
             fence: The log index of a launch, or 0 for the latest one.
         """
         query = self._file_query(call, framework_id, task_id, path, fence)
+
+        async def from_agent() -> web.StreamResponse:
+            async with self._get(
+                call, agent_id, "/files/download", query, DOWNLOAD_TIMEOUT
+            ) as file:
+                size = int(file.headers["Content-Length"])
+                return await _relay(call.request, path, size, file.content.iter_any())
+
+        attempt = find_task(call, agent_id, framework_id, task_id, fence)
+        with self._count_download():
+            return await read_attempt(
+                attempt, from_agent, lambda each: _relay_stored(call, each, path)
+            )
+
+    @route("GET", f"{_INSTANCE}/file", Verb.LOGS, is_local=True)
+    async def read_instance_file(
+        self,
+        call: Call,
+        name: str,
+        number: str,
+        *,
+        path: str = "stdout",
+        attempt: Count | None = None,
+        offset: Count | None = None,
+        length: Annotated[int, msgspec.Meta(ge=4, le=PART_BYTES)] = PART_BYTES,
+    ) -> AttemptFilePart:
+        """Read a part of a text file of an instance, from its agent or else from the result store.
+
+        Args:
+            name: The name of the job, or `last`.
+            number: The number of the instance.
+            path: The file, relative to the sandbox.
+            attempt: The number of an attempt. By default, the deciding one, or else the latest.
+            offset: Where the part begins, in bytes. By default, it is the end of the file.
+            length: The largest size of the part, in bytes.
+        """
+        found, wanted = find_instance(call, name, number, attempt), FileRange(offset, length)
+
+        def describe(
+            data: bytes, size: int, dropped: int, source: Literal["agent", "store"]
+        ) -> AttemptFilePart:
+            begin, end = wanted.clip(size, dropped)
+            # A character that the end of the part splits is left to the next part.
+            decoder = getincrementaldecoder("utf-8")(errors="replace")
+            text = decoder.decode(data, final=end == size and found.location.state != "running")
+            return AttemptFilePart(
+                _trim(text, begin if offset is None else 0),
+                dropped + begin,
+                dropped + end - len(decoder.getstate()[0]),
+                dropped + size,
+                dropped,
+                found.location.attempt or 0,
+                found.is_deciding,
+                source,
+            )
+
+        async def from_agent() -> AttemptFilePart:
+            async with self._open_file(call, found, path, wanted) as (size, dropped, chunks):
+                return describe(b"".join([each async for each in chunks]), size, dropped, "agent")
+
+        async def from_store(stored: StoredAttempt) -> AttemptFilePart:
+            file = await stored.find(path)
+            data = await stored.read_part(file, *wanted.clip(file.size, file.dropped))
+            return describe(data, file.size, file.dropped, "store")
+
+        return await read_attempt(found, from_agent, from_store)
+
+    @route(
+        "GET",
+        f"{_INSTANCE}/download",
+        Verb.LOGS,
+        is_local=True,
+        content_type="application/octet-stream",
+    )
+    async def download_instance_file(
+        self,
+        call: Call,
+        name: str,
+        number: str,
+        *,
+        path: str = "stdout",
+        attempt: Count | None = None,
+    ) -> web.StreamResponse:
+        """Download a whole file of an instance, from its agent or else from the result store.
+
+        Args:
+            name: The name of the job, or `last`.
+            number: The number of the instance.
+            path: The file, relative to the sandbox.
+            attempt: The number of an attempt. By default, the deciding one, which must exist.
+        """
+        found = find_instance(call, name, number, attempt)
+        if attempt is None and not (found.is_deciding or found.job.info.is_service):
+            raise ApiError(
+                409,
+                f"the instance has no result, since it is {found.location.state}; for what it has "
+                f"written so far, pass attempt={found.location.attempt}",
+            )
+
+        async def from_agent() -> web.StreamResponse:
+            async with self._open_file(call, found, path, None) as (size, dropped, chunks):
+                _check_whole(path, dropped)
+                return await _relay(call.request, path, size, chunks)
+
+        with self._count_download():
+            return await read_attempt(
+                found, from_agent, lambda each: _relay_stored(call, each, path)
+            )
+
+    @contextmanager
+    def _count_download(self) -> Iterator[None]:
         if self._downloads >= usable_limit(current_principal(), DOWNLOADS_MAX):
             raise ApiError(503, "too many downloads at a time; use another master")
         self._downloads += 1
         try:
             with self._downloads_by_user.counting(current_principal()):
-                async with self._get(
-                    call, agent_id, "/files/download", query, DOWNLOAD_TIMEOUT
-                ) as file:
-                    return await _relay(call.request, file, path.rpartition("/")[2])
+                yield
         except TooManyCalls as error:
             raise ApiError(429, str(error)) from None
         finally:
             self._downloads -= 1
+
+    @asynccontextmanager
+    async def _open_file(
+        self, call: Call, found: LocatedAttempt, path: str, part: FileRange | None
+    ) -> AsyncIterator[tuple[int, int, AsyncIterator[bytes]]]:
+        """Yield the size, the dropped bytes and the contents of a file on the attempt's agent."""
+        job, location, agent_id = found.job, found.location, found.location.agent_id
+        if not location.has_output and location.state != "running":
+            raise ApiError(404, f"{found.task_id} never started; see: trimast job attempts")
+        again = f"; to compute it again: trimast job retry --lost {job.info.name}"
+        again *= location.state == "done" and not (location.is_stored or job.info.is_service)
+        if location.agent_state == "removed":
+            raise ApiError(404, f"agent {agent_id} was removed{again}")
+        query = {
+            "pattern": escape_pattern(path),
+            "since": job.index,
+            "numbers": location.numbers[0],
+            "attempt": location.attempt,
+            **({} if part is None else part._asdict()),
+        }
+        texts = {key: str(value) for key, value in query.items() if value is not None}
+        endpoint = f"/jobs/{quote(job.info.name, safe='')}/files"
+        limits = DOWNLOAD_TIMEOUT if part is None else TIMEOUT
+        async with self._get(call, agent_id, endpoint, texts, limits) as response:
+            line = await response.content.readline()
+            if not line and location.state == "running":
+                raise ApiError(404, f"agent {agent_id} has not created the sandbox yet; try again")
+            if not line:
+                cause = response.headers.get(DELETED_HEADER) or "see --sandboxes-max"
+                raise ApiError(404, f"agent {agent_id} no longer has the sandbox: {cause}{again}")
+            head = json.loads(line)
+            if "path" not in head:
+                raise ApiError(404, head["error"] or f"{found.task_id} has no file {path:.300}")
+            if head.get("link"):
+                raise ApiError(404, f"{path} is a symbolic link; name the file that it points to")
+            size, dropped = head["size"], head.get("dropped", 0)
+            begin, end = (0, size) if part is None else part.clip(size, dropped)
+            yield size, dropped, _read_exactly(response, end - begin)
 
     async def _get_json(self, call: Call, agent_id: str, endpoint: str, **query: str) -> Any:
         async with self._get(call, agent_id, endpoint, query) as response:
@@ -327,10 +544,7 @@ class SandboxRoutes:
         except (ClientError, TimeoutError) as error:
             is_refused = getattr(error, "errno", None) == errno.ECONNREFUSED
             reason = "connection refused" if is_refused else str(error) or "no response in time"
-            remedy = "if the task's job has a result store, use: trimast logs JOB"
-            raise ApiError(
-                503, f"the agent at {peer} cannot be read: {reason}; {remedy}"
-            ) from error
+            raise ApiError(503, f"the agent at {peer} cannot be read: {reason}") from error
 
     def _file_query(
         self, call: Call, framework_id: str, task_id: str, path: str, fence: int
@@ -362,21 +576,51 @@ def _task_in_url(framework_id: str, task_id: str) -> str:
     return f"{quote(framework_id, safe='')}/{quote(task_id, safe='')}"
 
 
-async def _relay(request: web.Request, file: ClientResponse, name: str) -> web.StreamResponse:
-    """Stream a file at the client's pace."""
+def _trim(text: str, begin: int) -> str:
+    """Remove the remains of a character in whose middle a part begins."""
+    return text.lstrip(REPLACEMENT_CHARACTER) if begin else text
+
+
+def _check_whole(path: str, dropped: int) -> None:
+    if dropped:
+        reason = f"its agent has deleted {dropped} bytes (see --log-files-max)"
+        raise ApiError(409, f"{path} is incomplete, since {reason}; read the rest in parts")
+
+
+async def _read_exactly(response: ClientResponse, left: int) -> AsyncIterator[bytes]:
+    while left:
+        data = await response.content.read(min(left, PART_BYTES))
+        if not data:
+            raise ClientError("the response was truncated")
+        left -= len(data)
+        yield data
+
+
+async def _relay_stored(call: Call, stored: StoredAttempt, path: str) -> web.StreamResponse:
+    file = await stored.find(path)
+    _check_whole(path, file.dropped)
+    return await _relay(call.request, path, file.size, stored.stream(file))
+
+
+async def _relay(
+    request: web.Request, path: str, size: int, chunks: AsyncIterator[bytes]
+) -> web.StreamResponse:
+    """Stream a file at the client's pace. Only an error in its first chunk is raised."""
+    data, name = await anext(chunks, b""), path.rpartition("/")[2]
     response = web.StreamResponse(
         headers={
             "Content-Type": "application/octet-stream",
             "Content-Disposition": f"attachment; filename*=UTF-8''{quote(name, safe='')}",
-            "Content-Length": file.headers["Content-Length"],
+            "Content-Length": str(size),
         }
     )
-    await response.prepare(request)
     try:
-        async for data in file.content.iter_any():
+        await response.prepare(request)
+        while data:
             async with asyncio.timeout(READER_TIMEOUT_S):
                 await response.write(data)
-    except (ClientError, ConnectionError, TimeoutError):
+            data = await anext(chunks, b"")
+    except (ApiError, ClientError, ConnectionError, TimeoutError):
         # The headers are already sent. Abort, so that the client notices the truncation.
         if request.transport is not None:
             request.transport.abort()

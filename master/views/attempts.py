@@ -206,3 +206,21 @@ def count_unstored(registry: RegistryState, agent_id: AgentId) -> dict[str, int]
     jobs = registry.jobs
     found = ((jobs.find(name), on[agent_id]) for name, on in jobs.attempts.unstored.items())
     return {job.info.name: n for job, n in found if n and job and not job.info.is_service}
+
+
+def locate_attempt(
+    registry: RegistryState, job: JobRecord, number: int, attempt: int | None
+) -> OutputLocation | None:
+    """Return where the output of an attempt is, by default of the one that counts.
+
+    An attempt that a later one has superseded has the state cancelled.
+    """
+    for each in locate_outputs(registry, job, number, number + 1):
+        if each.attempt is not None and attempt in (None, each.attempt):
+            return each
+    for row in attempt_rows(registry, job, range(number, number + 1)):
+        if row.attempt == attempt:
+            has_output = row.reason is not EndReason.NEVER_STARTED
+            where = (attempt, row.agent_id, row.is_stored, has_output)
+            return _location(registry, ("cancelled", where), [number])
+    return None

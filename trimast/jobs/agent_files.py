@@ -90,11 +90,6 @@ def read_from_agent(
                 raise ConnectionError("the response was truncated")
 
 
-def escape_pattern(path: str) -> str:
-    """Return a pattern that matches exactly this path."""
-    return "".join(f"[{c}]" if c in "*?[" else c for c in path)
-
-
 def _read_header(response: IO[bytes]) -> JobFile | None:
     try:
         line = response.readline()

@@ -31,6 +31,7 @@ class Location:
 
     Attributes:
         agent: None if the agent was removed, or has no HTTP server.
+        refusal: Why the masters do not let this user read the output, or "".
     """
 
     state: str
@@ -41,6 +42,7 @@ class Location:
     agent: HttpPeer | None = None
     is_stored: bool = False
     has_output: bool = False
+    refusal: str = ""
 
     @property
     def is_decided(self) -> bool:
@@ -98,6 +100,7 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
             client.api.peer(row["agent_http"], IdentityKind.AGENT) if row["agent_http"] else None,
             row["is_stored"],
             row["has_output"],
+            page["refusal"],
         )
         for row in rows
     ]
@@ -121,7 +124,7 @@ class Gaps:
         lost: The instances whose output only another attempt can bring back.
         truncated: The instances whose output was read, but lacks what log rotation has deleted.
         is_transient: Whether an agent that the masters can reach did not respond.
-        is_refused: Whether an agent has denied this user access.
+        is_refused: Whether an agent or the masters have denied this user access.
     """
 
     by_reason: dict[str, list[int]] = field(default_factory=dict)

@@ -12,18 +12,22 @@ from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from trimast.jobs.agent_files import (
-    TIMEOUT_S,
-    FilesRefused,
-    JobFile,
-    escape_pattern,
-    read_from_agent,
-)
+from trimast.jobs.agent_files import TIMEOUT_S, FilesRefused, JobFile, read_from_agent
 from trimast.jobs.api import JobApi
-from trimast.jobs.locations import Gaps, JobLocations, JobRow, Location, locate, require_same_job
+from trimast.jobs.locations import (
+    TRUNCATED,
+    Gaps,
+    JobLocations,
+    JobRow,
+    Location,
+    locate,
+    require_same_job,
+)
 from trimast.jobs.stored_files import Consumer, find_lost, read_from_store
 from trimast.model.jobs.choices import LOST_MAX
+from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError
+from trimast.net.result_store import is_agent_asked
 
 PARALLEL_AGENTS_MAX: Final = 16
 STALE_SHOWN: Final = 3
@@ -60,16 +64,25 @@ def _read_location(
 ) -> Gaps:
     """Read from the agent while it is active, and from the store what it does not deliver."""
     gaps = Gaps()
-    if location.agent_state == "active" or not location.is_stored:
+    first = Gaps()
+    if is_agent_asked(location.agent_state, is_stored=location.is_stored):
         first = _read_agent(job, location, pattern, consume, is_listing=is_listing)
         left = first.by_number.keys() - first.truncated
-        if not (location.is_stored and left) or first.is_refused:
+        if left and location.refusal:  # Whatever else is wrong, trying again would not help.
+            return Gaps({location.refusal: sorted(left)}, is_refused=True)
+        if not (location.is_stored and left):
             return first
         location, gaps.is_transient = replace(location, numbers=sorted(left)), first.is_transient
         for number in first.truncated:
             gaps.add_truncated(number)
     stored = read_from_store(job, location, pattern, consume, is_listing=is_listing)
-    if gaps.is_transient:
+    if first.is_refused:  # Say why neither has delivered.
+        refusal = next(reversed(first.by_reason))
+        stored.by_reason = {
+            reason if reason == TRUNCATED else f"{refusal}; {reason}": numbers
+            for reason, numbers in stored.by_reason.items()
+        }
+    if first.is_transient or first.is_refused:
         stored.lost.clear()  # The agent may still have them.
     gaps.is_transient &= bool(stored.by_number.keys() - stored.truncated)
     gaps.merge(stored)

@@ -13,6 +13,7 @@ from trimast.net.result_store import (
     Manifest,
     ObjectLost,
     StoreError,
+    StoreReader,
     open_store,
     read_manifest,
     read_verified,
@@ -26,20 +27,28 @@ _POOL: Final = ThreadPoolExecutor(REQUESTS_MAX, thread_name_prefix="store")
 _BATCH: Final = 1_000
 
 
+def open_attempt(job: JobRow, number: int, attempt: int) -> tuple[StoreReader, str]:
+    """Return the store of a job, and the prefix of an attempt in it. Raises StoreError."""
+    url, owner, directory = job["results"].rsplit("/", 2)
+    return open_store(url), f"{owner}/{directory}/{number}/{attempt}"
+
+
 def read_from_store(
     job: JobRow, location: Location, pattern: str, consume: Consumer, *, is_listing: bool
 ) -> Gaps:
     """Pass the matching files of stored attempts to `consume`, verified against their manifests."""
-    url, owner, directory = job["results"].rsplit("/", 2)
+    if location.refusal:
+        return Gaps({location.refusal: list(location.numbers)}, is_refused=True)
+    url = job["results"].rsplit("/", 2)[0]
     attempt, failures = location.attempt or 0, list[StoreError]()
 
     def read(number: int) -> StoreError | bool:
         """Return the error, or whether a file is truncated."""
         if failures:
             return failures[0]  # Otherwise each instance would wait for the same timeout.
-        prefix, is_truncated = f"{owner}/{directory}/{number}/{attempt}", False
+        is_truncated = False
         try:
-            store = open_store(url)
+            store, prefix = open_attempt(job, number, attempt)
             manifest = read_manifest(store, prefix)
             _check_covered(pattern, manifest)
             for each in manifest.files:

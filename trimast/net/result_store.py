@@ -59,6 +59,10 @@ class ObjectLost(StoreError):
     """The store works, but an object is missing or does not match its manifest."""
 
 
+class NotStored(StoreError):
+    """An attempt is complete in the store, but has no such file or directory."""
+
+
 @dataclass(frozen=True, slots=True)
 class StoredFile:
     """An entry of a manifest. Links and an empty stdout or stderr have no object.
@@ -88,6 +92,43 @@ class Manifest:
 class StoreReader(Protocol):
     def read(self, key: str) -> Iterator[bytes]:
         """Yield the contents of an object. Raises StoreError."""
+
+
+def is_agent_asked(agent_state: str, *, is_stored: bool) -> bool:
+    """Return whether a reader tries the agent first. After any error, it reads what is stored."""
+    return agent_state == "active" or not is_stored
+
+
+def find_file(manifest: Manifest, path: str) -> StoredFile:
+    """Return the regular file at a path. Raises NotStored."""
+    wanted = "/".join(_split(path))
+    file = next((each for each in manifest.files if each.path == wanted), None)
+    if file is None:
+        raise _not_stored(manifest, f"file {path}")
+    if file.link:
+        raise NotStored(f"{path} is a symbolic link; name the file that it points to")
+    return file
+
+
+def list_stored(manifest: Manifest, path: str) -> dict[str, StoredFile | None]:
+    """Return the entries of a directory by name, with None for directories. Raises NotStored."""
+    prefix, entries = "".join(f"{part}/" for part in _split(path)), dict[str, StoredFile | None]()
+    for each in manifest.files:
+        if each.path.startswith(prefix):
+            name, slash, _ = each.path.removeprefix(prefix).partition("/")
+            entries[name] = None if slash else each
+    if prefix and not entries:
+        raise _not_stored(manifest, f"directory {path}")
+    return dict(sorted(entries.items()))
+
+
+def _split(path: str) -> list[str]:
+    return [part for part in path.split("/") if part not in ("", ".")]
+
+
+def _not_stored(manifest: Manifest, what: str) -> NotStored:
+    remedy = "; only the files that --outputs names are stored" if manifest.outputs else ""
+    return NotStored(f"the attempt has no {what:.300}{remedy}", is_permanent=True)
 
 
 def encode_manifest(prefix: str, manifest: Manifest) -> bytes:

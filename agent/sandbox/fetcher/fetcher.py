@@ -22,11 +22,11 @@ from agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
 from agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
 from agent.sandbox.fetcher.settings import FetchFailed, FetchRules
 from agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag, copy, run_stoppable, try_clone
-from agent.sandbox.open_beneath import open_beneath
 from trimast.model.command import Uri, redact_uri
 from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
 from trimast.net.result_store import StoreError
+from trimast.process.open_beneath import open_beneath
 
 log = structlog.get_logger()
 

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from agent.sandbox.fetcher.settings import FetchFailed
-from agent.sandbox.open_beneath import open_beneath, parts_of
 from trimast.model.command import is_link_inside, is_output_name
+from trimast.process.open_beneath import open_beneath, parts_of
 
 Owner = tuple[int, int]
 """A uid and a gid."""

@@ -18,7 +18,7 @@ from agent.core.effects import UploadResults
 from agent.core.events import UploadEnded
 from agent.results import directory, uploader
 from agent.results.access import locate_object
-from agent.results.directory import ConfinedReader, DirectoryWriter
+from agent.results.directory import DirectoryWriter
 from agent.results.transfer import (
     SMALL_BYTES_MAX,
     SMALL_ENTRIES_MAX,
@@ -29,6 +29,7 @@ from agent.results.transfer import (
 from agent.results.uploader import THREADS_PER_QUEUE, Uploader
 from tests.agent.one_agent import AGENT, KEY
 from trimast.model.jobs.results import ResultPlan, normalize_store, owner_directory
+from trimast.net.confined_store import ConfinedReader
 from trimast.net.result_store import Bucket, StoreError, open_store, read_manifest, read_verified
 
 JOB = "j.5.1700000000000"

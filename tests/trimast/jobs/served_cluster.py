@@ -17,6 +17,7 @@ from agent.sandbox.sandboxes import Sandboxes
 from master.api.agent_routes import AgentRoutes
 from master.api.job_routes import JobRoutes
 from master.api.router import Router
+from master.api.sandbox_routes import SandboxRoutes
 from master.api.task_routes import TaskRoutes
 from master.views.events import ClusterHistory
 from tests.master.api.job_api import JobEdge
@@ -36,11 +37,13 @@ class ServedCluster:
 
     Attributes:
         user: Whom the agents take for the sender of all requests.
+        caller: Whom the master takes for the sender of all requests.
         down: The agents that drop every connection.
     """
 
     def __init__(self, directory: Path) -> None:
         self.user: Principal = ANYBODY
+        self.caller: Principal = ANYBODY
         self.down: set[AgentId] = set()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever)
@@ -50,9 +53,13 @@ class ServedCluster:
         edge: Any = JobEdge(self.core)
         app = new_application()
         app.router.add_get("/health", self._health)
-        routes = [JobRoutes(edge.waits), AgentRoutes(), TaskRoutes(ClusterHistory())]
+        sandboxes = SandboxRoutes()
+        app.on_cleanup.append(sandboxes.close)
+        app.middlewares.append(self._identify_caller)
+        routes = [JobRoutes(edge.waits), AgentRoutes(), TaskRoutes(ClusterHistory()), sandboxes]
         Router(edge.leader_check, self.core.registry, edge).mount(app, routes)
-        self.client: Final = JobApi(ApiClient((), 5, http=[self._serve(app)]))
+        self.address: Final = self._serve(app)
+        self.client: Final = JobApi(ApiClient((), 5, http=[self.address]))
         self.sandboxes: dict[AgentId, Sandboxes] = {}
         self._collectors: dict[AgentId, Collector] = {}
         self._infos = {
@@ -116,6 +123,12 @@ class ServedCluster:
 
     async def _find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool]:
         return [self.core.registry.jobs.is_producing(*each) for each in launches]
+
+    @web.middleware
+    async def _identify_caller(self, request: web.Request, handler: Any) -> web.StreamResponse:
+        with acting_for(self.caller):
+            response: web.StreamResponse = await handler(request)
+            return response
 
     async def _health(self, _request: web.Request) -> web.Response:
         return web.json_response({"id": "m1", "leader": "m1", "term": 1})

@@ -1,10 +1,18 @@
 """Readers and dependent jobs get exactly the deciding attempts from a result store."""
 
+import json
 import shutil
 import threading
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from urllib.error import HTTPError
+from urllib.parse import urlencode
+from urllib.request import urlopen
 
 import pytest
+from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
 from agent.results.inputs import download_input
@@ -15,15 +23,52 @@ from agent.sandbox.fetcher.transfer import StopFlag
 from master.registry.jobs.dependencies import locate_input, validate_inputs
 from tests.trimast.jobs.served_cluster import ServedCluster
 from tests.trimast.jobs.test_outputs import A1, A2, JOB, NAME, run
+from trimast.auth.principal import Principal
+from trimast.cli.task.commands import task
 from trimast.jobs import ResultsMissing
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskId
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task_lifecycle import TaskState
+from trimast.net.http_peer import HttpPeer
+
+EVE = Principal(IdentityKind.USER, "eve", Grant(Level.DEVELOPER))
+INSTANCE = "/v1/jobs/job/instances"
 
 
-def finish(served: ServedCluster, task_id: str, state: TaskState = TaskState.FINISHED) -> None:
-    """Let a task write its id, upload it, and end. Its sandbox is then deleted."""
+def get(served: ServedCluster, route: str, **query: object) -> Any:
+    """Return the body of a master's response, decoded if it is JSON."""
+    try:
+        response = urlopen(f"http://{served.address}{route}?{urlencode(query)}", timeout=20)
+    except HTTPError as error:
+        response = error
+    with response:
+        is_json = response.headers.get_content_type() == "application/json"
+        return json.load(response) if is_json else response.read()
+
+
+def run_task(served: ServedCluster, *arguments: str) -> Result:
+    masters = SimpleNamespace(
+        jobs=lambda: nullcontext(served.client),
+        api=lambda: nullcontext(served.client.api),
+        agent_at=HttpPeer,
+    )
+    with pytest.MonkeyPatch.context() as patch:
+        for module in ("commands", "files"):
+            patch.setattr(f"trimast.cli.task.{module}.resolve_masters", lambda *_: masters)
+        return CliRunner().invoke(task, arguments, catch_exceptions=False)
+
+
+def finish(
+    served: ServedCluster,
+    task_id: str,
+    state: TaskState = TaskState.FINISHED,
+    *,
+    is_kept: bool = False,
+) -> None:
+    """Let a task write its id, upload it, and end. Its sandbox is then deleted, unless kept."""
     agent_id = served.agent_of(task_id)
     sandbox = served.write(task_id, stdout=f"{task_id}\n", a=task_id, scratch="x")
     [plan] = [each.results for each in served.core.started if each.task.task_id == task_id]
@@ -32,7 +77,8 @@ def finish(served: ServedCluster, task_id: str, state: TaskState = TaskState.FIN
     report = served.core.ended(TaskId(task_id), state, agent_id)
     served.core.report_from(agent_id, replace(report, summary=RunSummary(upload=Upload.STORED)))
     served.core.wait(30)
-    served.collect_garbage(agent_id, sandbox)
+    if not is_kept:
+        served.collect_garbage(agent_id, sandbox)
 
 
 @pytest.fixture
@@ -116,3 +162,95 @@ def test_the_default_store_applies_unless_a_job_opts_out() -> None:
     assert store_of() == ("s3://default", True)
     assert store_of(results="gs://own/") == ("gs://own", False)
     assert store_of(results="none") == store_of(service=True) == ("", False)
+
+
+@pytest.mark.parametrize("are_agents_lost", [False, True])
+def test_the_api_and_the_task_commands_use_the_store(
+    served: ServedCluster, stored: Path, are_agents_lost: bool
+) -> None:
+    for agent_id in (A1, A2) if are_agents_lost else ():
+        served.lose(agent_id)
+    assert get(served, f"{INSTANCE}/1/file", offset=2, length=5) == {
+        "text": "b.1.1",
+        "begin": 2,
+        "end": 7,
+        "bytes": 8,
+        "dropped": 0,
+        "attempt": 1,
+        "is_deciding": True,
+        "source": "store",
+    }
+    earlier = get(served, f"{INSTANCE}/1/file", attempt=0)
+    assert (earlier["text"], earlier["is_deciding"]) == ("job.1.0\n", False)
+    assert get(served, f"{INSTANCE}/1/download", path="a") == b"job.1.1"
+    assert get(served, f"{INSTANCE}/1/download", path="stderr") == b""
+    assert "--outputs" in get(served, f"{INSTANCE}/1/file", path="scratch")["error"]
+    assert "no record" in get(served, f"{INSTANCE}/1/file", attempt=7)["error"]
+    sandbox = f"/v1/agents/{JOB.attempts[0].agent_id}/tasks/jobs/job.0.0"
+    assert get(served, f"{sandbox}/file", path="stdout")["text"] == "job.0.0\n"
+    assert get(served, f"{sandbox}/download", path="a") == b"job.0.0"
+    names = [each["name"] for each in get(served, f"{sandbox}/directory")["entries"]]
+    assert names == ["a", "stderr", "stdout"]
+    assert "error" in get(served, f"{sandbox}/file", path="stdout", fence=1)  # An earlier job.
+
+    assert run_task(served, "logs", "job.1").stdout == "job.1.1\n"
+    assert run_task(served, "logs", "job.1.0", "-f", "--tail", "1").stdout == "job.1.0\n"
+    assert run_task(served, "files", "job.1", "a", "--download", "-").stdout == "job.1.1"
+    assert "stderr" in run_task(served, "files", "job.1").stdout
+
+    (stored / "1/1/stdout").write_text("job.1.X\n")
+    for route in ("file", "download"):
+        assert "does not match its checksum" in get(served, f"{INSTANCE}/1/{route}")["error"]
+    result = run_task(served, "logs", "job.1")
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert "retry --lost" in result.stderr
+
+    served.caller = EVE
+    for route in (f"{INSTANCE}/0/file", f"{INSTANCE}/0/download", f"{sandbox}/file"):
+        assert get(served, route, path="a")["code"] == "denied"
+    results = [run_task(served, "logs", "job.0"), run("logs", "job"), run("logs", "job", "-f")]
+    assert [(each.exit_code, each.stdout) for each in results] == [(1, "")] * 3
+
+
+def test_a_master_follows_no_link_in_a_store(
+    served: ServedCluster, stored: Path, tmp_path: Path
+) -> None:
+    (stored / "0/0/a").rename(tmp_path / "outside")
+    (stored / "0/0/a").symlink_to(tmp_path / "outside")
+    assert "symbolic links" in get(served, f"{INSTANCE}/0/download", path="a")["error"]
+
+
+def test_the_store_is_read_if_only_the_agent_refuses(served: ServedCluster, tmp_path: Path) -> None:
+    (tmp_path / "store").mkdir()
+    served.core.submit(results=f"file://{tmp_path}/store")
+    finish(served, "job.0.0", is_kept=True)
+    assert get(served, f"{INSTANCE}/0/file")["source"] == "agent"
+    served.user = EVE
+    assert get(served, f"{INSTANCE}/0/file")["source"] == "store"
+    for options in ((), ("-f",)):
+        result = run("logs", "job", *options)
+        assert (result.exit_code, result.stdout) == (0, "job.0.0\n")
+    next((tmp_path / "store").glob("*/*/0/0/stdout")).unlink()
+    error = run("logs", "job").stderr
+    assert "eve has the permission" in error
+    assert "stdout is missing" in error
+    assert "--lost" not in error
+
+
+def test_the_api_tails_a_running_attempt_and_says_why_output_is_gone(served: ServedCluster) -> None:
+    served.core.submit()
+    agent_id = served.agent_of("job.0.0")
+    sandbox = served.write("job.0.0", **{"stdout.rotated.1": "abcä", "stdout": "öxyz", "a*": "1"})
+    parts = [get(served, f"{INSTANCE}/0/file", offset=at, length=4) for at in (0, 3, 7, 99)]
+    expected = [("abc", 3), ("äö", 7), ("xyz", 10), ("", 10)]
+    assert [(each["text"], each["end"]) for each in parts] == expected
+    assert get(served, f"{INSTANCE}/0/file", length=4)["text"] == "xyz"
+    assert get(served, f"{INSTANCE}/0/download")["code"] == "conflict"
+    served.core.end("job.0.0")
+    assert get(served, f"{INSTANCE}/0/download") == "abcäöxyz".encode()
+    assert get(served, f"{INSTANCE}/0/download", path="a*") == b"1"
+    assert "has no file b" in get(served, f"{INSTANCE}/0/file", path="b")["error"]
+    served.collect_garbage(agent_id, sandbox)
+    error = get(served, f"{INSTANCE}/0/file")["error"]
+    assert "no longer has the sandbox" in error
+    assert "retry --lost job" in error

@@ -17,7 +17,7 @@ from trimast.cli.output import Row
 from trimast.cli.task.agent_http import AgentConnection
 from trimast.cli.task.output import TaskOutput
 from trimast.jobs import outputs
-from trimast.jobs.agent_files import JobFile, escape_pattern
+from trimast.jobs.agent_files import JobFile
 from trimast.jobs.api import JobApi, is_over
 from trimast.jobs.errors import ResultsMissing
 from trimast.jobs.locations import (
@@ -31,6 +31,7 @@ from trimast.jobs.locations import (
 )
 from trimast.jobs.stored_files import copy_rest
 from trimast.model.ids import JOBS
+from trimast.model.jobs.patterns import escape_pattern
 from trimast.model.strings import printable_lines
 
 FOLLOW_INTERVAL_S: Final = 0.25

@@ -2,6 +2,8 @@
 
 import sys
 import time
+from collections import deque
+from io import BytesIO
 from pathlib import Path
 from typing import Final
 
@@ -25,8 +27,10 @@ from trimast.cli.task.lookup import (
     wait_for_start,
 )
 from trimast.cli.task.output import TaskOutput
+from trimast.cli.task.stored import StoredTask, read_task
 from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.api_client import Document, quote_name
+from trimast.net.result_store import find_file, read_verified
 
 FOLLOW_POLL_S: Final = 0.25
 STATE_POLL_S: Final = 1.0
@@ -72,14 +76,18 @@ def logs(
 ) -> None:
     """Print the output of a task.
 
-    With --follow, wait for a job instance that has not started yet.
+    With --follow, wait for a job instance that has not started yet. What the agent no longer has
+    is read from the job's result store.
     """
     masters = resolve_masters(master, directory, timeout_s)
     name = "stderr" if is_stderr else "stdout"
-    try:
+    begun: list[tuple[str, TaskOutput]] = []
+
+    def from_agent() -> None:
         row, output = _open_output(masters, task_id, framework_id, name, waits=follow)
         if lines is not None:
             output.skip_to_last(lines)
+        begun.append((row["id"], output))
         # Determine the end first, because a task may write faster than this can print.
         _copy(output, until=output.written_bytes())
         is_over, looked_s = not follow, time.monotonic()
@@ -90,6 +98,20 @@ def logs(
                 looked_s = time.monotonic()
             # Read after checking the state, so that a finished task's last output is included.
             _copy(output)
+
+    def from_store(stored: StoredTask) -> None:
+        position = begun[0][1].position if begun else 0
+        _copy_stored(stored, name, position, None if begun else lines)
+
+    try:
+        read_task(
+            masters,
+            task_id,
+            framework_id,
+            from_agent,
+            from_store,
+            lambda: begun[0][0] if begun else None,
+        )
     except KeyboardInterrupt:
         sys.exit(130)
 
@@ -220,6 +242,22 @@ def _copy(output: TaskOutput, *, until: int | None = None) -> None:
     while (until is None or output.position < until) and (piece := output.read()):
         if output.missed_bytes > missed:
             lost, missed = output.missed_bytes - missed, output.missed_bytes
-            click.echo(f"trimast: {lost} bytes were rotated away before they were read", err=True)
+            _note_rotated(lost)
         sys.stdout.buffer.write(piece)
     sys.stdout.buffer.flush()
+
+
+def _copy_stored(stored: StoredTask, name: str, position: int, lines: int | None) -> None:
+    """Print a stored output from a position on, or its last lines, after verifying all of it."""
+    file = find_file(stored.manifest, name)
+    data = b"".join(read_verified(stored.store, stored.prefix, file))
+    if lines is not None:
+        data = b"".join(deque(BytesIO(data), lines))
+    elif position < file.dropped:
+        _note_rotated(file.dropped - position)
+    sys.stdout.buffer.write(data[max(0, position - file.dropped) :])
+    sys.stdout.buffer.flush()
+
+
+def _note_rotated(lost_bytes: int) -> None:
+    click.echo(f"trimast: {lost_bytes} bytes were rotated away before they were read", err=True)

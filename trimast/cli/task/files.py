@@ -1,8 +1,10 @@
 """`trimast task files`: lists and downloads files of a task's sandbox."""
 
 import json
-import shutil
+import stat
 import sys
+from collections.abc import Iterable
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,7 +15,9 @@ from trimast.cli.errors import Failed
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.cli.task.agent_http import open_from_agent
 from trimast.cli.task.lookup import framework_option, locate_task
-from trimast.net.http_peer import HttpPeer
+from trimast.cli.task.stored import StoredTask, read_task
+from trimast.jobs.locations import TRUNCATED
+from trimast.net.result_store import CHUNK_BYTES, StoredFile, find_file, list_stored, read_verified
 
 COLUMNS: Final = ("mode", "uid", "gid", "size", "mtime", "name")
 OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
@@ -44,23 +48,55 @@ def files(
 ) -> None:
     """List a directory of a task's sandbox, or download a file.
 
-    PATH is relative to the sandbox; default: the sandbox itself.
+    PATH is relative to the sandbox; default: the sandbox itself. If the agent no longer has the
+    sandbox, this reads the job's result store, which has only the results.
     """
     masters = resolve_masters(master, directory, timeout_s)
-    row, agent = locate_task(masters, task_id, framework_id)
-    sandbox = f"/frameworks/{row['framework_id']}/executors/{row['id']}/latest"
-    full_path = f"{sandbox}/{path}" if path else sandbox
-    launch = {"fence": row["fence"]} if row["fence"] else {}
-    if target is not None:
-        _download(agent, target, path=full_path, **launch)
-        return
-    with open_from_agent(agent, "/files/browse", path=f"{full_path}/", **launch) as response:
-        entries: list[dict[str, Any]] = json.load(response)
-        left_off = response.headers.get(OMITTED_HEADER)
+    download = None if target is None else _Download(target)
+
+    def from_agent() -> None:
+        row, agent = locate_task(masters, task_id, framework_id)
+        sandbox = f"/frameworks/{row['framework_id']}/executors/{row['id']}/latest"
+        full_path = f"{sandbox}/{path}" if path else sandbox
+        launch = {"fence": row["fence"]} if row["fence"] else {}
+        if download is not None:
+            with open_from_agent(agent, "/files/download", path=full_path, **launch) as response:
+                chunks = iter(lambda: response.read(CHUNK_BYTES), b"")
+                download.write(chunks, int(response.headers["Content-Length"]))
+            return
+        with open_from_agent(agent, "/files/browse", path=f"{full_path}/", **launch) as response:
+            entries: list[dict[str, Any]] = json.load(response)
+            left_off = response.headers.get(OMITTED_HEADER)
+        _print_entries(entries, as_json)
+        if left_off is not None:
+            click.echo(f"trimast: {left_off} more entries are not listed", err=True)
+
+    def from_store(stored: StoredTask) -> None:
+        if download is not None:
+            file = find_file(stored.manifest, path)
+            if file.dropped:
+                raise Failed(f"{path} is incomplete: {TRUNCATED}")
+            download.write(read_verified(stored.store, stored.prefix, file), file.size)
+            return
+        entries = list_stored(stored.manifest, path).items()
+        _print_entries([_describe_stored(name, file) for name, file in entries], as_json)
+        click.echo("trimast: these are the results in the store, and not the sandbox", err=True)
+
+    read_task(masters, task_id, framework_id, from_agent, from_store)
+
+
+def _print_entries(entries: list[dict[str, Any]], as_json: bool) -> None:
     rows = [_row(entry, as_json) for entry in entries]
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="empty directory")
-    if left_off is not None:
-        click.echo(f"trimast: {left_off} more entries are not listed", err=True)
+
+
+def _describe_stored(name: str, file: StoredFile | None) -> dict[str, Any]:
+    """Return an entry like those of an agent. A store keeps neither owners nor times."""
+    if file is None:
+        mode, size = stat.S_IFDIR | 0o755, 0
+    else:
+        mode, size = (stat.S_IFLNK if file.link else stat.S_IFREG) | file.mode & 0o777, file.size
+    return {**dict.fromkeys(COLUMNS), "path": name, "mode": stat.filemode(mode), "size": size}
 
 
 def _row(entry: dict[str, Any], as_json: bool) -> Row:
@@ -69,19 +105,31 @@ def _row(entry: dict[str, Any], as_json: bool) -> Row:
     return {**entry, "name": name if as_json or name.isprintable() else repr(name)}
 
 
-def _download(agent: HttpPeer, target: Path, **query: str | int) -> None:
-    with open_from_agent(agent, "/files/download", **query) as response:
-        size = int(response.headers["Content-Length"])
-        if str(target) == "-":
-            shutil.copyfileobj(response, sys.stdout.buffer)
-            return
+class _Download:
+    """The target of a download, which a second source may replace unless it was printed."""
+
+    def __init__(self, target: Path) -> None:
+        self._target = target
+        self._is_stdout = str(target) == "-"
+        self._written = 0
+
+    def write(self, chunks: Iterable[bytes], size: int) -> None:
+        """Write a whole file. Raises Failed, and the errors of `chunks`."""
+        if self._is_stdout and self._written:
+            raise Failed(f"the download broke off after {self._written} bytes; try again")
+        self._written = 0
         try:
-            with target.open("wb") as file:
-                shutil.copyfileobj(response, file)
-                written = file.tell()
+            with (
+                nullcontext(sys.stdout.buffer)
+                if self._is_stdout
+                else self._target.open("wb") as out
+            ):
+                for chunk in chunks:
+                    self._written += out.write(chunk)
         except OSError as error:
-            raise Failed(f"{target}: {error.strerror or error}") from error
-    if written != size:
-        raise Failed(
-            f"{target}: only {written} of {size} bytes received; the file was truncated meanwhile"
-        )
+            raise Failed(f"{self._target}: {error.strerror or error}") from error
+        if self._written != size:
+            raise Failed(
+                f"{self._target}: only {self._written} of {size} bytes received; the file was "
+                "truncated meanwhile"
+            )

@@ -8,13 +8,13 @@ import click
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, cli_errors
 from trimast.cli.output import Row
-from trimast.jobs.locations import locate
+from trimast.jobs.locations import JobRow, Location, locate
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.api_client import WAIT_MS
-from trimast.net.errors import NotFound
+from trimast.net.errors import Conflict, NotFound
 from trimast.net.http_peer import HttpPeer
 
 _INSTANCE: Final = re.compile(r"(.+?)\.(\d+)(?:\.(\d+))?", re.ASCII)
@@ -61,8 +61,37 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Row,
     return row, _agent_of(masters, task_id, row["agent_id"])
 
 
+def locate_attempt(
+    masters: Masters, task_id: str, framework_id: str
+) -> tuple[JobRow, Location] | None:
+    """Return the job and the location of the task that `locate_task` means, if it has a job."""
+    if framework_id not in {"", JOBS} or not _INSTANCE.fullmatch(task_id):
+        return None
+    try:
+        if find_launches(masters, task_id, framework_id)[0]["framework_id"] != JOBS:
+            return None
+    except Failed:
+        pass  # The masters keep the records of attempts for longer than their tasks.
+    try:
+        return _find_attempt(masters, task_id)
+    except NotStarted:
+        return None
+
+
 def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None:
-    """Locate the latest task of an instance, or the task of the attempt that `text` names.
+    """Locate the task that `_find_attempt` returns, and its agent."""
+    found = _find_attempt(masters, text)
+    if found is None:
+        return None
+    job, location = found
+    task_id = task_id_of(JobName(job["name"]), location.numbers[0], location.attempt or 0)
+    # Fence 0 selects the latest launch with this id.
+    row = {"id": task_id, "framework_id": JOBS, "fence": 0}
+    return row, _agent_of(masters, task_id, location.agent_id)
+
+
+def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None:
+    """Find the latest attempt of an instance, or the attempt that `text` names.
 
     Raises:
         NotStarted: the instance has never run.
@@ -74,21 +103,30 @@ def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None
     with cli_errors(), masters.jobs() as client:
         try:
             found = locate(client, parsed[1], number)
-        except NotFound:
+        except (NotFound, Conflict):
             return None
-        name, latest = JobName(found.job["name"]), next(iter(found.locations), None)
-        agents = {} if latest is None else {latest.attempt: latest.agent_id}
-        attempt = int(parsed[3]) if parsed[3] else next(iter(agents), None)
-        if attempt not in agents:
-            agents = {row["attempt"]: row["agent_id"] for row in client.attempts(name, number)}
-    if attempt is None or attempt not in agents:
-        if latest is not None and latest.state == "waiting":
+        name, latest = found.job["name"], next(iter(found.locations), None)
+        if latest is None:
+            return None
+        attempt = int(parsed[3]) if parsed[3] else latest.attempt
+        if attempt is not None and attempt == latest.attempt:
+            return found.job, latest
+        row = next((e for e in client.attempts(name, number) if e["attempt"] == attempt), None)
+    if row is None:
+        if latest.state == "waiting":
             raise NotStarted(name, number)
         return None
-    task_id = task_id_of(name, number, attempt)
-    # Fence 0 selects the latest launch with this id.
-    row = {"id": task_id, "framework_id": JOBS, "fence": 0}
-    return row, _agent_of(masters, task_id, agents[attempt])
+    agents = _list(masters, "/v1/agents", name=row["agent_id"])
+    state = "removed" if not agents else agents[0]["state"]
+    return found.job, Location(
+        "cancelled",  # A later attempt has superseded this one.
+        [number],
+        attempt,
+        row["agent_id"],
+        state if state in ("removed", "unreachable") else "active",
+        is_stored=row["is_stored"],
+        refusal=latest.refusal,
+    )
 
 
 def _agent_of(masters: Masters, task_id: str, agent_id: str) -> HttpPeer:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from trimast.jobs.agent_files import JobFile, escape_pattern
+from trimast.jobs.agent_files import JobFile
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.calls.payload import START, chunks_of, pack_calls, result_of, unpack_outcomes
 from trimast.jobs.calls.worker import Outcome
@@ -17,6 +17,7 @@ from trimast.jobs.description import BadDescription, check_description, new_name
 from trimast.jobs.errors import JobFailed, warn_about
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate
 from trimast.jobs.outputs import collect, read_files
+from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
 
 POLL_FIRST_S: Final = 0.05

@@ -32,3 +32,8 @@ def normalize_output(pattern: str) -> str:
             "plots/, '*.csv')"
         )
     return "/".join(parts) or "*"
+
+
+def escape_pattern(path: str) -> str:
+    """Return a pattern that matches exactly this path."""
+    return "".join(f"[{c}]" if c in "*?[" else c for c in path)

@@ -55,7 +55,7 @@ export function files(state) {
         return kind === "-" ? h("a", { href: place(route, { file: inside(name), at: "" }) }, name) : `${name} (${KINDS[kind] ?? "device"})`;
       }],
       ["Size", ({ kind, bytes }) => (kind === "-" ? size(bytes) : ""), true],
-      ["Changed", ({ changed_at_ms }) => ago(changed_at_ms, now)],
+      ["Changed", ({ changed_at_ms }) => (changed_at_ms ? ago(changed_at_ms, now) : "")],
       ["Whole file", ({ name, kind }) => kind === "-" && download(state, inside(name), "download", `Download ${name}`)],
     ], answer.entries, { key: ({ name }) => name, empty: "This directory is empty." }),
     answer.omitted > 0 && h("p", { class: "quiet sum" }, `${count(answer.omitted, "more entry", "more entries")}: trimast task files lists all.`),

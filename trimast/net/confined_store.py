@@ -1,0 +1,36 @@
+"""Reads a result store on behalf of a user, with the wider rights of an agent or a master."""
+
+import os
+import stat
+
+from trimast.net.result_store import (
+    FILE_SCHEME,
+    DirectoryReader,
+    StoreError,
+    StoreReader,
+    open_bucket,
+)
+from trimast.process.open_beneath import open_beneath
+
+
+def open_confined(url: str) -> StoreReader:
+    """Return a store in which no link leads out of a user's directory. Raises StoreError."""
+    is_directory = url.startswith(FILE_SCHEME)
+    return ConfinedReader(url.removeprefix(FILE_SCHEME)) if is_directory else open_bucket(url)
+
+
+class ConfinedReader(DirectoryReader):
+    """Reads for a user, who must not get files from outside of the owner's directory."""
+
+    def _open(self, key: str) -> int:
+        store = os.open(self._root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            own = os.stat(key.partition("/")[0], dir_fd=store, follow_symlinks=False)
+            file = open_beneath(store, key, os.O_RDONLY)
+        finally:
+            os.close(store)
+        info = os.fstat(file)
+        if info.st_nlink > 1 and info.st_uid != own.st_uid and stat.S_ISREG(info.st_mode):
+            os.close(file)
+            raise StoreError("it is a hard link to the file of another user")
+        return file
