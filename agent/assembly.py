@@ -3,6 +3,7 @@
 import asyncio
 import signal
 from collections.abc import Callable
+from itertools import islice
 from random import Random
 from typing import Final
 
@@ -26,6 +27,7 @@ from agent.runtime.launcher_containerizer import LauncherContainerizer
 from agent.runtime.launcher_link import LauncherUnusable
 from agent.runtime.podman.settings import podman_rules
 from agent.runtime.prober import Prober
+from agent.sandbox.call_counts import read_call_counts
 from agent.sandbox.collector.collector import Collector
 from agent.sandbox.collector.policy import Limits
 from agent.sandbox.contents import Size
@@ -49,6 +51,7 @@ from agent.server.startup import RealStamps, ReconfigurationRefused, restore
 from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.addresses import join_host_port, local_host
+from trimast.model.agent_link import TaskSample
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
 from trimast.net.http_server import HttpServer, add_recent_log_route, new_application
@@ -68,6 +71,7 @@ from trimast.process.readiness import SystemdNotify, write_ready_file
 log = structlog.get_logger()
 
 LOOP_WATCH_S: Final = 0.5
+SAMPLES_MAX: Final = 1_000
 CANNOT_START: Final = 1
 KILLED_TWICE: Final = 130
 
@@ -139,7 +143,9 @@ class RunningAgent:
             allow_users=config.allow_users,
             identity=self._access.identity,
         )
-        self._link = MasterLink(finder, random=random, submit=self._on_link_event)
+        self._link = MasterLink(
+            finder, random=random, submit=self._on_link_event, sample=self._sample_tasks
+        )
         self._disk_space = DiskSpaceMonitor(
             work_dir.path,
             reserve_bytes=config.disk_reserve_bytes,
@@ -393,6 +399,14 @@ class RunningAgent:
                 self.submit(replace(event, order=part))
         else:
             self.submit(event)
+
+    def _sample_tasks(self) -> tuple[TaskSample, ...]:
+        counting = (task for task in self._state.tasks.values() if task.metadata.counts_calls)
+        return tuple(
+            TaskSample(task.key.task_id, read_call_counts(sandbox))
+            for task in islice(counting, SAMPLES_MAX)
+            if task.is_live and (sandbox := self._sandboxes.find(task.key, task.fence))
+        )
 
     def _on_disk_space_changed(self, event: ev.DiskSpaceChanged) -> None:
         self._collector.wake()

@@ -32,6 +32,7 @@ class LaunchStarted(Value, tag=True):
     cgroup: str
     launcher: str
     has_new_cgroup: bool = False
+    survives_oom: bool = False
 
 
 class LaunchSignalled(Value, tag=True):
@@ -65,16 +66,19 @@ RECORDS: Final = Decoder[list[Record]](list[Record])
 def started_record(launch: Launch) -> Record:
     process = (launch.pid, launch.start_ticks, launch.boot_id)
     place = (launch.directory, launch.cgroup)
-    return LaunchStarted(launch.name, *process, *place, launch.launcher, launch.has_new_cgroup)
+    flags = (launch.has_new_cgroup, launch.survives_oom)
+    return LaunchStarted(launch.name, *process, *place, launch.launcher, *flags)
 
 
-def starting_record(name: LaunchId, boot_id: str, cgroup: str, launcher: str) -> Record:
+def starting_record(
+    name: LaunchId, boot_id: str, cgroup: str, launcher: str, *, survives_oom: bool = False
+) -> Record:
     """Return the record of a task that has no pid yet; its processes are those in the cgroup.
 
     Args:
         launcher: The mark of the launcher that starts the task; see `mark_of`.
     """
-    return LaunchStarted(name, 0, 0, boot_id, "", cgroup, launcher)
+    return LaunchStarted(name, 0, 0, boot_id, "", cgroup, launcher, survives_oom=survives_oom)
 
 
 def marked_record(launch: Launch) -> Record:
@@ -203,6 +207,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
                 name, LaunchPhase.RUNNING, *identity, cgroup=cgroup, launcher=launcher
             )
             launches[name].has_new_cgroup = record.has_new_cgroup
+            launches[name].survives_oom = record.survives_oom
         case LaunchSignalled():
             if record.launch in launches:
                 launches[record.launch].mark = record.mark

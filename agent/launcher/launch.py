@@ -3,6 +3,7 @@
 import os
 import time
 from dataclasses import dataclass, field
+from signal import SIGKILL
 from typing import Final
 
 from agent.launcher.messages import NO_TOTALS, LaunchPhase, StartTask, TaskReport, Totals
@@ -26,6 +27,7 @@ class Launch:
         reason: An error message in phase FAILED, or one of the constants above in phase VANISHED.
         cgroup: The name of its cgroup, or "" for none.
         has_new_cgroup: True if it is known that no other task has run in its cgroup.
+        survives_oom: See `Bounds`.
         started_s: When it started by CLOCK_BOOTTIME, or 0 if an earlier launcher started it.
         launcher: The launcher that was about to start it, if no pid was recorded.
         memory: Limit, usage and peak in bytes after an OOM kill, otherwise empty.
@@ -54,6 +56,7 @@ class Launch:
     memory: tuple[int | None, ...] = ()
     totals: Totals = NO_TOTALS
     has_new_cgroup: bool = False
+    survives_oom: bool = False
     started_s: float = field(default=0.0, compare=False)
     in_grace: list[tuple[int, int]] = field(default_factory=list, compare=False)
     is_paused: bool = False
@@ -85,6 +88,7 @@ def launch_of_child(order: StartTask, pid: int, boot_id: str) -> Launch:
         order.directory,
         cgroup=order.cgroup,
         has_new_cgroup=not order.has_used_cgroup,
+        survives_oom=order.survives_oom,
         started_s=time.clock_gettime(time.CLOCK_BOOTTIME),
         is_child=True,
         handle=pidfd_open(pid),
@@ -92,7 +96,13 @@ def launch_of_child(order: StartTask, pid: int, boot_id: str) -> Launch:
     )
 
 
+def is_killed(exit_code: int | None, number: int | None) -> bool:
+    """Return whether SIGKILL has ended a process, or the program of the shell that it is."""
+    return number == SIGKILL or exit_code == 128 + SIGKILL
+
+
 def report_of(launch: Launch) -> TaskReport:
+    has_survived = launch.survives_oom and not is_killed(launch.exit_code, launch.signal)
     return TaskReport(
         launch.name,
         launch.phase,
@@ -103,7 +113,7 @@ def report_of(launch: Launch) -> TaskReport:
         launch.signal,
         launch.reason,
         launch.mark,
-        launch.memory,
+        () if has_survived else launch.memory,
         launch.is_paused,
         launch.totals,
     )

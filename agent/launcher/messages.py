@@ -148,6 +148,10 @@ class StartTask(Value, tag=True):
     oom_score_adj: int = 0
     cwd: str = ""
 
+    @property
+    def survives_oom(self) -> bool:
+        return self.bounds is not None and self.bounds.survives_oom
+
 
 class CancelStart(Value, tag=True):
     """Do not start a launch that still waits for another one."""

@@ -78,7 +78,9 @@ class Starter:
 
     def _record_starting(self, order: StartTask) -> None:
         """Record one start at a time, so that a crash leaves at most one task in doubt."""
-        record = starting_record(order.launch, self._boot_id, order.cgroup, self._mark)
+        record = starting_record(
+            order.launch, self._boot_id, order.cgroup, self._mark, survives_oom=order.survives_oom
+        )
         self._journal.append([record])
 
     def _record_started(self, launch: Launch) -> None:

@@ -324,7 +324,7 @@ class Supervisor:
     def _kill_partial_tasks(self) -> None:
         """Kill the tasks of jobs that have lost a process for lack of memory, as cgroup v2 does."""
         for launch in self.launches.values():
-            if launch.is_live and launch.is_of_job and not launch.memory:
+            if launch.is_live and launch.is_of_job and not (launch.memory or launch.survives_oom):
                 launch.memory = self._cgroups.exceeded_memory(launch, with_children=True)
                 if launch.memory:
                     self.signal(launch.name, signal.SIGKILL, "")

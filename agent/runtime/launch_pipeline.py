@@ -15,6 +15,7 @@ from agent.runtime.command_line import CannotStart, user_of_sandbox
 from agent.runtime.containerizer import ContainerEvent
 from agent.runtime.errors import report_internal_error
 from agent.runtime.preparation import LaunchPreparer, Prepared
+from agent.sandbox.call_counts import read_call_counts
 from agent.sandbox.contents import delete_partial_input, record_input
 from agent.sandbox.fetcher.fetcher import Fetcher
 from agent.sandbox.fetcher.settings import FetchFailed
@@ -206,7 +207,8 @@ def _summarize(report: TaskReport, sandbox: str) -> RunSummary:
         return NO_SUMMARY
     has_succeeded = report.exit_code == 0 and not report.mark and not report.memory
     line = "" if has_succeeded else read_last_line(f"{sandbox}/stderr")[:ERROR_LINE_CHARS_MAX]
-    return RunSummary(report.totals.run_ms, report.totals.peak_bytes, report.totals.cpu_ms, line)
+    totals, calls = report.totals, read_call_counts(sandbox)
+    return RunSummary(totals.run_ms, totals.peak_bytes, totals.cpu_ms, line, calls=calls)
 
 
 def _memory_exceeded(report: TaskReport) -> ev.MemoryExceeded | None:

@@ -1,5 +1,6 @@
 """Prepares a task's launch: creates its sandbox and builds the order for the launcher."""
 
+import dataclasses
 import os
 import resource
 import threading
@@ -35,7 +36,7 @@ from agent.sandbox.sandboxes import OPEN, PRIVATE, Sandboxes, open_to_container
 from agent.sandbox.volumes import Volumes
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
-from trimast.model.jobs.info import ERROR, JOBS, OUTPUT, PEERS, STDIN
+from trimast.model.jobs.info import ERROR, JOBS, OUTPUT, PEERS, STDIN, SURVIVES_OOM
 from trimast.model.resource_kind import volumes_in
 from trimast.model.value import Value
 
@@ -147,6 +148,8 @@ class LaunchPreparer:
                 f"its command and environment have more than {_START_BYTES_MAX} bytes"
             )
         bounds = bounds_of(order.task.resources, order.task.limits, self._isolation.rules)
+        if variables.get(SURVIVES_OOM):
+            bounds = dataclasses.replace(bounds, survives_oom=True)
         launch = LaunchId(order.key, order.fence)
         has_cgroup = self._has_cgroups()
         size = None if container is None else container.terminal

@@ -131,7 +131,13 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
         case Goodbye():
             yield pb.AgentMessage(goodbye=pb.Goodbye())
         case Pong():
-            yield pb.AgentMessage(pong=pb.Pong())
+            samples = (
+                pb.TaskSample(
+                    task_id=e.task_id, calls_done=e.calls.done, calls_failed=e.calls.failed
+                )
+                for e in message.samples
+            )
+            yield pb.AgentMessage(pong=pb.Pong(samples=samples))
         case DiskSpace():
             yield pb.AgentMessage(disk_space=pb.DiskSpace(is_short=message.is_short))
         case BrokenGpus():

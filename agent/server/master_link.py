@@ -26,6 +26,7 @@ from trimast.model.agent_link import (
     MessageFromExecutor,
     Pong,
     StatusReports,
+    TaskSample,
     Welcome,
 )
 from trimast.model.ids import JobName
@@ -104,8 +105,14 @@ class MasterLink:
     """
 
     def __init__(
-        self, finder: LeaderFinder, *, random: Random, submit: Callable[[LinkEvent], None]
+        self,
+        finder: LeaderFinder,
+        *,
+        random: Random,
+        submit: Callable[[LinkEvent], None],
+        sample: Callable[[], tuple[TaskSample, ...]] = tuple,
     ) -> None:
+        self._sample = sample
         self._finder = finder
         finder.agent = secrets.token_hex(8)
         self._random = random
@@ -139,6 +146,8 @@ class MasterLink:
         """Queue a message, or drop it if its link is closed."""
         if message.link_id != self._link_id or self._outbox is None:
             return
+        if isinstance(message, Pong):
+            message = Pong(message.link_id, self._sample())
         try:
             self._outbox.put(message)
         except OverflowError:

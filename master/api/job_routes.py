@@ -260,7 +260,7 @@ class JobRoutes:
         addresses = await read_addresses(call.registry, name)
         job = _find(call, name)
         number = None if instance is None else parse_number(job, str(instance))
-        return job_details(call.registry, job, number, addresses)
+        return job_details(call.leader.state, job, number, addresses)
 
     @route("GET", "/v1/jobs/{name}/attempts", Verb.VIEW)
     async def list_attempts(

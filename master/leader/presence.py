@@ -8,7 +8,7 @@ from typing import Any, NewType
 
 from master.leader.settings import MS_PER_AGENT
 from trimast.model.agent import AgentInfo, BrokenGpu
-from trimast.model.agent_link import LinkId
+from trimast.model.agent_link import LinkId, TaskSample
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
 
 
@@ -35,6 +35,7 @@ class AgentLink:
         is_new: Whether it has just been assigned its id.
         can_bridge: Whether tasks without an image can have their own IP address there.
         broken_gpus: The broken GPUs that it last reported.
+        samples: The figures of its tasks from its last pong.
         unknown_tasks, missing_tasks: The fences of the tasks that only the agent has, and of those
             that only the registry has, while the hold after a restore leaves them alone.
     """
@@ -52,6 +53,7 @@ class AgentLink:
     is_new: bool = False
     can_bridge: bool = False
     broken_gpus: tuple[BrokenGpu, ...] = ()
+    samples: dict[TaskId, TaskSample] = field(default_factory=dict)
     unknown_tasks: dict[TaskKey, int] = field(default_factory=dict)
     missing_tasks: dict[TaskKey, int] = field(default_factory=dict)
 

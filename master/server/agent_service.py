@@ -51,7 +51,7 @@ from trimast.model.agent_link import (
 from trimast.model.framework import FrameworkInfo
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
-from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
+from trimast.model.status_update import CallCounts, StatusReason, StatusSource, StatusUpdate
 from trimast.model.strings import printable
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
@@ -287,7 +287,7 @@ def event_from_message(
         case "goodbye":
             return agent_link.Goodbye(link_id)
         case "pong":
-            return agent_link.Pong(link_id)
+            return agent_link.Pong(link_id, tuple(map(_sample_from_proto, message.pong.samples)))
         case "hello":
             return _hello_from_proto(link_id, message.hello, ip_address)
         case "inventory":
@@ -430,6 +430,11 @@ def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agen
         hello.can_bridge,
         _broken_gpus(hello.broken_gpus),
     )
+
+
+def _sample_from_proto(message: pb.TaskSample) -> agent_link.TaskSample:
+    calls = CallCounts(message.calls_done, message.calls_failed)
+    return agent_link.TaskSample(TaskId(message.task_id), calls)
 
 
 def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:

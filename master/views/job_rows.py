@@ -24,6 +24,7 @@ from master.leader.jobs.feasibility import (
     assess_limits,
     find_lasting_obstacle,
 )
+from master.leader.jobs.samples import samples_of
 from master.leader.jobs.scheduler import WAITING_CHECKED
 from master.leader.jobs.starts import avoids_until_ms
 from master.leader.jobs.stops import number_to_restart
@@ -230,6 +231,28 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
 
 
 @dataclass(frozen=True, slots=True)
+class Calls:
+    """The calls of a job with `calls`. Running instances report theirs every few seconds.
+
+    Attributes:
+        count: The number of calls in the job.
+        done: The number of calls that have succeeded.
+        failed: The number of calls that have failed.
+    """
+
+    count: int
+    done: int
+    failed: int
+
+
+def count_calls(state: LeaderState, job: JobRecord) -> Calls | None:
+    if not job.info.calls:
+        return None
+    counts = [job.calls, *(each.calls for each in samples_of(state, job.info.name))]
+    return Calls(job.info.calls, sum(e.done for e in counts), sum(e.failed for e in counts))
+
+
+@dataclass(frozen=True, slots=True)
 class JobDetails:
     """A job with its unfinished instances, its latest results and its addresses.
 
@@ -242,6 +265,7 @@ class JobDetails:
         addresses: The `host:port` of each running, healthy instance.
         labels: The labels of the job.
         request_id: The `request_id` of the latest submission that took effect, or "".
+        calls: The counts of its calls, or null if the job has no `calls`.
     """
 
     job: JobRow
@@ -252,10 +276,11 @@ class JobDetails:
     addresses: list[str]
     labels: dict[str, str]
     request_id: str
+    calls: Calls | None
 
 
 def job_details(
-    registry: RegistryState,
+    state: LeaderState,
     job: JobRecord,
     only: int | None = None,
     addresses: Iterable[InstanceAddress] = (),
@@ -266,6 +291,7 @@ def job_details(
         only: The number of a single instance to show.
         addresses: The addresses of all serving instances, which are too slow to compute here.
     """
+    registry = state.registry
     failures, successes = job.failures, first_successes(registry, job) if only is None else []
     if only is not None:
         decided = tuple(filter(None, [deciding_attempt(registry, job, only)]))
@@ -281,6 +307,7 @@ def job_details(
         [each.first for each in addresses if only in (None, each.number)],
         dict(job.info.template.labels),
         job.request_id,
+        count_calls(state, job),
     )
 
 

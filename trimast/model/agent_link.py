@@ -19,7 +19,7 @@ from trimast.model.ids import (
     TaskKey,
 )
 from trimast.model.jobs.results import JobInput, ResultPlan
-from trimast.model.status_update import StatusUpdate
+from trimast.model.status_update import CallCounts, StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.value import Value
 
@@ -245,10 +245,22 @@ class StatusReports(Value):
     again: bool = False
 
 
+class TaskSample(Value):
+    """The current figures of a running task of a job. Only the leader's memory keeps them."""
+
+    task_id: TaskId
+    calls: CallCounts
+
+
 class Pong(Value):
-    """The response to a ping."""
+    """The response to a ping.
+
+    Attributes:
+        samples: One for each running task that counts calls.
+    """
 
     link_id: LinkId
+    samples: tuple[TaskSample, ...] = ()
 
 
 class Goodbye(Value):

@@ -69,6 +69,16 @@ class Upload(StrEnum):
     FAILED = "failed"
 
 
+class CallCounts(Value):
+    """How many of a task's calls have succeeded, and how many have failed."""
+
+    done: int = 0
+    failed: int = 0
+
+
+NO_CALLS: Final = CallCounts()
+
+
 class RunSummary(Value):
     """What an agent has measured about a task of a job. A value that is not known is 0 or "".
 
@@ -83,6 +93,7 @@ class RunSummary(Value):
     cpu_ms: int = 0
     last_error_line: str = ""
     upload: Upload = Upload.NONE
+    calls: CallCounts = NO_CALLS
 
 
 NO_SUMMARY: Final = RunSummary()

@@ -25,7 +25,7 @@ from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.choices import KILL_SIGNALS
-from trimast.model.jobs.info import JOBS, KILL_SIGNAL
+from trimast.model.jobs.info import CALLS, JOBS, KILL_SIGNAL
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
@@ -209,6 +209,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         gpus,
         results=run.results,
         kill_signal=int(_find_kill_signal(info) if is_job else Signals.SIGTERM),
+        counts_calls=is_job and any(name == CALLS for name, _ in info.command.environment),
     )
 
 

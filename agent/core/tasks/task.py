@@ -176,6 +176,7 @@ class TaskMetadata(Value):
         gpus: the numbers of the GPUs that are assigned to the task.
         results: the outputs and result store of a job's task; None if it has neither.
         kill_signal: the signal that asks the task to stop.
+        counts_calls: True if the task belongs to a job with `calls`.
     """
 
     boot_id: str = ""
@@ -192,6 +193,7 @@ class TaskMetadata(Value):
     gpus: tuple[str, ...] = ()
     results: ResultPlan | None = None
     kill_signal: int = int(SIGTERM)
+    counts_calls: bool = False
 
 
 NO_METADATA: Final = TaskMetadata()

@@ -27,6 +27,7 @@ class Bounds:
         mem_soft_bytes: Under memory pressure, the kernel reclaims only memory beyond this.
         pids_max: The maximum number of processes and threads.
         closed_devices: The devices that its processes cannot open. A resize does not change them.
+        survives_oom: Its other processes continue if the kernel kills one for lack of memory.
     """
 
     cpu_shares: int
@@ -35,6 +36,7 @@ class Bounds:
     mem_soft_bytes: int | None = None
     pids_max: int | None = None
     closed_devices: tuple[Device, ...] = ()
+    survives_oom: bool = False
 
     def check(self) -> None:
         """Raise ValueError if a limit is negative."""

@@ -123,8 +123,9 @@ class V2Groups:
                     files.append((SWAP, b"0"))
             if bounds.mem_soft_bytes is not None:
                 files.append(("memory.low", b"%d" % bounds.mem_soft_bytes))
-            # Kill all processes of the task together, since a partial task is useless.
-            files.append(("memory.oom.group", b"1"))
+            if not bounds.survives_oom:
+                # Kill all processes of the task together, since a partial task is useless.
+                files.append(("memory.oom.group", b"1"))
         if "pids" in self._controllers and bounds.pids_max is not None:
             files.append(("pids.max", b"%d" % bounds.pids_max))
         return files

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from agent.core import events as ev
 from agent.core.events import ProcessExited, ProcessPaused, ProcessStarted
+from agent.launcher.launch import is_killed
 from agent.launcher.processes import signal_group
 from agent.runtime.containerizer import ContainerEvent
 from agent.runtime.errors import report_internal_error
@@ -268,6 +269,8 @@ class Containers:
         state = await self._inspect(name)
         if state is not None and self._records.has_oom_file(name):
             state = dataclasses.replace(state, is_oom=True)
+        if state and container.record.survives_oom and not is_killed(state.exit_code, None):
+            state = dataclasses.replace(state, is_oom=False)
         has_started = self._records.has_started(name) if state is None else state.has_run
         last_error = read_last_error(container.record.stderr)
         has_cgroup = bool(container.record.group) or container.record.is_split

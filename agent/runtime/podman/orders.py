@@ -91,6 +91,7 @@ class PodmanOrders:
             bounds.mem_bytes,
             start.stderr,
             has_address=image.network is Network.BRIDGE,
+            survives_oom=bounds.survives_oom,
         )
         spec = ContainerSpec(image.name, image.always_pull, record, env_file_of(order))
         podman_start = replace(
@@ -107,6 +108,6 @@ class PodmanOrders:
             restrictions=UNRESTRICTED,
             own_shm=False,  # The container has its own.
             # The limits apply to the container. podman itself needs more memory than many tasks.
-            bounds=None if start.bounds is None else Bounds(bounds.cpu_shares),
+            bounds=start.bounds and Bounds(bounds.cpu_shares, survives_oom=bounds.survives_oom),
         )
         return podman_start, spec

@@ -30,6 +30,7 @@ class ContainerRecord(Value):
         mem_bytes: The memory limit; None if unlimited.
         stderr: The path of the task's stderr, where podman writes its errors.
         has_address: True if the container has its own IP address.
+        survives_oom: See `Bounds`.
     """
 
     name: str
@@ -39,6 +40,7 @@ class ContainerRecord(Value):
     mem_bytes: int | None
     stderr: str
     has_address: bool = False
+    survives_oom: bool = False
 
 
 _DECODER: Final = Decoder[ContainerRecord](ContainerRecord)

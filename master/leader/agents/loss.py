@@ -49,6 +49,7 @@ def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[Leade
     if link is None:
         return []
     link.last_message_ms = now_ms
+    link.samples = {each.task_id: each for each in event.samples}
     return record_broken_gpus(state, link, now_ms)
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 from enum import StrEnum
+from struct import Struct
 from typing import Any, Final
 
 from msgspec.structs import astuple, replace
@@ -12,10 +13,12 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.results import job_prefix
 from trimast.model.resources import Resources
+from trimast.model.status_update import CallCounts
 from trimast.model.value import Value
 
 _SHOWN_CHARS: Final = 100
 """How many characters of the command are kept in a job's result."""
+_CALLS: Final = Struct("<II")
 
 
 class JobState(StrEnum):
@@ -144,6 +147,7 @@ class JobRecord(Value):
         withdrawn: A bit set of the instances that were cancelled singly and are not open.
         request_id: That of the latest `SubmitJob` that took effect.
         is_cancelled_by_dependency: Whether a retry of a dependency revives the job.
+        call_counts: In a job with `calls`, the counts of the deciding attempt of each instance.
     """
 
     info: JobInfo
@@ -174,6 +178,7 @@ class JobRecord(Value):
     withdrawn: int = 0
     request_id: str = ""
     is_cancelled_by_dependency: bool = False
+    call_counts: bytes = b""
 
     @property
     def result(self) -> "JobRecord":
@@ -190,9 +195,30 @@ class JobRecord(Value):
             health_check=None,
         )
         info = replace(self.info, template=template, items=(), after=(), constraints=())
-        return replace(
-            self, info=info, failures=self.failures[-1:], good=None, rejected=None, met=()
-        )
+        counts = self.call_counts and _CALLS.pack(*astuple(self.calls))
+        small = replace(self, info=info, failures=self.failures[-1:], call_counts=counts)
+        return replace(small, good=None, rejected=None, met=())
+
+    @property
+    def calls(self) -> CallCounts:
+        """The calls of all instances that are done or have failed."""
+        sums = map(sum, zip(*_CALLS.iter_unpack(self.call_counts), strict=True))
+        return CallCounts(*(min(each, self.info.calls) for each in sums))
+
+    def counting_calls(self, number: int, calls: CallCounts) -> "JobRecord":
+        """Return the job with the counts of an instance's deciding attempt."""
+        if not self.info.calls:
+            return self
+        before, begin = self.call_counts, number * _CALLS.size
+        row = _CALLS.pack(calls.done, calls.failed)
+        counts = before[:begin].ljust(begin, b"\0") + row + before[begin + _CALLS.size :]
+        return replace(self, call_counts=counts)
+
+    def without_repeated_calls(self) -> "JobRecord":
+        """Return the job without the counts of the instances that start `again`."""
+        rows = enumerate(_CALLS.iter_unpack(self.call_counts))
+        kept = (_CALLS.pack(*((0, 0) if self.again >> n & 1 else row)) for n, row in rows)
+        return replace(self, call_counts=b"".join(kept))
 
     @property
     def store_prefix(self) -> str:
@@ -286,7 +312,8 @@ def size_of_info(info: JobInfo) -> int:
 
     The result affects `apply`, so a new job field may add to it only when the field is set.
     """
-    return size_of_strings(info) + BYTES_PER_INSTANCE * info.count
+    instance_bytes = BYTES_PER_INSTANCE + (_CALLS.size if info.calls else 0)
+    return size_of_strings(info) + instance_bytes * info.count
 
 
 def size_of_strings(value: Any) -> int:

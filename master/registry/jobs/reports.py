@@ -28,7 +28,7 @@ from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.refusal import RefusalReason
 from trimast.model.resources import Resources
-from trimast.model.status_update import StatusUpdate
+from trimast.model.status_update import NO_SUMMARY, StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
 FAILURES_MAX: Final = 100
@@ -131,8 +131,11 @@ def _finish_attempt(
     )
     finished = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     record = describe_attempt(task, update, outcome, instance.stopping, at_ms)
+    calls = (update.summary or NO_SUMMARY).calls
     if attempt != instance.attempt or not instance.is_running:
-        return _finish_replaced_attempt(state, job, instance, record, at_ms)
+        return _finish_replaced_attempt(
+            state, job.counting_calls(number, calls), instance, record, at_ms
+        )
     if finished.outcome is AttemptOutcome.INVALID and job.info.is_service and not job.is_updating:
         job = replace(job, held=update.message or "its task is invalid")
     step = next_step(job.info, number, instance, finished)
@@ -143,8 +146,9 @@ def _finish_attempt(
     if isinstance(step, Instance) and not instance.is_prefetched:
         step = replace(step, restart_reason=record.message)
     if step is Result.DONE:
-        job = replace(job, done=job.done + 1)
+        job = replace(job.counting_calls(number, calls), done=job.done + 1)
     elif step is Result.FAILED and _keeps_failure(job, number, instance):
+        job = job.counting_calls(number, calls)
         job = fail(job, record, is_invalid=finished.outcome is AttemptOutcome.INVALID)
     elif instance.stopping is StopReason.WITHDRAWN:
         job = job.withdrawing(number)

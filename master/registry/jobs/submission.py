@@ -245,7 +245,7 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
             if not job.info.is_at_most_once:
                 job = replace(job, again=job.again | job.failed, failed=0, failures=())
             return replace(
-                job,
+                job.without_repeated_calls(),
                 cancelled="",
                 is_cancelled_by_dependency=False,
                 again=job.again | job.withdrawn & ((1 << job.next) - 1),

@@ -855,11 +855,15 @@ class RunSummary(_message.Message):
     CPU_MS_FIELD_NUMBER: _builtins.int
     LAST_ERROR_LINE_FIELD_NUMBER: _builtins.int
     UPLOAD_FIELD_NUMBER: _builtins.int
+    CALLS_DONE_FIELD_NUMBER: _builtins.int
+    CALLS_FAILED_FIELD_NUMBER: _builtins.int
     run_ms: _builtins.int
     peak_memory_bytes: _builtins.int
     cpu_ms: _builtins.int
     last_error_line: _builtins.str
     upload: Global___RunSummary.Upload.ValueType
+    calls_done: _builtins.int
+    calls_failed: _builtins.int
     def __init__(
         self,
         *,
@@ -868,10 +872,12 @@ class RunSummary(_message.Message):
         cpu_ms: _builtins.int = ...,
         last_error_line: _builtins.str = ...,
         upload: Global___RunSummary.Upload.ValueType = ...,
+        calls_done: _builtins.int = ...,
+        calls_failed: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cpu_ms", b"cpu_ms", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls_done", b"calls_done", "calls_failed", b"calls_failed", "cpu_ms", b"cpu_ms", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1122,16 +1128,50 @@ Global___Ping: _TypeAlias = Ping  # noqa: Y015
 class Pong(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    SAMPLES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def samples(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSample]:
+        """One for each running task that counts calls."""
+
     def __init__(
         self,
+        *,
+        samples: _abc.Iterable[Global___TaskSample] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["samples", b"samples"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Pong: _TypeAlias = Pong  # noqa: Y015
+
+@_typing.final
+class TaskSample(_message.Message):
+    """The current figures of a running task of a job."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TASK_ID_FIELD_NUMBER: _builtins.int
+    CALLS_DONE_FIELD_NUMBER: _builtins.int
+    CALLS_FAILED_FIELD_NUMBER: _builtins.int
+    task_id: _builtins.str
+    calls_done: _builtins.int
+    calls_failed: _builtins.int
+    def __init__(
+        self,
+        *,
+        task_id: _builtins.str = ...,
+        calls_done: _builtins.int = ...,
+        calls_failed: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls_done", b"calls_done", "calls_failed", b"calls_failed", "task_id", b"task_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TaskSample: _TypeAlias = TaskSample  # noqa: Y015
 
 @_typing.final
 class Goodbye(_message.Message):

@@ -39,7 +39,7 @@ def test_a_crash_loop_is_named_wherever_the_service_is_shown() -> None:
     ]
     assert job_row(cluster.registry, cluster.job()).reason == reason
     assert explanation(cluster.leader.state, cluster.job())[1] == f"  {reason}"
-    [instance] = job_details(cluster.registry, cluster.job()).instances
+    [instance] = job_details(cluster.leader.state, cluster.job()).instances
     assert (instance.state, instance.message) == ("waiting", "failed")
 
 

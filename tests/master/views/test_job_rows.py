@@ -3,10 +3,13 @@
 from msgspec.structs import replace
 
 from master.registry.jobs.submission import JobAction
-from master.views.job_rows import explanation, holder_of, job_details, job_rows
+from master.views.job_rows import Calls, explanation, holder_of, job_details, job_rows
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import FRAMEWORK_INFO, a_task
 from tests.master.views.test_service_addresses import a_service, report
+from trimast.model.agent_link import Pong, TaskSample
+from trimast.model.ids import TaskId
+from trimast.model.status_update import CallCounts, RunSummary
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -18,7 +21,7 @@ def test_a_single_instance_is_shown_in_each_state() -> None:
     cluster.end("job.1.0", state=TaskState.FAILED)
 
     def shown(number: int) -> list[tuple[str, str]]:
-        found = job_details(cluster.registry, cluster.job(), number)
+        found = job_details(cluster.leader.state, cluster.job(), number)
         rows = (*found.instances, *found.failures, *found.successes)
         return [(row.task_id, row.state) for row in rows]
 
@@ -41,7 +44,7 @@ def test_an_instance_that_never_ran_has_no_task() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=1))
     cluster.submit(count=2)
-    [row] = job_details(cluster.registry, cluster.job(), 1).instances
+    [row] = job_details(cluster.leader.state, cluster.job(), 1).instances
     assert (row.state, row.task_id) == ("waiting", "")
 
 
@@ -80,7 +83,7 @@ def test_an_instance_runs_only_as_long_as_its_health_check_succeeds() -> None:
     cluster = a_service(health={"http": "/"})
 
     def state() -> str:
-        return job_details(cluster.registry, cluster.job("web"), 0).instances[0].state
+        return job_details(cluster.leader.state, cluster.job("web"), 0).instances[0].state
 
     for healthy, shown in ((None, "starting"), (True, "running"), (False, "unhealthy")):
         report(cluster, 0, healthy=healthy)
@@ -116,3 +119,27 @@ def test_the_largest_user_is_named_and_the_others_are_counted() -> None:
     assert holder_of(cluster.leader.state, agent_id, "cpus") == (
         "used by job train since 00:16:42 UTC, and 1 more"
     )
+
+
+def test_calls_are_counted_once_whether_running_decided_or_retried() -> None:
+    cluster = JobCluster()
+    agent_id = cluster.connect("a1", an_agent(cpus=3))
+    name = cluster.submit(count=3, calls=30)
+
+    def finish(task_id: str, state: TaskState, calls: CallCounts) -> None:
+        update = cluster.ended(TaskId(task_id), state, agent_id)
+        cluster.report_from(agent_id, replace(update, summary=RunSummary(calls=calls)))
+
+    def counted() -> Calls | None:
+        return job_details(cluster.leader.state, cluster.job()).calls
+
+    samples = tuple(TaskSample(TaskId(f"job.{n}.0"), CallCounts(2, 1)) for n in range(3))
+    cluster.feed(Pong(cluster.leader.state.agents.link_of[agent_id].link_id, samples))
+    assert counted() == Calls(30, 6, 3)
+    finish("job.2.0", TaskState.FINISHED, CallCounts(10, 0))
+    finish("job.0.0", TaskState.FAILED, CallCounts(7, 3))
+    assert counted() == Calls(30, 19, 4)
+    finish("job.1.0", TaskState.FINISHED, CallCounts(10, 0))
+    assert cluster.job().result.calls == CallCounts(27, 3)
+    cluster.order(name, JobAction.RETRY)
+    assert counted() == Calls(30, 20, 0)

@@ -19,4 +19,4 @@ def an_instance(**fields: Any) -> dict[str, Any]:
 
 def details(job: dict[str, Any], **fields: Any) -> dict[str, Any]:
     lists: dict[str, Any] = {key: [] for key in ("instances", "failures", "successes", "addresses")}
-    return {"job": job, "request_id": "", **lists, **fields}
+    return {"job": job, "request_id": "", "calls": None, **lists, **fields}

@@ -216,6 +216,8 @@ def _print(shown: Row) -> None:
     states = ("done", "running", "unreachable", "waiting", "failed", "cancelled")
     counts = (f"{row[s]} {s}" for s in states if row[s] or s not in ("unreachable", "cancelled"))
     print(f"  {row['count']} instance{'s' * (row['count'] != 1)}: {', '.join(counts)}")
+    if calls := shown["calls"]:
+        print(f"  {calls['count']} calls: {calls['done']} done, {calls['failed']} failed")
     if row["results"]:
         print(printable(f"  results in {row['results']}"))
     if row["version"] > 1:

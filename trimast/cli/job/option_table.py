@@ -117,6 +117,14 @@ JOB_OPTIONS: Final = (
         metavar="SIZE",
     ),
     JobOption(
+        "--oom-policy",
+        "oom_policy",
+        "If the kernel kills a process for lack of memory: kill the whole instance, or continue"
+        " with a main process that supervises the others.  [default: kill]",
+        kind="choice",
+        choices=("kill", "continue"),
+    ),
+    JobOption(
         "--gpus", "gpus", "GPUs of each instance.  [default: 0]", kind="integer", bounds=(0, 1000)
     ),
     JobOption(

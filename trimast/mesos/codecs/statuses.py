@@ -11,6 +11,7 @@ from trimast.mesos.codecs.resources import resources_from_proto, resources_to_pr
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
 from trimast.model.status_update import (
     ERROR_LINE_CHARS_MAX,
+    CallCounts,
     RunSummary,
     StatusReason,
     StatusSource,
@@ -177,6 +178,8 @@ def _summary_to_proto(summary: RunSummary) -> agent_link_pb2.RunSummary:
         cpu_ms=summary.cpu_ms,
         last_error_line=summary.last_error_line,
         upload=_UPLOAD_TO_PROTO[summary.upload],
+        calls_done=summary.calls.done,
+        calls_failed=summary.calls.failed,
     )
 
 
@@ -187,6 +190,7 @@ def _summary_from_proto(message: agent_link_pb2.RunSummary) -> RunSummary:
         message.cpu_ms,
         message.last_error_line[:ERROR_LINE_CHARS_MAX],
         _UPLOAD_FROM_PROTO.get(message.upload, Upload.FAILED),
+        CallCounts(message.calls_done, message.calls_failed),
     )
 
 

@@ -7,6 +7,9 @@ from enum import StrEnum
 from typing import Final
 
 COUNT_MAX: Final = 1_000_000
+CALLS_MAX: Final = 1_000_000_000
+CALLERS_MAX: Final = 10_000
+"""The most instances of a job with `calls`."""
 DELETED_HEADER: Final = "Trimast-Deleted"
 """The HTTP header in which an agent says why it has deleted sandboxes of a job."""
 ROTATED: Final = ".rotated."
@@ -49,3 +52,12 @@ class Overlap(StrEnum):
     """Both run."""
     REPLACE = "replace"
     """The earlier one is cancelled."""
+
+
+class OomPolicy(StrEnum):
+    """What happens to an instance when the kernel kills one of its processes for lack of memory."""
+
+    KILL = "kill"
+    """All of its processes are killed, and the attempt fails."""
+    CONTINUE = "continue"
+    """The other processes continue, and the main process decides the outcome."""

@@ -15,7 +15,7 @@ from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network, PortMapping
 from trimast.model.ids import JOBS as JOBS
 from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.jobs.choices import Strategy
+from trimast.model.jobs.choices import OomPolicy, Strategy
 from trimast.model.jobs.cron import Cron
 from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
 from trimast.model.ports import as_resources, ports_in, variable_of
@@ -31,6 +31,10 @@ STDIN: Final = "TRIMAST_STDIN"
 """The variable that tells the agent to keep the stdin of a task open."""
 KILL_SIGNAL: Final = "TRIMAST_KILL_SIGNAL"
 """The variable that tells the agent to stop a task with another signal than SIGTERM."""
+SURVIVES_OOM: Final = "TRIMAST_SURVIVES_OOM"
+"""The variable that tells the agent to let a task continue after a kill for lack of memory."""
+CALLS: Final = "TRIMAST_CALLS"
+"""The variable with the job's number of calls. It tells the agent that the task counts calls."""
 OUTPUT: Final = "TRIMAST_OUTPUT"
 ERROR: Final = "TRIMAST_ERROR"
 """The variables that tell the agent to which files it copies the output of a task."""
@@ -115,6 +119,7 @@ class JobInfo(Value):
         is_default_store: the store was the cluster's default when the job was submitted.
         input_from: the dependencies whose results each task gets.
         kill_signal: the name of the signal that asks a task to stop.
+        calls: how many calls the instances make together, or 0 if they count none.
     """
 
     name: JobName
@@ -148,6 +153,8 @@ class JobInfo(Value):
     is_default_store: bool
     input_from: tuple[JobName, ...]
     kill_signal: str
+    oom_policy: OomPolicy
+    calls: int
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""
@@ -169,7 +176,7 @@ class JobInfo(Value):
 def _task_fields(job: JobInfo) -> dict[str, Any]:
     names = ("template", "items", "is_filled_in", "ports", "health_port", "kill_signal")
     of_process = ("cwd", "output", "error", "has_stdin", "outputs", "store", "is_default_store")
-    return {name: getattr(job, name) for name in (*names, *of_process)}
+    return {name: getattr(job, name) for name in (*names, *of_process, "oom_policy", "calls")}
 
 
 class InstanceId(Value):
@@ -258,6 +265,10 @@ def _command_of(
         own.append((STDIN, "1"))
     if job.kill_signal != "SIGTERM":
         own.append((KILL_SIGNAL, job.kill_signal))
+    if job.oom_policy is OomPolicy.CONTINUE:
+        own.append((SURVIVES_OOM, "1"))
+    if job.calls:
+        own.append((CALLS, str(job.calls)))
     for name, path in ((OUTPUT, job.output), (ERROR, job.error)):
         if path:
             own.append((name, output_path(job, number, path)))

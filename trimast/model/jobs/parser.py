@@ -99,6 +99,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         store=store,
         is_default_store=bool(store) and store == default_store,
         kill_signal=parse_signal(spec.kill_signal),
+        oom_policy=spec.oom_policy,
+        calls=spec.calls or 0,
     )
     check_job(job)
     return job

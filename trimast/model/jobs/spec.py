@@ -17,12 +17,14 @@ from trimast.model.command import SCHEMES, URIS_MAX
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.jobs.arrays import ARRAY_PATTERN, parse_array
 from trimast.model.jobs.choices import (
+    CALLS_MAX,
     COUNT_MAX,
     KILL_GRACE_S,
     KILL_SIGNALS,
     MEMORY_MIB,
     PORTS_MAX,
     Network,
+    OomPolicy,
     Overlap,
     Strategy,
 )
@@ -318,6 +320,13 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             unset="`memory` if that is given, otherwise the agent's default",
         ),
     ] = None
+    oom_policy: Annotated[
+        OomPolicy,
+        doc(
+            "If the kernel kills a process for lack of memory: `kill` the whole instance, or"
+            " `continue` with a main process that supervises the others."
+        ),
+    ] = OomPolicy.KILL
     gpus: Annotated[Annotated[int, Meta(ge=0, le=1_000)], doc("GPUs of each instance.")] = 0
     resources: Annotated[
         str | dict[str, Annotated[float, Meta(ge=0, le=AMOUNT_MAX)]],
@@ -351,6 +360,14 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     items: Annotated[
         Annotated[list[str | int | float], Meta(min_length=1)] | None,
         doc("One value per instance, which replaces `{}`.", option=None),
+    ] = None
+    calls: Annotated[
+        Annotated[int, Meta(ge=1, le=CALLS_MAX)] | None,
+        doc(
+            "Number of calls that all instances make together, as in `trimast.jobs.map`. Each"
+            " instance [counts its calls](python.md#counting-calls-in-your-own-programs).",
+            option=None,
+        ),
     ] = None
     max_parallel: Annotated[
         Count | None, doc("Maximum number of instances that run at a time.", unset="no limit")

@@ -5,6 +5,7 @@ from typing import Final
 from trimast.model.command import URIS_MAX, validate_uri
 from trimast.model.container import Network
 from trimast.model.framework import ROLE_CHARS_MAX, validate_role
+from trimast.model.jobs.choices import CALLERS_MAX
 from trimast.model.jobs.info import ITEM, JobInfo, output_path
 from trimast.model.jobs.names import NAME_CHARS_MAX, TIME_CHARS, validate_job_name
 from trimast.model.jobs.placeholders import substitute_item
@@ -45,6 +46,10 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(f"max_parallel: must be at least `count` ({job.count}) for a gang")
     if job.is_at_most_once and (job.is_service or job.is_gang or job.retries != 0):
         raise ValueError("at_most_once: cannot be combined with `service`, `gang` or `retries`")
+    if job.calls and (job.is_service or job.is_gang):
+        raise ValueError("calls: cannot be combined with `service` or `gang`")
+    if job.calls and job.count > CALLERS_MAX:
+        raise ValueError(f"count: a job with `calls` may have at most {CALLERS_MAX} instances")
     if len(job.after) > AFTER_MAX:
         raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
     _check_ports(job)

@@ -28,6 +28,8 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "cpus": (0.5, 0.5, 1, 1, 2, 5),
     "memory": (None, 1, 100, 600),
     "memory_limit": (None, None, 100, "1G"),
+    "oom_policy": (None, "continue"),
+    "calls": (None, None, None, 50),
     "gpus": (*[None] * 7, 1),
     "resources": (*[None] * 7, "disk:1"),
     "ports": (0, 0, 0, 1, 3),

@@ -1,0 +1,17 @@
+"""The figures that agents report about the running instances of jobs."""
+
+from collections.abc import Iterator
+
+from master.leader.state import LeaderState
+from trimast.model.agent_link import TaskSample
+from trimast.model.ids import JobName
+
+
+def samples_of(state: LeaderState, name: JobName) -> Iterator[TaskSample]:
+    """Yield the latest sample of each running instance that has one. A new leader has none."""
+    for number, instance in state.registry.jobs.instances.get(name, {}).items():
+        if instance.is_running:
+            task = state.registry.task_of_instance(name, number)
+            link = state.agents.link_of.get(task.agent_id)
+            if link is not None and (sample := link.samples.get(task.info.task_id)):
+                yield sample
