@@ -86,7 +86,7 @@ IMPURE_MODULES = {
 }
 NEVER = {"cloudpickle", "dill", "joblib", "jsonpickle", "marshal", "pickle", "shelve"}
 """Reading these formats from a disk or a network can run foreign code."""
-MAY_RUN_CODE = {("trimast", "jobs", "calls"), ("trimast", "jobs", "joblib.py")}
+MAY_RUN_CODE = {("trimast", "jobs", "calls")}
 """There, running the code of a user is the purpose."""
 
 RETIRED_WORDS = re.compile(

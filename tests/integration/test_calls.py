@@ -7,13 +7,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-import joblib
 import pytest
 
-import trimast.jobs.joblib  # noqa: F401 - Registers the backend.
 from tests.integration.conftest import StartCluster
 from trimast import jobs
-from trimast.jobs import JobFailed
+from trimast.jobs import CallFailed, Calls, JobFailed
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member
@@ -52,27 +50,37 @@ def _progress(cluster: ClusterFile) -> list[jobs.Progress]:
         return []  # It is not submitted yet.
 
 
-def test_a_process_that_ends_fails_its_calls(shared_cluster: ClusterFile) -> None:
-    def end(number: int) -> int:
-        if number:
-            os.write(2, b"no space")
-            os._exit(3)
-        return number
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can limit memory")
+def test_calls_fail_alone_and_the_job_counts_them(shared_cluster: ClusterFile) -> None:
+    def act(number: int) -> int:
+        if number == 35:
+            return len(b"x" * (300 << 20))
+        return 1 // (number - 7) * 0 + number
 
-    with pytest.raises(JobFailed, match=r"(?s)status 3.*no space"):
-        jobs.map(end, [0, 1], **where(shared_cluster))
-    results = jobs.map(end, [0, 1], chunk=1, return_exceptions=True, **where(shared_cluster))
-    assert results[0] == 0
-    assert isinstance(results[1], JobFailed)
+    results = jobs.map(
+        act, range(100), name="mixed", return_exceptions=True, **where(shared_cluster)
+    )
+    assert [at for at, each in enumerate(results) if each != at] == [7, 35]
+    assert isinstance(results[7], ZeroDivisionError)
+    assert isinstance(results[35], CallFailed)
+    assert "item 35 (35) of mixed: its process was killed, most likely for lack" in str(results[35])
+    job = jobs.Job("mixed", tuple(shared_cluster.master_addresses))
+    with pytest.raises(JobFailed):
+        job.wait()
+    assert job.calls == Calls(100, 98, 2)
+    assert {each.reason for each in job.attempts} == {"exited"}
+    again = jobs.results("mixed", masters=job.masters)
+    assert list(map(type, again)) == list(map(type, results))
 
 
-def test_programs_that_use_executors_or_joblib_run_unchanged(shared_cluster: ClusterFile) -> None:
-    with jobs.Executor(**where(shared_cluster)) as executor:
-        assert list(executor.map(pow, [2, 3], [4, 5])) == [16, 243]
-        failed = executor.submit(int, "x")
-        assert isinstance(failed.exception(), ValueError)
-    with pytest.raises(RuntimeError, match="after shutdown"):
-        executor.submit(int)
-    with joblib.parallel_backend("trimast", **where(shared_cluster)):
-        results = joblib.Parallel()(joblib.delayed(pow)(number, 2) for number in range(50))
-    assert results == [number**2 for number in range(50)]
+@pytest.mark.long
+def test_results_and_counts_arrive_while_a_call_still_runs(shared_cluster: ClusterFile) -> None:
+    options = {"name": "slow", "chunk": 3, **where(shared_cluster)}
+    calls = jobs.as_completed(time.sleep, [0, 0, 600], **options)
+    assert [next(calls), next(calls)] == [(0, None)] * 2
+    job = jobs.Job("slow", tuple(shared_cluster.master_addresses))
+    while job.calls != Calls(3, 2, 0):
+        time.sleep(0.05)
+    del calls
+    with pytest.raises(JobFailed, match="cancelled: its map was interrupted"):
+        job.wait()

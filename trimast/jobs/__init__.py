@@ -14,9 +14,9 @@ that TRIMAST_CLUSTER or TRIMAST_MASTERS names. Pass `masters=` to use another on
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from trimast.jobs.calls.executor import Executor
     from trimast.jobs.calls.parallel_map import as_completed, map, results  # noqa: A004 - Its own name.
     from trimast.jobs.errors import (
+        CallFailed,
         FailedInstances,
         JobFailed,
         NeverStarts,
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
         ResultsMissing,
     )
     from trimast.jobs.groups import list_jobs, states, wait_all, wait_any
-    from trimast.jobs.job import Attempt, Failure, Instance, Job, Progress, submit
+    from trimast.jobs.job import Attempt, Calls, Failure, Instance, Job, Progress, submit
     from trimast.net.errors import (
         ClusterError,
         Conflict,
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     )
 else:
     _MODULES = {
-        "jobs.calls.executor": ("Executor",),
         "jobs.calls.parallel_map": ("as_completed", "map", "results"),
         "jobs.errors": (
+            "CallFailed",
             "FailedInstances",
             "JobFailed",
             "NeverStarts",
@@ -55,7 +55,7 @@ else:
             "NotFound",
             "OutcomeUnknown",
         ),
-        "jobs.job": ("Attempt", "Failure", "Instance", "Job", "Progress", "submit"),
+        "jobs.job": ("Attempt", "Calls", "Failure", "Instance", "Job", "Progress", "submit"),
     }
 
     def __getattr__(name):
@@ -73,10 +73,11 @@ else:
 
 __all__ = [
     "Attempt",
+    "CallFailed",
+    "Calls",
     "ClusterError",
     "Conflict",
     "Denied",
-    "Executor",
     "FailedInstances",
     "Failure",
     "Instance",

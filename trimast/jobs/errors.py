@@ -12,6 +12,10 @@ class JobFailed(Exception):
     """The job finished unsuccessfully. The message contains the reason."""
 
 
+class CallFailed(JobFailed):
+    """A call of `map` has neither returned nor raised: it crashed, was killed, or never ran."""
+
+
 class ResultsMissing(JobFailed):
     """The output of some instances cannot be read. The message names them, and the remedy.
 

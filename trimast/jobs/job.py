@@ -39,6 +39,15 @@ class Progress:
 
 
 @dataclass(frozen=True, slots=True)
+class Calls:
+    """The number of a job's calls, and how many of them have succeeded and failed so far."""
+
+    count: int
+    done: int
+    failed: int
+
+
+@dataclass(frozen=True, slots=True)
 class Failure:
     """A failed attempt.
 
@@ -123,6 +132,12 @@ class Job:
         [row] = self._client.states([self.name])
         self.check_row(row)
         return Progress(*(row[name] for name in Progress.__slots__))
+
+    @property
+    def calls(self) -> Calls | None:
+        """The counts of the calls of a `map`, or None if the job has no `calls`."""
+        counts = self._show()["calls"]
+        return None if counts is None else Calls(*(counts[name] for name in Calls.__slots__))
 
     @property
     def failures(self) -> list[Failure]:

@@ -6,64 +6,107 @@ from typing import Any
 import pytest
 
 from tests.trimast.jobs.served_cluster import ServedCluster
-from trimast.jobs.calls import parallel_map
-from trimast.jobs.calls.parallel_map import Receiver
-from trimast.jobs.errors import JobFailed, ResultsMissing
+from trimast import jobs
+from trimast.jobs.calls.parallel_map import RETURNS_EXCEPTIONS
+from trimast.jobs.calls.receiver import Receiver
+from trimast.jobs.calls.worker import INSIDE_CALL, RAISED, RETURNED
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.errors import NoLeader
 
 
-def files(**results: tuple[Any, ...]) -> dict[str, Any]:
-    """Return result files as text. `r2_last=(5,)` is the file results.2.last."""
+def files(*batches: dict[int, Any]) -> dict[str, Any]:
+    """Return a result file, as text, for each mapping of indexes to results or exceptions."""
+
+    def outcome(index: int, value: Any) -> Any:
+        kind = RAISED if isinstance(value, Exception) else RETURNED
+        return index, kind, pickle.dumps(value, 0), repr(value), False
+
     return {
-        f"results.{name[1:].replace('_', '.')}": pickle.dumps(
-            [(True, pickle.dumps(each, 0), "") for each in values], 0
-        ).decode()
-        for name, values in results.items()
+        f"results.{at}": pickle.dumps([outcome(*each) for each in batch.items()], 0).decode()
+        for at, batch in enumerate(batches)
     }
 
 
 def test_a_failover_costs_nothing(served: ServedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    served.core.submit()
-    served.finish("job.0.0", **files(r0=(1, 2), r2_last=(3,)))
+    served.core.submit(calls=3)
+    served.finish("job.0.0", **files({0: "a", 1: "b"}, {2: "c"}))
 
     def fail_once(*_: object) -> None:
         monkeypatch.delattr(served.client, "locations")
         raise NoLeader("no master leads")
 
     monkeypatch.setattr(served.client, "locations", fail_once)
-    assert parallel_map.results("job") == [1, 2, 3]
+    assert jobs.results("job") == ["a", "b", "c"]
 
 
-def test_a_process_that_was_started_again_repeats_no_results(served: ServedCluster) -> None:
-    served.core.submit(retries=1)
-    served.write("job.0.0", **files(r0=(1, 2)))
-    calls = Receiver(served.client, "job", 1).calls()
-    assert [next(calls).result(), next(calls).result()] == [1, 2]
+def test_an_instance_that_was_started_again_repeats_no_results(served: ServedCluster) -> None:
+    served.core.submit(calls=3, retries=1)
+    served.write("job.0.0", **files({0: "a", 1: "b"}))
+    batches = Receiver(served.client, jobs.Job("job"), 3, 1).batches()
+    assert [outcome[0] for outcome in next(batches)] == [0, 1]
     served.finish("job.0.0", TaskState.FAILED)
     served.core.wait(2_000)
-    served.finish("job.0.1", **files(r0=(1,), r1_last=(2, 3)))
-    assert [call.result() for call in calls] == [3]
+    served.finish("job.0.1", **files({0: "a"}, {1: "b", 2: "c"}))
+    assert [outcome[0] for batch in batches for outcome in batch] == [2]
 
 
-def test_results_on_an_unreachable_agent_are_an_error_at_once(served: ServedCluster) -> None:
-    served.core.submit()
+@pytest.mark.parametrize("state", [TaskState.FINISHED, TaskState.FAILED])
+def test_results_on_an_unreachable_agent_are_missing(
+    served: ServedCluster, state: TaskState
+) -> None:
+    served.core.submit(calls=1)
     agent_id = served.agent_of("job.0.0")
-    served.finish("job.0.0", **files(r0_last=(1,)))
+    served.finish("job.0.0", state, **files({0: 1}))
     served.lose(agent_id)
-    with pytest.raises(ResultsMissing, match=f"instance 0: agent {agent_id} .* is unreachable"):
-        parallel_map.results("job")
+    with pytest.raises(jobs.ResultsMissing, match=f"instance 0: agent {agent_id} .* unreachable"):
+        jobs.results("job", return_exceptions=True)
 
 
-def test_a_failed_process_is_reported_with_its_stderr(served: ServedCluster) -> None:
+def test_a_failed_instance_is_reported_with_its_stderr(served: ServedCluster) -> None:
+    served.core.submit(calls=2)
+    served.finish("job.0.0", TaskState.FAILED, stderr="no module", **files({0: 1}))
+    with pytest.raises(
+        jobs.CallFailed, match=r"(?s)item 1 of job: its instance job\.0 .*no module"
+    ):
+        jobs.results("job")
+
+
+def test_results_returns_exceptions_if_the_map_did(served: ServedCluster) -> None:
+    served.core.submit(calls=2, labels={RETURNS_EXCEPTIONS: "true"})
+    served.finish("job.0.0", TaskState.FAILED, **files({0: KeyError("a"), 1: "b"}))
+    error, result = jobs.results("job")
+    assert (type(error), result) == (KeyError, "b")
+    with pytest.raises(KeyError):
+        jobs.results("job", return_exceptions=False)
+
+
+def test_results_raises_the_exception_for_which_the_map_was_cancelled(
+    served: ServedCluster,
+) -> None:
+    served.core.submit(calls=2, count=2)
+    served.finish("job.1.0", TaskState.FAILED, **files({1: KeyError("a")}))
+    jobs.Job("job").cancel()
+    served.core.wait(50)
+    served.finish("job.0.0", TaskState.KILLED)
+    with pytest.raises(KeyError):
+        jobs.results("job")
+
+
+def test_another_job_has_no_results(served: ServedCluster) -> None:
     served.core.submit()
-    served.finish("job.0.0", TaskState.FAILED, stderr="no module", **files(r0=(1,)))
-    with pytest.raises(JobFailed, match=r"(?s)job\.0: .*no module"):
-        parallel_map.results("job")
+    with pytest.raises(ValueError, match="job is not a map"):
+        jobs.results("job")
 
 
-@pytest.mark.parametrize(("field", "value"), [("uris", "/a"), ("cpus", 0), ("cpus", "2")])
+def test_a_nested_map_needs_no_further_cpus(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(INSIDE_CALL, "1")
+    assert jobs.map(abs, [-1, -2], masters=["127.0.0.1:1"]) == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [("uris", "/a"), ("cpus", 0), ("cpus", "2"), ("chunk", 0), ("count", 3), ("time_limit", "x")],
+)
 def test_an_invalid_field_is_refused_before_it_is_used(field: str, value: Any) -> None:
-    options: dict[str, Any] = {field: value, "masters": ["127.0.0.1:1"]}
-    with pytest.raises(ValueError, match=f"^{field}: must be a"):
-        next(parallel_map.completed(abs, [1], **options))
+    with pytest.raises(ValueError, match=f"^{field}: "):
+        jobs.map(abs, [1], masters=["127.0.0.1:1"], **{field: value})

@@ -1,87 +1,168 @@
-"""A function travels to an agent, and its results travel back."""
+"""A function travels to a worker process, and the outcome of each call travels back."""
 
 import os
+import random
+import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from agent.sandbox.call_counts import read_call_counts
+from trimast.jobs import CallFailed
 from trimast.jobs.calls import payload
 from trimast.jobs.calls.payload import (
     START,
     RemoteTraceback,
-    chunks_of,
     pack_calls,
     result_of,
     unpack_outcomes,
 )
+from trimast.jobs.calls.worker import indexes_of
+from trimast.model.status_update import CallCounts
 
 
-def called(
-    sandbox: Path, function: Callable[[Any], Any], items: Sequence[Any], retries: int = 0
-) -> list[Any]:
-    """The results of a process, or the exceptions."""
-    (sandbox / "calls").write_bytes(pack_calls(function, [items], retries))
-    variables = {"MESOS_SANDBOX": str(sandbox), "TRIMAST_TASK_NUMBER": "0"}
-    subprocess.run([sys.executable, "-c", START], env=variables, cwd=sandbox, check=True)
+@dataclass
+class Run:
+    results: list[Any]
+    process: "subprocess.CompletedProcess[str]"
+
+
+def run_archive(sandbox: Path, number: int = 0) -> Run:
+    variables = {"MESOS_SANDBOX": str(sandbox), "TRIMAST_TASK_NUMBER": str(number)}
+    process = subprocess.run(
+        [sys.executable, "-c", START], env=variables, cwd=sandbox, capture_output=True, text=True
+    )
     results: list[Any] = []
-    for outcome in unpack_outcomes((sandbox / "results.0.last").read_bytes()):
+    files = sandbox.glob("results.*")
+    for outcome in sorted(each for path in files for each in unpack_outcomes(path.read_bytes())):
         try:
-            results.append(result_of(outcome))
+            results.append(result_of(outcome, f"item {outcome[0]}"))
         except Exception as error:
             results.append(error)
-    return results
+    return Run(results, process)
 
 
-def test_results_and_exceptions_return(tmp_path: Path) -> None:
+def run(sandbox: Path, function: Callable[[Any], Any], items: Sequence[Any], **options: Any) -> Run:
+    (sandbox / "calls").write_bytes(pack_calls(function, items, 1, **options))
+    return run_archive(sandbox)
+
+
+def test_an_exception_names_its_item_and_fails_the_instance(tmp_path: Path) -> None:
     factor = 2
-    results = called(tmp_path, lambda item: factor / item, [1, 0, 4])
-    assert (results[0], results[2]) == (2.0, 0.5)
-    assert isinstance(results[1], ZeroDivisionError)
-    assert isinstance(results[1].__cause__, RemoteTraceback)
-    assert "test_packing" in str(results[1].__cause__) or "lambda" in str(results[1].__cause__)
+    done = run(tmp_path, lambda item: factor / item, [1, 0, 4])
+    first, error, last = done.results
+    assert (first, type(error), last) == (2.0, ZeroDivisionError, 0.5)
+    assert error.__notes__ == ["Raised by item 1."]
+    assert isinstance(error.__cause__, RemoteTraceback)
+    assert "lambda" in str(error.__cause__)
+    assert read_call_counts(tmp_path) == CallCounts(2, 1)
+    last_line = "1 of 3 calls failed; item 1: ZeroDivisionError: division by zero"
+    assert (done.process.returncode, done.process.stderr.splitlines()[-1]) == (1, last_line)
 
 
-class Odd(Exception):
-    """Cannot be created from its arguments."""
+def test_exceptions_keep_their_type_and_message(tmp_path: Path) -> None:
+    class NeedsTwoError(Exception):
+        def __init__(self, one: str, two: str) -> None:
+            super().__init__(one + two)
+            self.one, self.lock = one, threading.Lock()
 
-    def __init__(self, one: str, two: str) -> None:
-        super().__init__(one + two)
+    class FormatsError(FileNotFoundError):
+        def __init__(self, name: str) -> None:
+            super().__init__(f"no {name}")
+
+    def fail(item: int) -> None:
+        raise (NeedsTwoError("no", "thing"), FormatsError("x"), OSError(28, "full", "a"))[item]
+
+    two, formats, full = run(tmp_path, fail, range(3)).results
+    assert (type(two), str(two), two.one) == (NeedsTwoError, "nothing", "no")
+    assert (type(formats), str(formats)) == (FormatsError, "no x")
+    assert (full.errno, full.filename) == (28, "a")
 
 
-def test_an_exception_that_cannot_return_is_described(tmp_path: Path) -> None:
-    def fail(_item: Any) -> None:
-        raise Odd("no", "thing")
+def test_a_crash_an_exit_or_the_time_limit_affects_only_its_own_call(tmp_path: Path) -> None:
+    def act(how: str) -> str:
+        if how == "signal":
+            os.write(2, b"last words")
+            os.kill(os.getpid(), signal.SIGKILL)
+        elif how == "exit":
+            sys.exit(0)
+        elif how == "_exit":
+            os._exit(0)
+        elif how == "interrupt":
+            raise KeyboardInterrupt
+        return how
 
-    [error] = called(tmp_path, fail, [1])
-    assert isinstance(error, RuntimeError)
-    assert str(error).endswith("Odd: nothing")
+    items = ["a", "signal", "exit", "_exit", "interrupt", "b"]
+    first, *failures, last = run(tmp_path, act, items).results
+    assert (first, last, {type(each) for each in failures}) == ("a", "b", {CallFailed})
+    killed, *others = map(str, failures)
+    assert killed.startswith("item 1: its process was killed, most likely for lack of memory")
+    assert killed.endswith("last words")
+    assert others == [
+        "item 2: it called sys.exit(0)",
+        "item 3: its process exited with status 0",
+        "item 4: it raised KeyboardInterrupt",
+    ]
+    late = run(tmp_path, lambda _: signal.pause(), [0], time_limit_s=0.01).results[0]
+    assert "item 0: it exceeded the time limit of 0.01 s" in str(late)
 
 
-def test_a_call_that_raises_is_repeated(tmp_path: Path) -> None:
+def test_each_line_of_output_has_the_index_of_its_item(tmp_path: Path) -> None:
+    done = run(tmp_path, lambda text: sys.stdout.write(text), ["a\nb\n", "", "c", "x" * 200_000])
+    assert done.process.stdout == f"[0] a\n[0] b\n[2] c\n[3] {'x' * 200_000}\n"
+
+
+def test_a_call_that_fails_is_repeated(tmp_path: Path) -> None:
     def count(path: str) -> int:
         with open(path, "a") as file:
             file.write("x")
         size = os.path.getsize(path)
-        if size < 3:
+        if size == 1:
             raise OSError("not yet")
-        return size
+        return size if size == 3 else os._exit(1)
 
-    assert called(tmp_path, count, [str(tmp_path / "tries")], retries=2) == [3]
+    assert run(tmp_path, count, [str(tmp_path / "tries")], retries=2).results == [3]
 
 
-def test_items_are_dealt_to_as_many_processes_as_can_run() -> None:
-    assert chunks_of(range(5), 1, None) == [range(0, 5, 2), range(1, 5, 2)]
-    assert len(chunks_of(range(10_000), 8, None)) == 16
-    assert [len(chunk) for chunk in chunks_of(range(5), 8, 2)] == [2, 2, 1]
-    assert chunks_of([1, 2], 0, None) == [[1], [2]]
+def test_shared_data_is_sent_once(tmp_path: Path) -> None:
+    shared = [random.Random(0).randbytes(500_000)]
+    data = pack_calls(
+        lambda item: item[0] is shared and item[1], [(shared, n) for n in range(50)], 25
+    )
+    assert len(data) < 700_000
+    (tmp_path / "calls").write_bytes(data)
+    assert run_archive(tmp_path, 3).results == list(indexes_of(50, 25, 3))
+
+
+def test_a_module_beside_the_script_is_sent(tmp_path: Path) -> None:
+    (tmp_path / "home" / "package").mkdir(parents=True)
+    (tmp_path / "home" / "package" / "__init__.py").write_text("N = 2")
+    (tmp_path / "home" / "mine.py").write_text("import package\ndouble = lambda n: package.N * n")
+    (tmp_path / "home" / "script.py").write_text(
+        "import mine, sys; from trimast.jobs.calls.payload import pack_calls\n"
+        "sys.stdout.buffer.write(pack_calls(lambda n: mine.double(n), [4], 1))"
+    )
+    data = subprocess.check_output([sys.executable, tmp_path / "home" / "script.py"])
+    (tmp_path / "calls").write_bytes(data)
+    (tmp_path / "home").rename(tmp_path / "gone")
+    assert run_archive(tmp_path).results == [8]
+
+
+@pytest.mark.parametrize(("total", "count"), [(1, 1), (8, 8), (9, 7), (100, 8), (1001, 334)])
+def test_each_item_belongs_to_one_instance(total: int, count: int) -> None:
+    parts = [indexes_of(total, count, number) for number in range(count)]
+    assert sorted(index for part in parts for index in part) == list(range(total))
+    assert 1 <= min(map(len, parts)) <= max(map(len, parts)) <= -(-total // count)
 
 
 def test_large_functions_are_refused_with_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(payload, "CONTENT_BYTES_MAX", 1000)
     data = os.urandom(1000)
     with pytest.raises(ValueError, match="write large data to a file"):
-        pack_calls(lambda _item: data, [[1]], 0)
+        pack_calls(lambda _item: data, [1], 1)

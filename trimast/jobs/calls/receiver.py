@@ -1,0 +1,126 @@
+"""Collects the outcomes of a job's calls from the agents, or from its result store."""
+
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from trimast.jobs.agent_files import JobFile
+from trimast.jobs.api import JobApi, has_finished
+from trimast.jobs.calls.payload import unpack_outcomes
+from trimast.jobs.calls.worker import CRASHED, RESULTS, Outcome, indexes_of
+from trimast.jobs.job import Job
+from trimast.jobs.locations import Gaps, JobLocations, Location, locate
+from trimast.jobs.outputs import collect, read_files
+from trimast.model.jobs.patterns import escape_pattern
+from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
+
+POLL_FIRST_S: Final = 0.05
+POLL_MAX_S: Final = 0.5
+POLL_PER_AGENT_S: Final = 0.005
+"""The minimum polling interval per agent, which limits the request rate in large clusters."""
+UNREACHABLE_TIMEOUT_S: Final = 600.0
+"""How long the masters may be unreachable."""
+AGENT_TIMEOUT_S: Final = 45.0
+"""How long an agent with results may not respond. The masters usually give up on it earlier."""
+STDERR_CHARS: Final = 2_000
+
+
+class Receiver:
+    """Polls for the outcomes of `total` calls in `count` instances.
+
+    Attributes:
+        cancelled: The indexes of the calls that were cancelled.
+    """
+
+    def __init__(self, cluster: JobApi, job: Job, total: int, count: int) -> None:
+        self._cluster = cluster
+        self._job = job
+        self._missing = {n: set(indexes_of(total, count, n)) for n in range(count)}
+        self._read: dict[int, set[JobFile]] = {}
+        self._agents = 0
+        self.cancelled: set[int] = set()
+
+    def batches(self) -> Iterator[list[Outcome]]:
+        """Yield the outcomes that have become known since the last poll, until all are.
+
+        Raises:
+            ResultsMissing: Outcomes are lost, or on an agent that stays unreachable.
+            ClusterError: The masters were unreachable for longer than UNREACHABLE_TIMEOUT_S.
+        """
+        poll_s, name = POLL_FIRST_S, self._job.name
+        reached_s = complete_s = time.monotonic()
+        while self._missing:
+            try:
+                found = locate(self._cluster, name, start=min(self._missing)).only(self._missing)
+            except (NoLeader, OutcomeUnknown) as error:
+                if time.monotonic() - reached_s > UNREACHABLE_TIMEOUT_S:
+                    raise ClusterError(f"cannot read the results of {name}: {error}") from None
+            else:
+                self._job.check_row(found.job)
+                outcomes, problems = self._read_new(found)
+                unfinished, gaps = self._close_finished(found.only(self._missing), problems)
+                reached_s = time.monotonic()
+                yield sorted(outcomes + unfinished)
+                complete_s = complete_s if gaps else time.monotonic()
+                if gaps.lost or not gaps.is_transient or reached_s - complete_s > AGENT_TIMEOUT_S:
+                    gaps.report(found.job, is_partial=False, option="")
+            if self._missing:
+                time.sleep(max(poll_s, POLL_PER_AGENT_S * self._agents))
+                poll_s = min(POLL_MAX_S, poll_s * 1.1)
+
+    def _read_new(self, found: JobLocations) -> tuple[list[Outcome], Gaps]:
+        """Return the outcomes in files that are new, and the instances that cannot be read."""
+        listed: dict[str, set[int]] = {}
+        files: list[tuple[JobFile, bytes]] = []
+
+        def note(_location: Location, file: JobFile, _data: Iterator[bytes]) -> None:
+            if file not in self._read[file.number]:
+                listed.setdefault(file.path, set()).add(file.number)
+
+        def keep(_location: Location, file: JobFile, data: Iterator[bytes]) -> None:
+            files.append((file, b"".join(data)))
+
+        # A running instance on an unreachable agent will be replaced.
+        readable = [e for e in found.locations if e.is_decided or e.agent_state == "active"]
+        asked, self._agents = JobLocations(found.job, readable), len(readable)
+        problems = read_files(asked.only(self._missing.keys() - self._read), f"{RESULTS}*", keep)
+        problems.merge(read_files(asked.only(self._read), f"{RESULTS}*", note, is_listing=True))
+        for path, numbers in listed.items():
+            problems.merge(read_files(asked.only(numbers), escape_pattern(path), keep))
+        outcomes: list[Outcome] = []
+        for file, data in files:
+            if not file.path.removeprefix(RESULTS).isdecimal():
+                continue  # The function has written it.
+            self._read.setdefault(file.number, set()).add(file)
+            missing = self._missing[file.number]
+            new = [each for each in unpack_outcomes(data) if each[0] in missing]  # Not repeated.
+            missing.difference_update(each[0] for each in new)
+            outcomes += new
+        self._missing = {number: left for number, left in self._missing.items() if left}
+        return outcomes, problems
+
+    def _close_finished(self, left: JobLocations, problems: Gaps) -> tuple[list[Outcome], Gaps]:
+        """Return the calls that finished instances have not made, and those that cannot be read."""
+        outcomes: list[Outcome] = []
+        gaps, reasons = Gaps(is_transient=problems.is_transient), problems.by_number
+        for location in left.locations:
+            for number in location.numbers:
+                if location.state == "done" or (location.is_decided and number in reasons):
+                    reason = reasons.get(number, "it has exited without the results of its calls")
+                    gaps.add([number], reason, is_lost=number in problems.lost)
+                elif location.state == "failed":
+                    outcomes += self._fail(number, self._describe_failure(left, number))
+                elif location.state == "cancelled" and has_finished(left.job):
+                    self.cancelled |= self._missing[number]
+                    reason = left.job["reason"] or "by a user"
+                    outcomes += self._fail(number, f"it was cancelled: {reason}")
+        return outcomes, gaps
+
+    def _fail(self, number: int, text: str) -> list[Outcome]:
+        return [(index, CRASHED, b"", text, False) for index in self._missing.pop(number)]
+
+    def _describe_failure(self, found: JobLocations, number: int) -> str:
+        reason = self._cluster.instance(self._job.name, number)["message"]
+        written = collect(found.only({number}), "stderr")[0].get(number, b"")
+        end = written.decode(errors="replace")[-STDERR_CHARS:]
+        return f"its instance {self._job.name}.{number} failed: {reason}\n{end}".strip()
