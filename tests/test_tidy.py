@@ -53,12 +53,13 @@ MAY_IMPORT = {
     "replication/reconfiguration": _RECONFIGURATION,
     "replication/recovery": _RECONFIGURATION | {"replication.recovery"},
     "replication/node": _SHARED | {"replication"},
-    "trimast": _SHARED,
+    "trimast": _SHARED | {"trimast.jobs"},
     "trimast/model": _MODEL,
     "trimast/process": _MODEL | {"trimast.process"},
     "trimast/framework": _SHARED | {"trimast.framework"},
     "trimast/local": _SHARED | {"trimast.local"},
     "trimast/jobs": _SHARED | {"trimast.jobs", "trimast.local"},
+    "trimast/plugins": {"trimast"},
     "trimast/examples": {"trimast"},
     "trimast/cli": {"trimast", "protos"},
 }
@@ -96,6 +97,8 @@ RETIRED_WORDS = re.compile(
 )
 """Private words for what the field calls leadership, leader check, endpoint, events, retry order,
 simulated, connected, heartbeat, directory, batch and unschedulable."""
+FOREIGN_WORDS = {"STYLE.md", "test_tidy.py", "submitit.py"}
+"""Files that quote retired words, or implement an interface that has one."""
 OPENS_WITH_A_QUESTION = re.compile(
     r'"""(What|Who|Whom|Whose|How|Whether|Where|When|Whatever|Whoever)\b'
 )
@@ -187,7 +190,7 @@ def test_retired_words_do_not_return() -> None:
     found = [
         f"{name_of(path)}:{number}: {word[0]}"
         for path in texts
-        if path.name not in {"STYLE.md", "test_tidy.py"} and not path.stem.endswith("_pb2")
+        if path.name not in FOREIGN_WORDS and not path.stem.endswith("_pb2")
         for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
         for word in RETIRED_WORDS.finditer(line)
     ]

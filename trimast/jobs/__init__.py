@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from trimast.jobs.calls.parallel_map import as_completed, map, results  # noqa: A004 - Its own name.
+    from trimast.jobs.connections import has_cluster
     from trimast.jobs.errors import (
         CallFailed,
         FailedInstances,
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
 else:
     _MODULES = {
         "jobs.calls.parallel_map": ("as_completed", "map", "results"),
+        "jobs.connections": ("has_cluster",),
         "jobs.errors": (
             "CallFailed",
             "FailedInstances",
@@ -92,6 +94,7 @@ __all__ = [
     "Progress",
     "ResultsMissing",
     "as_completed",
+    "has_cluster",
     "list_jobs",
     "map",
     "results",

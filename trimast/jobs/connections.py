@@ -37,6 +37,17 @@ def as_addresses(masters: str | Sequence[str]) -> tuple[str, ...]:
     return parse_addresses(text, "masters") if text else ()
 
 
+def has_cluster() -> bool:
+    """Return whether a cluster is running locally, named by a variable, or known from a login.
+
+    No request is sent. An ambiguous or invalid choice counts, so that its first use reports it.
+    """
+    try:
+        return not choose_cluster().is_guess
+    except ClusterNotChosen:
+        return True
+
+
 def connect(masters: str | Sequence[str]) -> JobApi:
     """Return the client of a cluster. It connects when it is first used.
 

@@ -1,0 +1,241 @@
+"""A submitit executor: `submitit.AutoExecutor(DIRECTORY, cluster="trimast")`.
+
+submitit passes calls and results through files in a shared directory. This module submits the
+jobs, reports their states, and is the program of their tasks. See docs/python.md.
+"""
+
+import logging
+import math
+import os
+import re
+import signal
+import stat
+import sys
+import time
+from pathlib import Path
+from typing import Any, Final
+
+import psutil
+
+from trimast import jobs
+
+try:
+    from submitit.core import core, job_environment, submission, utils
+except ImportError as error:
+    raise ImportError("the executor needs an extra: pip install 'trimast[submitit]'") from error
+
+_JOB_FIELDS: Final = {
+    *("after", "constraints", "cwd", "env", "kill_grace", "labels", "lost_after", "max_parallel"),
+    *("memory_limit", "priority", "resources", "role", "strategy", "time_limit", "user"),
+}
+"""Parameters that are passed on unchanged. AutoExecutor would divert a name that Slurm has, too."""
+_STATES: Final = {
+    "waiting": "PENDING",
+    "done": "COMPLETED",
+    "failed": "FAILED",
+    "cancelled": "CANCELLED",
+}
+"""The states of Slurm, which submitit expects. All other instances are RUNNING."""
+
+
+def _find_instance(job_id: str) -> "jobs.Instance":
+    name, _, number = job_id.partition("_")
+    return jobs.Instance(jobs.Job(name), int(number or 0))
+
+
+class TrimastWatcher(core.InfoWatcher):  # type: ignore[misc]
+    """The source of job states. A job's id is NAME, or NAME_NUMBER in an array."""
+
+    def get_state(self, job_id: str, mode: str = "standard") -> str:
+        instance = _find_instance(job_id)
+        try:
+            return _STATES.get(instance.state if "_" in job_id else instance.job.state, "RUNNING")
+        except jobs.NotFound:
+            return "FORGOTTEN"
+        except jobs.NoLeader as error:  # The job continues, and its result can still arrive.
+            logging.getLogger("submitit").warning("The state of %s is unknown: %s", job_id, error)
+            return "UNKNOWN"
+
+    def get_info(self, job_id: str, mode: str = "standard") -> dict[str, str]:
+        return {"JobID": job_id, "State": self.get_state(job_id)}
+
+
+class TrimastJob(core.Job):  # type: ignore[misc]
+    """One call: a job, an instance of a job array, or a gang."""
+
+    watcher = TrimastWatcher()
+
+    def cancel(self, check: bool = True) -> None:
+        instance = _find_instance(self.job_id)
+        try:
+            if not self.done():
+                (instance if "_" in self.job_id else instance.job).cancel()
+        except jobs.ClusterError:
+            if check:
+                raise
+
+    def _get_outcome_and_result(self) -> Any:
+        # Only a completed job has a result that is worth waiting for on a slow file system.
+        if not self.paths.result_pickle.exists() and (state := self.state) != "COMPLETED":
+            raise utils.UncompletedJobError(
+                f"Job {self.job_id} has no result (state: {state}): {self._describe_failure()}\n"
+                f"Its log is {self.paths.stderr}"
+            )
+        return super()._get_outcome_and_result()
+
+    def _describe_failure(self) -> str:
+        instance = _find_instance(self.job_id)
+        try:
+            attempts = (instance if "_" in self.job_id else instance.job).attempts
+            if not attempts:
+                instance.job.wait(timeout=0)  # The job may know why it never started.
+        except (jobs.JobFailed, jobs.ClusterError) as error:
+            return str(error)
+        except TimeoutError:
+            attempts = []
+        reasons = (filter(None, (x.reason, x.message, x.last_error_line)) for x in attempts)
+        return "; ".join(dict.fromkeys(map(": ".join, reasons))) or "it never started"
+
+
+class TrimastExecutor(core.Executor):  # type: ignore[misc]
+    """An executor that submits the calls of `map_array` or `batch` as one job array.
+
+    Args:
+        folder: A directory that the agents share with this machine.
+        max_num_timeout: How often a checkpointable call is requeued at its time limit.
+    """
+
+    job_class = TrimastJob
+
+    def __init__(self, folder: str | Path, max_num_timeout: int = 3) -> None:
+        super().__init__(folder)
+        self.max_num_timeout = max_num_timeout
+
+    @classmethod
+    def affinity(cls) -> int:
+        return 2 if jobs.has_cluster() else -1
+
+    @classmethod
+    def _valid_parameters(cls) -> set[str]:
+        return {*core.EquivalenceDict.__annotations__, "stderr_to_stdout", "python", *_JOB_FIELDS}
+
+    def _internal_update_parameters(self, **parameters: Any) -> None:
+        valid = self._valid_parameters()
+        if unknown := parameters.keys() - valid:
+            raise ValueError(f"unknown parameters {sorted(unknown)}; choose from {sorted(valid)}")
+        self.parameters.update(parameters)
+
+    def _internal_process_submissions(self, calls: list[Any]) -> list[TrimastJob]:
+        given = {name: value for name, value in self.parameters.items() if value is not None}
+        tasks = given.get("nodes", 1) * given.get("tasks_per_node", 1)
+        if tasks > 1 and len(calls) > 1:  # There are no arrays of gangs.
+            return [job for call in calls for job in self._internal_process_submissions([call])]
+        fields = _to_job_fields(given)
+        stem = re.sub("[^A-Za-z0-9]+", "-", given.get("name", "")).strip("-")[:40] or "submitit"
+        name = f"{stem}-{os.urandom(5).hex()}"
+        ids = [f"{name}_{number}" for number in range(len(calls))] if calls[1:] else [name]
+        for job_id, call in zip(ids, calls, strict=True):
+            paths = utils.JobPaths(self.folder, job_id)
+            _make_directory(paths.folder)
+            call.set_timeout(given.get("timeout_min", 0), self.max_num_timeout)
+            call.dump(paths.submitted_pickle)
+        fields["env"] = {
+            **given.get("env", {}),
+            "SUBMITIT_EXECUTOR": "trimast",
+            "SUBMITIT_FOLDER": str(self.folder),
+            "SUBMITIT_PREEMPT_SIGNAL": TrimastJobEnvironment.USR_SIG,
+            "SUBMITIT_IS_ARRAY": "1" if calls[1:] else "",
+            "SUBMITIT_STDERR_TO_STDOUT": "1" if given.get("stderr_to_stdout") else "",
+        }
+        if any(hasattr(call.function, "checkpoint") for call in calls):
+            fields["retries"] = self.max_num_timeout
+        command = [given.get("python", sys.executable), "-u", "-m", "trimast.submitit"]
+        jobs.submit(command, name=name, count=tasks * len(calls), **fields)
+        return [TrimastJob(self.folder, job_id, range(tasks)) for job_id in ids]
+
+
+def _make_directory(path: Path) -> None:
+    """Create a directory that tasks with another uid can write to if they can write to its parent.
+
+    That exposes nothing, since they could replace the directory, unless the parent is sticky.
+    """
+    if not path.is_dir():
+        _make_directory(path.parent)
+        path.mkdir(exist_ok=True)
+        if not (mode := path.parent.stat().st_mode) & stat.S_ISVTX:
+            path.chmod(path.stat().st_mode | sum(x for x in (0o070, 0o007) if mode & x == x))
+
+
+def _to_job_fields(given: dict[str, Any]) -> dict[str, Any]:
+    """Translate submitit's parameters. Each task is an instance, with its share of a node."""
+    per_node = given.get("tasks_per_node", 1)
+    gpus, rest = divmod(given.get("gpus_per_node", 0), per_node)
+    if rest:
+        raise ValueError(f"gpus_per_node: must be a multiple of tasks_per_node ({per_node})")
+    fields = {"cpus": given.get("cpus_per_task", 1), "gpus": gpus, "cwd": "."}
+    fields["kill_signal"] = f"SIG{TrimastJobEnvironment.USR_SIG}"
+    if given.get("mem_gb"):
+        fields["memory"] = math.ceil(given["mem_gb"] * 1024 / per_node)
+    if given.get("timeout_min"):
+        fields["time_limit"] = f"{math.ceil(given['timeout_min'] * 60)}s"
+    if given.get("nodes", 1) * per_node > 1:
+        fields |= {"gang": True, "max_per_agent": per_node}
+    return fields | {name: given[name] for name in _JOB_FIELDS & given.keys()}
+
+
+class TrimastJobEnvironment(job_environment.JobEnvironment):  # type: ignore[misc]
+    """A task's view of its job. Each task of a gang counts as a node, since it has its own GPUs."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._env = dict.fromkeys(("local_rank", "node", "global_rank"), "")
+        self._env |= {"job_id": "TRIMAST_JOB"}
+        self._env |= dict.fromkeys(("num_tasks", "num_nodes"), "TRIMAST_COUNT")
+        if os.environ.get("SUBMITIT_IS_ARRAY"):
+            self._env |= {"array_job_id": "TRIMAST_JOB", "array_task_id": "TRIMAST_TASK_NUMBER"}
+        else:
+            self._env |= dict.fromkeys(("node", "global_rank"), "TRIMAST_TASK_NUMBER")
+
+    @property
+    def hostnames(self) -> list[str]:
+        return str(os.environ.get("TRIMAST_PEERS", self.hostname)).split(",")
+
+    def _handle_signals(self, paths: Any, call: Any) -> None:
+        # The handler only has to checkpoint and exit: the masters requeue an interrupted attempt.
+        handler = job_environment.SignalHandler(self, paths, call)
+        # submitit takes any signal in the last ten minutes for the time limit, even a drain's.
+        limit_s = call._timeout_min * 60 or math.inf
+        handler.has_timed_out = lambda: time.time() - psutil.Process().create_time() > limit_s - 2
+        signal.signal(self._usr_sig(), handler.checkpoint_and_try_requeue)
+
+
+def _run_task() -> None:
+    """Run the call of this instance, unless an earlier attempt has written its outcome."""
+    folder, task = os.environ["SUBMITIT_FOLDER"], TrimastJobEnvironment()
+    paths, is_merged = task.paths, os.environ["SUBMITIT_STDERR_TO_STDOUT"]
+    try:
+        paths.submitted_pickle.open("rb").close()
+        logs = paths.stdout.open("ab"), (paths.stdout if is_merged else paths.stderr).open("ab")
+    except OSError as error:
+        sys.exit(f"{error.strerror}: uid {os.getuid()} needs a shared, writable {paths.folder}")
+    results = [utils.JobPaths(folder, task.job_id, n).result_pickle for n in range(task.num_tasks)]
+    outcomes = [utils.pickle_load(path)[0] for path in results if path.exists()]
+    if "error" in outcomes:
+        sys.exit("an earlier attempt has raised an exception")
+    if len(outcomes) == len(results):
+        return
+    for path in (paths.result_pickle, paths.submitted_pickle)[: 1 if task.global_rank else 2]:
+        Path(f"{path}.save_tmp").unlink(missing_ok=True)  # A killed attempt may have left it.
+    os.write(1, os.fsencode(f"The output is in {paths.stdout}\n"))
+    own_stderr = os.dup(2)
+    for descriptor, log in enumerate(logs, 1):
+        os.dup2(log.fileno(), descriptor)
+    try:
+        submission.process_job(folder)
+    except Exception as error:
+        os.write(own_stderr, f"{error!r}\n".encode(errors="replace"))
+        raise
+
+
+if __name__ == "__main__":
+    _run_task()
