@@ -47,6 +47,8 @@ class Note(StrEnum):
     """It exists if scratch was deleted."""
     STORED = ".stored"
     """It exists if the results are in a result store."""
+    UNSYNCED = ".unsynced"
+    """It exists if a crash of the machine may have truncated files."""
 
 
 class FileKind(Enum):

@@ -33,6 +33,7 @@ from aiohttp import web
 
 from agent.sandbox.contents import TMP, Contents, FileKind, validate_not_deleted
 from agent.sandbox.log_rotation import NAMES, dropped_bytes
+from agent.sandbox.machine_crash import EXPLANATION, is_unsynced
 from agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
@@ -102,11 +103,15 @@ def add_job_files_route(
         if current_principal().kind is not None:  # Without certificates, no owner is known.
             for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
                 record_read(what, owner)
+        explanation = explain_deletion(job, int(since))
+        if unsynced := await asyncio.to_thread(_find_unsynced, found):
+            found = {number: run for number, run in found.items() if number not in unsynced}
+            explanation = ", or ".join(filter(None, (EXPLANATION, explanation)))
         parts = _response_parts(
             sandboxes, job, found, pattern, rotation, part, is_listing="list" in request.query
         )
         batch = await asyncio.to_thread(_batch, parts)
-        headers = {DELETED_HEADER: explain_deletion(job, int(since))}
+        headers = {DELETED_HEADER: explanation}
         if len(batch) < BATCH_BYTES:
             return web.Response(body=batch, headers=headers)
         response = web.StreamResponse(headers=headers)
@@ -161,6 +166,10 @@ def newest_runs(
             else:
                 last_denial = denial
     return dict(sorted(newest.items())), last_denial
+
+
+def _find_unsynced(found: _Found) -> set[int]:
+    return {number for number, run in found.items() if is_unsynced(run.sandbox)}
 
 
 def _batch(parts: Iterator[bytes]) -> bytes:

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Final
 
 from agent.sandbox.contents import Note, Size, write_note
+from agent.sandbox.machine_crash import mark_unsynced
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
-from trimast.model.ids import AgentId, FrameworkId, LaunchId, TaskId, TaskKey
+from trimast.model.ids import JOBS, AgentId, FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.clock import wall_ms
 
 START_DELAY_S: Final = 0.05
@@ -265,6 +266,14 @@ class Sandboxes:
             with suppress(FileNotFoundError):  # An operator is deleting it.
                 names = set(os.listdir(runs))
                 found += (_read_record(key, run, names) for run in _runs_in(runs))
+        jobs = (each for each in found if each.key.framework_id == JOBS)
+        old = (
+            e
+            for e in jobs
+            if (e.key, e.fence) not in self._creating and e.path not in self._records
+        )
+        with suppress(OSError):  # The disk is full. The next start tries again.
+            mark_unsynced(self.root, (each.path for each in old))
         return sorted(found, key=lambda record: (record.since_ms, record.fence))
 
 

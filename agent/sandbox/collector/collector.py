@@ -27,6 +27,7 @@ from agent.sandbox.collector.policy import (
 )
 from agent.sandbox.collector.trash import delete_sandboxes, empty_trash
 from agent.sandbox.contents import Note, Size
+from agent.sandbox.machine_crash import record_running, record_stopped
 from agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS
@@ -130,6 +131,7 @@ class Collector:
                 self._throttle(await self.take_released() > INPUTS_WAITING_MAX)
             else:
                 self._due_s = loop.time() + INTERVAL_S
+                await self._run(partial(record_running, self._sandboxes.root))
                 if await self.collect():
                     self._due_s = 0.0
 
@@ -139,6 +141,8 @@ class Collector:
         self._sandboxes.has_work.set()
 
     def close(self) -> None:
+        if self._sandboxes.is_complete.is_set():
+            record_stopped(self._sandboxes.root)
         self._sandboxes.may_start.set()
         self._pool.shutdown(wait=False, cancel_futures=True)
 

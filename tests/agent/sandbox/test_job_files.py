@@ -12,6 +12,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
+from agent.launcher.proc_stat import boot_id
 from agent.sandbox.job_files import WholeOutput, add_job_files_route, newest_runs
 from agent.sandbox.log_rotation import LogRotation
 from agent.sandbox.sandboxes import Sandboxes
@@ -180,3 +181,20 @@ def test_lost_parts_are_counted(tmp_path: Path, box: int, logs: LogRotation) -> 
     assert len(kept) == output.kept_bytes >= 2 * BYTES_MAX
     assert len(kept) + output.dropped_bytes == 80_000
     assert kept.endswith(b"0009999\n")
+
+
+@pytest.mark.parametrize(
+    ("boot", "crashed_after_s", "is_served"),
+    [("another", 5, False), ("another", 100, True), (boot_id(), 5, True)],
+)
+def test_output_from_just_before_a_machine_crash_is_not_a_result(
+    tmp_path: Path, boot: str, crashed_after_s: int, is_served: bool
+) -> None:
+    stdout = sandbox(Sandboxes(tmp_path), 0, 0) / "stdout"
+    stdout.write_text("perhaps only a part")
+    (tmp_path / ".running").write_text(boot)
+    os.utime(tmp_path / ".running", (0, stdout.stat().st_ctime + crashed_after_s))
+    for _restart in range(2):
+        boxes = Sandboxes(tmp_path, needs_recovery=True)
+        asyncio.run(boxes.recover(()))
+        assert (b"perhaps" in answer(boxes, "/jobs/job/files?pattern=stdout")[1]) is is_served

@@ -1,0 +1,56 @@
+"""Finds the sandboxes whose files may not have reached the disk before the machine crashed.
+
+Syncing each sandbox would cost more than a short task. Instead, a file says in which boot, and
+until when, an agent ran without stopping in order. All functions block.
+"""
+
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from agent.launcher.proc_stat import boot_id
+from agent.sandbox.contents import Note, write_note
+
+WRITEBACK_S: Final = 60
+"""By default, Linux writes changed data to the disk after 30 to 35 s."""
+EXPLANATION: Final = "its machine crashed, and the files may not have reached the disk"
+_FILE: Final = ".running"
+
+
+def mark_unsynced(root: Path, sandboxes: Iterable[Path]) -> None:
+    """Mark what was written shortly before a crash, if there was one; then begin a new run."""
+    path, this_boot = root / _FILE, boot_id().encode()
+    with suppress(FileNotFoundError):
+        if path.read_bytes() != this_boot:
+            since_s = path.stat().st_mtime - WRITEBACK_S
+            for sandbox in sandboxes:
+                if _has_changed(sandbox, since_s):
+                    write_note(sandbox, Note.UNSYNCED, b"")
+            os.sync()
+    path.write_bytes(this_boot)
+
+
+def _has_changed(sandbox: Path, since_s: float) -> bool:
+    for directory, _, names in os.walk(sandbox):
+        for name in (".", *names):
+            with suppress(FileNotFoundError):
+                if os.lstat(f"{directory}/{name}").st_ctime >= since_s:
+                    return True
+    return False
+
+
+def is_unsynced(sandbox: Path) -> bool:
+    return os.access(f"{sandbox}{Note.UNSYNCED}", os.F_OK)
+
+
+def record_running(root: Path) -> None:
+    """Record that the machine has not crashed until now."""
+    with suppress(OSError):
+        os.utime(root / _FILE)
+
+
+def record_stopped(root: Path) -> None:
+    with suppress(OSError):
+        os.unlink(root / _FILE)
