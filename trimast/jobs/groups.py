@@ -30,7 +30,7 @@ def wait_any(jobs: Iterable[Job | str], timeout: float | None = None) -> Job:
     client, names, found = _resolve(jobs)
     if not names:
         raise ValueError("jobs: is empty, so none can finish")
-    rows = enumerate(_check_rows(found, client.wait(names, "any", timeout)))
+    rows = enumerate(_wait(client, found, "any", timeout))
     return found[min((row["ended_at_ms"], at) for at, row in rows if has_finished(row))[1]]
 
 
@@ -41,8 +41,8 @@ def wait_all(jobs: Iterable[Job | str], timeout: float | None = None) -> None:
         JobFailed: All have finished, but not all successfully. It describes the first of those.
         TimeoutError: Some have not finished after `timeout` seconds.
     """
-    client, names, found = _resolve(jobs)
-    for job, row in zip(found, _check_rows(found, client.wait(names, "all", timeout)), strict=True):
+    client, _, found = _resolve(jobs)
+    for job, row in zip(found, _wait(client, found, "all", timeout), strict=True):
         if row["state"] != "done":
             job.wait()
 
@@ -67,6 +67,13 @@ def list_jobs(
     addresses = as_addresses(masters)
     rows = connect(masters).api.list("/v1/jobs", **query)
     return [Job(row["name"], addresses, row["index"]) for row in rows]
+
+
+def _wait(client: JobApi, jobs: Sequence[Job], until: str, timeout_s: float | None) -> list[JobRow]:
+    names = [job.name for job in jobs]
+    if any(job.index is not None for job in jobs):  # Do not wait for other jobs of these names.
+        _check_rows(jobs, client.states(names))
+    return _check_rows(jobs, client.wait(names, until, timeout_s))
 
 
 def _check_rows(jobs: Sequence[Job], rows: list[JobRow]) -> list[JobRow]:

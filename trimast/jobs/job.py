@@ -112,7 +112,7 @@ class Job:
             JobFailed: It has failed or was cancelled.
             TimeoutError: It has not finished after `timeout` seconds. It continues.
         """
-        [row] = self._client.wait([self.name], timeout_s=timeout)
+        [row] = self._checked.wait([self.name], timeout_s=timeout)
         self.check_row(row)
         if row["state"] != "done":
             failed = Job(row["name"], self.masters).failures

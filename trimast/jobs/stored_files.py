@@ -81,12 +81,10 @@ def read_from_store(
 
 
 def _check_covered(pattern: str, manifest: Manifest) -> None:
-    """Raise StoreError for a file of which nobody knows whether the task has written it."""
-    if not manifest.outputs or is_within_outputs(pattern, [*manifest.outputs, "stdout", "stderr"]):
-        return
-    if not any(fnmatchcase(each.path, pattern) for each in manifest.files):
-        reason = f"{pattern} is not among the job's outputs; to keep it, name it with --outputs"
-        raise StoreError(reason, is_permanent=True)
+    """Raise StoreError if the task may have written matching files that were not stored."""
+    if manifest.outputs and not is_within_outputs(pattern, [*manifest.outputs, "stdout", "stderr"]):
+        reason = f"{pattern} is not among the job's outputs ({', '.join(manifest.outputs):.200})"
+        raise StoreError(f"{reason}, and only those are stored", is_permanent=True)
 
 
 def copy_rest(

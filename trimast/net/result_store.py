@@ -134,7 +134,11 @@ def _not_stored(manifest: Manifest, what: str) -> NotStored:
 def encode_manifest(prefix: str, manifest: Manifest) -> bytes:
     files = [{name: getattr(e, name) for name in StoredFile.__slots__} for e in manifest.files]
     fields = {"version": 1, "prefix": prefix, "outputs": manifest.outputs, "files": files}
-    return json.dumps(fields).encode() + b"\n"
+    return json.dumps({**fields, "sha256": _digest_of(fields)}).encode() + b"\n"
+
+
+def _digest_of(fields: object) -> str:
+    return hashlib.sha256(json.dumps(fields, sort_keys=True).encode()).hexdigest()
 
 
 def read_manifest(store: StoreReader, prefix: str) -> Manifest:
@@ -147,7 +151,8 @@ def read_manifest(store: StoreReader, prefix: str) -> Manifest:
     try:
         manifest = json.loads(data)
         files = [StoredFile(**each) for each in manifest["files"]]
-        if manifest["prefix"] == prefix and all(map(_is_valid, files)):
+        is_intact = manifest.pop("sha256") == _digest_of(manifest)
+        if is_intact and manifest["prefix"] == prefix and all(map(_is_valid, files)):
             return Manifest(files, [*map(str, manifest["outputs"])])
     except (ValueError, TypeError, KeyError, RecursionError):
         pass

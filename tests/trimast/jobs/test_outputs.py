@@ -149,6 +149,7 @@ def test_a_handle_does_not_follow_its_name_to_another_job(served: ServedCluster)
     uses: list[Callable[[], object]] = [
         first.outputs,
         first.cancel,
+        first.wait,
         lambda: first.state,
         lambda: first.attempts,
     ]

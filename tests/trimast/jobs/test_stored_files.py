@@ -110,6 +110,8 @@ def test_all_readers_use_the_store(
         JOB.files("scratch")
     with pytest.raises(ResultsMissing, match=r"scr\* is not among the job's outputs"):
         JOB.fetch(tmp_path / "scratch", "scr*")
+    with pytest.raises(ResultsMissing, match=r"a\* is not among the job's outputs"):
+        JOB.fetch(tmp_path / "some", "a*")
 
 
 @pytest.mark.parametrize("path", ["1/1/a", "1/1.manifest.json"])
@@ -126,6 +128,13 @@ def test_a_missing_or_corrupt_object_is_a_lost_result(
     assert JOB.retry(lost=True)
     served.core.wait(100)
     assert served.core.all_running == ["job.1.2"]
+
+
+def test_a_changed_manifest_is_corrupt(stored: Path) -> None:
+    manifest = stored / "1/1.manifest.json"
+    manifest.write_text(manifest.read_text().replace('"path": "a"', '"path": "b"'))
+    with pytest.raises(ResultsMissing, match="its manifest is corrupt"):
+        JOB.files("a")
 
 
 def test_a_store_that_is_not_mounted_has_lost_nothing(stored: Path) -> None:
@@ -199,6 +208,9 @@ def test_the_api_and_the_task_commands_use_the_store(
     assert "stderr" in run_task(served, "files", "job.1").stdout
 
     (stored / "1/1/stdout").write_text("job.1.X\n")
+    (kept := stored / "kept").write_text("mine")
+    assert run_task(served, "files", "job.1", "stdout", "--download", str(kept)).exit_code == 1
+    assert kept.read_text() == "mine"
     for route in ("file", "download"):
         assert "does not match its checksum" in get(served, f"{INSTANCE}/1/{route}")["error"]
     result = run_task(served, "logs", "job.1")

@@ -31,7 +31,7 @@ from trimast.jobs.locations import (
 )
 from trimast.jobs.stored_files import copy_rest
 from trimast.model.ids import JOBS
-from trimast.model.jobs.patterns import escape_pattern
+from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import printable_lines
 
 FOLLOW_INTERVAL_S: Final = 0.25
@@ -233,7 +233,7 @@ class _Follower:
         def consume(location: Location, file: JobFile, _contents: Iterator[bytes]) -> None:
             files.extend([(location, file)] if file.path in self._targets else ())
 
-        gaps = outputs.read_files(found, "std???", consume, is_listing=True)
+        gaps = outputs.read_files(found, BOTH_STREAMS, consume, is_listing=True)
         gaps.by_reason.pop(TRUNCATED, None)  # What counts is what the tails have missed.
         for location, file in sorted(files, key=lambda e: (e[1].path != "stdout", e[1].number)):
             key, tail = (file.number, file.attempt, file.path), None

@@ -28,6 +28,7 @@ from trimast.cli.task.lookup import (
 )
 from trimast.cli.task.output import TaskOutput
 from trimast.cli.task.stored import StoredTask, read_task
+from trimast.jobs.locations import TRUNCATED
 from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.api_client import Document, quote_name
 from trimast.net.result_store import find_file, read_verified
@@ -82,6 +83,7 @@ def logs(
     masters = resolve_masters(master, directory, timeout_s)
     name = "stderr" if is_stderr else "stdout"
     begun: list[tuple[str, TaskOutput]] = []
+    missed: list[int] = []
 
     def from_agent() -> None:
         row, output = _open_output(masters, task_id, framework_id, name, waits=follow)
@@ -101,7 +103,7 @@ def logs(
 
     def from_store(stored: StoredTask) -> None:
         position = begun[0][1].position if begun else 0
-        _copy_stored(stored, name, position, None if begun else lines)
+        missed.append(_copy_stored(stored, name, position, None if begun else lines))
 
     try:
         read_task(
@@ -114,6 +116,8 @@ def logs(
         )
     except KeyboardInterrupt:
         sys.exit(130)
+    if lines is None and (any(missed) or any(output.missed_bytes for _, output in begun)):
+        raise Failed(f"the output is incomplete: {TRUNCATED}. To print only its end, add --tail")
 
 
 @task.command("kill")
@@ -247,8 +251,12 @@ def _copy(output: TaskOutput, *, until: int | None = None) -> None:
     sys.stdout.buffer.flush()
 
 
-def _copy_stored(stored: StoredTask, name: str, position: int, lines: int | None) -> None:
-    """Print a stored output from a position on, or its last lines, after verifying all of it."""
+def _copy_stored(stored: StoredTask, name: str, position: int, lines: int | None) -> int:
+    """Verify a stored output, and print it from a position on, or its last lines.
+
+    Returns:
+        How many bytes after the position were rotated away.
+    """
     file = find_file(stored.manifest, name)
     data = b"".join(read_verified(stored.store, stored.prefix, file))
     if lines is not None:
@@ -257,6 +265,7 @@ def _copy_stored(stored: StoredTask, name: str, position: int, lines: int | None
         _note_rotated(file.dropped - position)
     sys.stdout.buffer.write(data[max(0, position - file.dropped) :])
     sys.stdout.buffer.flush()
+    return max(0, file.dropped - position)
 
 
 def _note_rotated(lost_bytes: int) -> None:

@@ -1,12 +1,13 @@
 """`trimast task files`: lists and downloads files of a task's sandbox."""
 
 import json
+import os
 import stat
 import sys
-from collections.abc import Iterable
-from contextlib import nullcontext
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 import click
 
@@ -119,17 +120,31 @@ class _Download:
             raise Failed(f"the download broke off after {self._written} bytes; try again")
         self._written = 0
         try:
-            with (
-                nullcontext(sys.stdout.buffer)
-                if self._is_stdout
-                else self._target.open("wb") as out
-            ):
+            with self._open() as out:
                 for chunk in chunks:
                     self._written += out.write(chunk)
+                if self._written != size:
+                    raise Failed(
+                        f"{self._target}: only {self._written} of {size} bytes received; the file "
+                        "was truncated meanwhile"
+                    )
         except OSError as error:
             raise Failed(f"{self._target}: {error.strerror or error}") from error
-        if self._written != size:
-            raise Failed(
-                f"{self._target}: only {self._written} of {size} bytes received; the file was "
-                "truncated meanwhile"
-            )
+
+    @contextmanager
+    def _open(self) -> Iterator[BinaryIO]:
+        """Open the target. A regular file is replaced only by a complete download."""
+        if self._is_stdout:
+            yield sys.stdout.buffer
+        elif self._target.exists() and not self._target.is_file():
+            with self._target.open("wb") as out:
+                yield out
+        else:
+            target = self._target.resolve()
+            draft = target.with_name(f".trimast-{os.getpid()}")
+            try:
+                with draft.open("wb") as out:
+                    yield out
+                draft.replace(target)
+            finally:
+                draft.unlink(missing_ok=True)

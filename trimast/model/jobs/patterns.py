@@ -2,6 +2,10 @@
 
 from collections.abc import Collection
 from fnmatch import fnmatchcase
+from typing import Final
+
+BOTH_STREAMS: Final = "std???"
+"""The pattern with which a reader asks for stdout and stderr."""
 
 
 def matches_output(path: str, pattern: str) -> bool:
@@ -15,7 +19,7 @@ def has_wildcard(pattern: str) -> bool:
 
 def is_within_outputs(pattern: str, outputs: Collection[str]) -> bool:
     """Return whether a reader's pattern can only match outputs. `*` means all outputs."""
-    if pattern == "*" or pattern in outputs:
+    if pattern in ("*", BOTH_STREAMS, *outputs):
         return True
     if has_wildcard(pattern):
         # In a pattern of `outputs`, only `*` is sure to match whatever the reader's wildcard does.
