@@ -5,7 +5,6 @@ Every command imports this module first, so it imports neither gRPC nor `cryptog
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -23,9 +22,9 @@ from trimast.jobs.masters import (
     MASTERS_VARIABLE,
     ClusterNotChosen,
     choose_cluster,
+    is_listening,
     parse_addresses,
 )
-from trimast.model.addresses import split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.net.api_client import ApiClient
 from trimast.net.http_peer import HttpPeer
@@ -162,7 +161,7 @@ def resolve_masters(master: str | None, directory: Path | None, timeout_s: float
         raise InvalidUsage(str(error)) from error
     except ValueError as error:
         raise click.UsageError(str(error)) from error
-    if found.is_guess and not _is_listening(ADDRESS_DEFAULT):
+    if found.is_guess and not is_listening(ADDRESS_DEFAULT):
         click.echo(
             "trimast: no cluster is known here: start one with `trimast up`, log in to one"
             " with `trimast login`, or name a master with --master HOST:PORT. On a master,"
@@ -194,11 +193,3 @@ def open_jobs(master: str | None, directory: Path | None, timeout_s: float) -> I
     """Open a client of the job routes, like `open_api`."""
     with cli_errors(), resolve_masters(master, directory, timeout_s).jobs() as client:
         yield client
-
-
-def _is_listening(address: str) -> bool:
-    try:
-        with socket.create_connection(split_host_port(address), timeout=1):
-            return True
-    except OSError:
-        return False

@@ -14,10 +14,11 @@ from trimast.jobs.masters import (
     ClusterNotChosen,
     FoundCluster,
     choose_cluster,
+    is_listening,
     parse_addresses,
 )
 from trimast.net.api_client import ApiClient
-from trimast.net.errors import ClusterError
+from trimast.net.errors import ClusterError, NoLeader
 
 TIMEOUT_S: Final = 30.0
 CHOICE_TTL_S: Final = 1.0
@@ -66,6 +67,11 @@ def connect(masters: str | Sequence[str]) -> JobApi:
         found = choose_cluster(addresses)
     except ClusterNotChosen as error:
         raise ClusterError(str(error)) from None
+    if found.is_guess and not is_listening(found.masters[0]):
+        raise NoLeader(
+            "no cluster is known here: start one with `trimast up`, log in to one with"
+            " `trimast login`, or name its masters with `masters`"
+        )
     if client is None or found != known:
         http = list(found.http.values())
         api = ApiClient(found.masters, TIMEOUT_S, found.identity, http, local_http=found.local_http)

@@ -1,11 +1,12 @@
 """Names and descriptions of jobs from Python."""
 
 import inspect
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from trimast.jobs import submit
+from trimast.jobs import NoLeader, submit
 from trimast.jobs.description import new_name
 from trimast.jobs.job import description
 from trimast.model.jobs.names import validate_job_name
@@ -54,3 +55,12 @@ def test_an_invalid_job_is_not_sent(fields: dict[str, Any], message: str) -> Non
     arguments: dict[str, Any] = {"command": "echo {}", "name": "job", **fields}
     with pytest.raises(ValueError, match=message):
         submit(masters="127.0.0.1:1", **arguments)
+
+
+def test_without_any_cluster_the_error_says_how_to_start_one(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setattr("trimast.jobs.masters.ADDRESS_DEFAULT", "127.0.0.1:1")
+    with pytest.raises(NoLeader, match="start one with `trimast up`"):
+        submit("true")

@@ -146,7 +146,7 @@ class Relay:
 
     def copy(self) -> None:
         with suppress(BlockingIOError):
-            self.write(os.read(self.source, 1 << 20))
+            self.write(os.read(self.source, 1 << 16))
 
     def write(self, data: bytes) -> None:
         if data:
@@ -242,7 +242,7 @@ class Child:
                 and len(data) == _LENGTH.size + _LENGTH.unpack_from(data)[0]
             ):
                 return bytes(memoryview(data)[_LENGTH.size :])
-            if self.has_exited or time.monotonic() > deadline_s:
+            if self.has_exited or (not data and time.monotonic() > deadline_s):
                 return None
 
     def _describe_exit(self) -> str:
