@@ -217,7 +217,8 @@ def _run_task() -> None:
         paths.submitted_pickle.open("rb").close()
         logs = paths.stdout.open("ab"), (paths.stdout if is_merged else paths.stderr).open("ab")
     except OSError as error:
-        sys.exit(f"{error.strerror}: uid {os.getuid()} needs a shared, writable {paths.folder}")
+        need = f"the agents must share this directory, and uid {os.getuid()} must be able to write"
+        sys.exit(f"{error.strerror}: {need}: {paths.folder}")
     results = [utils.JobPaths(folder, task.job_id, n).result_pickle for n in range(task.num_tasks)]
     outcomes = [utils.pickle_load(path)[0] for path in results if path.exists()]
     if "error" in outcomes:

@@ -43,6 +43,7 @@ class TrimastLauncherConf:
     user: str | None = None
     constraints: list[str] | None = None
     kill_grace: str | None = None
+    lost_after: str | None = None
     env: dict[str, str] = field(default_factory=dict)
     labels: dict[str, str] = field(default_factory=dict)
 

@@ -1,0 +1,194 @@
+"""The real submitit and Hydra run calls and sweeps through their own discovery of plugins."""
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.integration.conftest import StartCluster
+from tests.integration.dead_machine import kill_machine
+from tests.integration.joined_cluster import until
+from trimast import jobs
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, revive
+
+PRELUDE = """
+import os, subprocess, sys, time, submitit
+from pathlib import Path
+from trimast import jobs
+
+executor = submitit.AutoExecutor("logs/%j")
+assert executor.cluster == "trimast"
+
+def wait_for(name):
+    while not Path(name).exists():
+        time.sleep(0.05)
+
+def expect(text, job):
+    assert text in str(job.exception()), job.exception()
+"""
+CALLS = """
+executor.update_parameters(name="my_calls.1", trimast_max_parallel=2, slurm_partition="ignored")
+array = executor.map_array(lambda x: print("got", x) or 6 // x, [1, 0, 3])
+assert [array[0].result(), array[2].result()] == [6, 2]
+expect("ZeroDivisionError", array[1])
+assert "got 3" in array[2].stdout()
+assert [job.progress.count for job in jobs.list_jobs(completed=True)] == [3]
+
+first, second = executor.map_array(time.sleep, [600, 600])
+first.cancel()
+expect("CANCELLED", first)
+assert not second.done()
+second.cancel()
+expect("CANCELLED", second)
+
+expect("signalled", executor.submit(lambda: os.kill(os.getpid(), 9)))
+executor.update_parameters(mem_gb=0.2)
+expect("out_of_memory", executor.submit(lambda: len(b"x" * 2**30)))
+
+executor = submitit.AutoExecutor("logs")
+executor.update_parameters(tasks_per_node=2)
+gang = executor.submit(lambda: (submitit.JobEnvironment().global_rank, os.environ["TRIMAST_CPUS"]))
+assert gang.results() == [(0, "1"), (1, "1")]
+"""
+CHECKPOINTS = """
+class Counter(submitit.helpers.Checkpointable):
+    starts = 0
+
+    def __call__(self, needed):
+        self.starts += 1
+        print("start", self.starts)
+        Path(f"started-{needed}").touch()
+        if self.starts < needed:
+            time.sleep(600)
+        return self.starts
+
+def plain():
+    if not Path("plain").exists():
+        Path("plain").touch()
+        time.sleep(600)
+    return "again"
+
+def trimast(*arguments):
+    subprocess.run([sys.executable, "-m", "trimast.cli", *arguments], check=True)
+
+executor.update_parameters(timeout_min=5)
+counter, other = executor.submit(Counter(), 2), executor.submit(plain)
+wait_for("started-2"), wait_for("plain")
+trimast("agent", "drain", AGENT, "--deadline", "1s", "--wait")
+trimast("agent", "activate", AGENT)
+assert (counter.result(), other.result()) == (2, "again")
+assert "start 1" in counter.stdout() and "start 2" in counter.stdout()
+
+executor = submitit.AutoExecutor("logs", trimast_max_num_timeout=1)
+executor.update_parameters(trimast_time_limit="8s")
+twice, often = executor.map_array(Counter(), [2, 3])
+limited = executor.submit(time.sleep, 600)
+assert twice.result() == 2
+expect("time_limit", often), expect("time_limit", limited)
+
+from trimast.submitit import TrimastExecutor
+
+executor = TrimastExecutor("logs")
+executor.update_parameters(timeout_min=0.1)
+twice, limited = executor.submit(Counter(), 2), executor.submit(time.sleep, 600)
+assert twice.result() == 2
+expect("timed-out and not checkpointable", limited)
+"""
+SWEEP = """
+import os, time, hydra
+from pathlib import Path
+
+@hydra.main(version_base=None)
+def main(config):
+    with open("starts", "a") as starts:
+        print(config.x, os.environ["MESOS_SANDBOX"], file=starts)
+    while not Path("gate").exists():
+        time.sleep(0.1)
+    Path(f"result-{config.x}").write_text(str(config.x**2))
+
+main()
+"""
+RUNS = 12
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+
+
+def start(
+    cluster: ClusterFile, directory: Path, program: str, *more: str
+) -> subprocess.Popen[bytes]:
+    (directory / "program.py").write_text(program)
+    environment = os.environ | {"TRIMAST_MASTERS": ",".join(cluster.master_addresses)}
+    return subprocess.Popen([sys.executable, "program.py", *more], cwd=directory, env=environment)
+
+
+def start_sweep(cluster: ClusterFile, directory: Path, running: int) -> subprocess.Popen[bytes]:
+    options = ("hydra/launcher=trimast", "hydra.launcher.lost_after=5s", f"+x=range({RUNS})")
+    (directory / "starts").touch()
+    sweep = start(cluster, directory, SWEEP, "--multirun", *options)
+    until(lambda: len(read_starts(directory)) == running or sweep.poll() is not None, 120)
+    assert len(read_starts(directory)) == running
+    return sweep
+
+
+def read_starts(directory: Path) -> list[list[str]]:
+    return [line.split() for line in (directory / "starts").read_text().splitlines()]
+
+
+def test_trimast_is_not_chosen_without_a_cluster(tmp_path: Path) -> None:
+    program = "import submitit; assert submitit.AutoExecutor('logs').cluster == 'local'"
+    environment = {"HOME": str(tmp_path), "TRIMAST_CLUSTERS": str(tmp_path)}
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=environment, check=True)
+
+
+def test_calls_return_their_results_or_the_reason_why_they_have_none(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    assert start(start_cluster(masters=1), tmp_path, PRELUDE + CALLS).wait() == 0
+
+
+def test_calls_resume_from_checkpoints_after_a_drain_and_a_time_limit(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(masters=1)
+    probe = jobs.submit(["true"], masters=cluster.master_addresses)
+    probe.wait()
+    program = f"{PRELUDE}AGENT = {probe.attempts[0].agent_id!r}{CHECKPOINTS}"
+    assert start(cluster, tmp_path, program).wait() == 0
+
+
+def test_only_the_runs_of_a_dead_machine_are_repeated_in_a_sweep_that_loses_two_leaders(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(masters=3, agents=3, resources="cpus:1;mem:1024")
+    sweep = start_sweep(cluster, tmp_path, running=3)
+    kill_member(cluster, asyncio.run(leader_of(cluster, 20)).id)
+    asyncio.run(revive(cluster.directory))
+    lost, sandbox = read_starts(tmp_path)[0]
+    kill_machine(cluster_in(cluster.directory), Path(sandbox))
+    (tmp_path / "gate").touch()
+    assert until(lambda: len(read_starts(tmp_path)) > 4)
+    kill_member(cluster_in(cluster.directory), asyncio.run(leader_of(cluster, 20)).id)
+
+    assert sweep.wait() == 0
+    assert sorted(int(x) for x, _ in read_starts(tmp_path)) == sorted([*range(RUNS), int(lost)])
+    assert all((tmp_path / f"result-{x}").read_text() == str(x * x) for x in range(RUNS))
+    [job] = jobs.list_jobs(masters=cluster.master_addresses, completed=True)
+    job.wait(60)
+    asyncio.run(revive(cluster.directory))
+
+
+def test_an_interrupted_sweep_cancels_its_runs(start_cluster: StartCluster, tmp_path: Path) -> None:
+    cluster = start_cluster(masters=1, resources="cpus:2;mem:1024")
+    sweep = start_sweep(cluster, tmp_path, running=2)
+    sweep.send_signal(signal.SIGINT)
+    assert sweep.wait() != 0
+    [job] = jobs.list_jobs(masters=cluster.master_addresses, completed=True)
+    with pytest.raises(jobs.JobFailed, match="the sweep was interrupted"):
+        job.wait(20)
+    assert (job.progress.running, len(read_starts(tmp_path))) == (0, 2)
