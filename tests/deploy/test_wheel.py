@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from setup import PLUGINS
 from tests.wheel import install_wheel, site_packages
 
 IMPORT_ALL = """
@@ -13,7 +14,10 @@ import importlib, pkgutil, protos, trimast
 assert protos.OWNER == "someone else"
 for module in pkgutil.walk_packages(trimast.__path__, "trimast."):
     if not module.name.endswith("__main__"):
-        importlib.import_module(module.name)
+        try:
+            importlib.import_module(module.name)
+        except ImportError as error:
+            assert "pip install 'trimast[" in str(error), error  # An adapter lacks its extra.
 """
 
 
@@ -40,10 +44,12 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return environment / "bin"
 
 
-def test_only_trimast_is_installed_at_the_top_level(programs: Path) -> None:
+def test_only_trimast_and_its_plugins_are_installed_at_the_top_level(programs: Path) -> None:
     [installed] = programs.parent.glob("lib/python*/site-packages")
     names = {path.name for path in installed.iterdir() if path.suffix == ""}
-    assert names - {"__pycache__"} == {"protos", "trimast"}
+    plugins = {path.name for path in (Path(__file__).parents[2] / PLUGINS).iterdir()}
+    assert names - {"__pycache__"} == {"protos", "trimast", *plugins} - {"__pycache__"}
+    assert not (installed / "hydra_plugins" / "__init__.py").exists()  # It is a shared namespace.
 
 
 def test_every_module_can_be_imported(programs: Path) -> None:
