@@ -201,7 +201,8 @@ class Child:
                 logged = f"it exceeded the time limit of {time_limit_s:g} s (`time_limit`)"
             else:
                 logged = self._describe_exit()
-            kind, data, text = CRASHED, b"", f"{logged}\n{stderr.tail.decode(errors='replace')}"
+            tail = stderr.tail.decode(errors="replace").partition(f'  File "{__file__}"')[0]
+            kind, data, text = CRASHED, b"", f"{logged}\n{tail}"
         for relay in self._relays:
             relay.begin(b"[%d] " % index)
         if logged:
