@@ -10,15 +10,7 @@ from typing import Any, Final
 from trimast.jobs.calls.payload import START, pack_calls, result_of
 from trimast.jobs.calls.progress_bar import ProgressBar
 from trimast.jobs.calls.receiver import Receiver
-from trimast.jobs.calls.worker import (
-    ARCHIVE,
-    INSIDE_CALL,
-    RESULTS,
-    RETURNED,
-    WAVES,
-    Outcome,
-    summarize,
-)
+from trimast.jobs.calls.worker import ARCHIVE, INSIDE_CALL, RESULTS, RETURNED, WAVES, Outcome
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, check_description, new_name
 from trimast.jobs.errors import warn_about
@@ -110,7 +102,7 @@ def _call_all(
                 if outcome[1] != RETURNED:
                     call = f"item {index} ({reprlib.repr(items[index])}) of {name}"
                     if not return_exceptions:
-                        reason = f"item {index} failed: {summarize(outcome)}"[:200]
+                        reason = f"item {index} has failed"  # Other users can read this.
                 yield index, _unpack(outcome, call or f"item {index} of {name}", return_exceptions)
     finally:
         if left:
