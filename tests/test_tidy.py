@@ -59,6 +59,7 @@ MAY_IMPORT = {
     "trimast/framework": _SHARED | {"trimast.framework"},
     "trimast/local": _SHARED | {"trimast.local"},
     "trimast/jobs": _SHARED | {"trimast.jobs", "trimast.local"},
+    "trimast/snakemake": {"trimast.jobs", "trimast.snakemake"},
     "trimast/plugins": {"trimast"},
     "trimast/examples": {"trimast"},
     "trimast/cli": {"trimast", "protos"},

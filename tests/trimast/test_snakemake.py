@@ -1,0 +1,65 @@
+"""The parts of the Snakemake plugin that work without Snakemake."""
+
+import runpy
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from trimast.snakemake.steps import step_to_fields, write_script
+
+PLUGIN = Path(__file__).parents[2] / "trimast/plugins/snakemake_executor_plugin_trimast"
+SETTINGS = SimpleNamespace(role=None, constraints=None, priority=None, user=None)
+
+
+def step(*members: Any, threads: int = 1, **resources: Any) -> Any:
+    return SimpleNamespace(
+        threads=threads, resources=resources, jobs=members, is_group=lambda: bool(members)
+    )
+
+
+def test_the_plugin_names_its_extra(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "snakemake_interface_executor_plugins.settings", None)
+    with pytest.raises(ImportError, match=r"pip install 'trimast\[snakemake\]'"):
+        runpy.run_path(str(PLUGIN / "__init__.py"))
+
+
+def test_resources_except_the_disk_become_fields() -> None:
+    large = step(threads=4, mem_mb=1000, runtime=90, gpu=2, disk_mb=50_000)
+    fields = {"cpus": 4, "memory": 954, "time_limit": "90m", "gpus": 2}
+    assert step_to_fields(large, SETTINGS) == fields
+    assert step_to_fields(step(), SETTINGS) == {"cpus": 1}
+    assert step_to_fields(step(mem_mb=1), SETTINGS) == {"cpus": 1, "memory": 256}
+
+
+def test_a_rule_overrides_the_settings() -> None:
+    settings = SimpleNamespace(role="flows", constraints="old", priority=5, user="ada")
+    own = step(trimast_constraints="rack=r1 ssd", trimast_priority=0)
+    fields = {"cpus": 1, "role": "flows", "constraints": ["rack=r1", "ssd"], "user": "ada"}
+    assert step_to_fields(own, settings) == fields
+
+
+def test_a_group_has_the_highest_priority_of_its_steps_instead_of_the_sum() -> None:
+    group = step(step(trimast_priority=60), step(trimast_priority="7"), trimast_priority=67)
+    assert step_to_fields(group, SETTINGS)["priority"] == 60
+
+
+def test_a_step_runs_only_if_its_directory_and_input_are_visible(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (work := tmp_path / "work/.snakemake").mkdir(parents=True)
+    monkeypatch.chdir(work.parent)
+    command = write_script(work / "step.sh", "echo ran", ["it's {} *"], 0)
+
+    def run() -> tuple[int, str]:
+        done = subprocess.run(command, capture_output=True, text=True, check=False, cwd="/")
+        return done.returncode, done.stdout + done.stderr.partition(" on ")[0]
+
+    assert run() == (1, "it's {} * is not visible")
+    Path("it's {} *").touch()
+    assert run() == (0, "ran\n")
+    work.parent.rename(tmp_path / "elsewhere")
+    assert run() == (1, f"{work.parent} is not visible")

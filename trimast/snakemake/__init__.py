@@ -1,0 +1,1 @@
+"""The implementation of `snakemake --executor trimast`; see docs/python.md."""

@@ -1,0 +1,160 @@
+"""Submits steps, reports their results to Snakemake, and cancels them."""
+
+import asyncio
+import os
+import re
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+from shlex import quote
+from typing import Any, Final
+
+from snakemake_interface_common.exceptions import WorkflowError
+from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
+from snakemake_interface_executor_plugins.executors.real import RealExecutor
+from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
+from snakemake_interface_executor_plugins.settings import SharedFSUsage
+
+from trimast import jobs
+from trimast.snakemake import steps
+
+POLL_S: Final = 0.2
+STOP_MAX_S: Final = 40.0
+"""The time to wait for cancelled jobs, which is longer than their `kill_grace`."""
+LOG_LINES: Final = 40
+
+
+class Executor(RemoteExecutor):  # type: ignore[misc]
+    """Runs each step, or group of steps, as one job.
+
+    Jobs are submitted by the thread that checks them. So Ctrl-C cannot interrupt a submission,
+    and a step that becomes ready while there is no leader waits for a later round.
+    """
+
+    def __post_init__(self) -> None:
+        needed = {SharedFSUsage.INPUT_OUTPUT, SharedFSUsage.SOURCES}
+        if not needed <= set(self.workflow.storage_settings.shared_fs_usage):
+            raise WorkflowError("on Trimast, --shared-fs-usage must have input-output and sources")
+        if self.workflow.remote_execution_settings.immediate_submit:
+            raise WorkflowError("on Trimast, Snakemake must keep running; omit --immediate-submit")
+        self._run = f"snakemake-{os.urandom(4).hex()}"
+        self._unfinished: set[str] = set()
+        try:
+            jobs.list_jobs(name=self._run)
+        except jobs.ClusterError as error:
+            raise WorkflowError(str(error)) from None
+        self.logger.info(f"The names of this run's Trimast jobs begin with {self._run}.")
+
+    def get_job_exec_prefix(self, job: Any) -> str:
+        return f"cd {quote(str(self.workflow.workdir_init))}"
+
+    def get_job_args(self, job: Any) -> str:
+        return str(RealExecutor.get_job_args(self, job))  # Without --wait-for-files.
+
+    def additional_general_args(self) -> str:
+        return steps.choose_source_cache(str(self.workflow.sourcecache.runtime_cache_path))
+
+    def run_job(self, job: Any) -> None:
+        rule = re.sub(r"\W+", "_", job.name, flags=re.ASCII)[:80]
+        name = f"{self._run}-{rule}-{os.urandom(4).hex()}"
+        try:
+            fields = steps.step_to_fields(job, self.executor_settings)
+        except ValueError as error:
+            raise WorkflowError(f"a resource of {job.name} must be an integer: {error}") from None
+        files = [*job.get_wait_for_files(), self.snakefile]
+        patience_s = self.workflow.execution_settings.latency_wait
+        script, command = Path(self.tmpdir, f"{name}.sh"), self.format_job_exec(job)
+        fields["command"] = steps.write_script(script, command, files, patience_s)
+        fields["env"] = {"PATH": os.environ.get("PATH", os.defpath), **self.envvars()}
+        self.report_job_submission(SubmittedJobInfo(job, name, aux=fields))
+
+    async def check_active_jobs(self, active_jobs: list[Any]) -> AsyncIterator[Any]:
+        """Report the steps that have finished, and yield all others."""
+        active = {step.external_jobid: step for step in active_jobs}
+        try:
+            for name, step in list(active.items()):
+                if step.aux and self.wait and (refusal := self._submit(step)):
+                    self._report(active.pop(name), f"was refused: {refusal}")
+            for name, state in _find_states([n for n in active if not active[n].aux]).items():
+                if state not in ("waiting", "running"):
+                    failure = None if state == "done" else _describe_failure(name, state)
+                    self._report(active.pop(name), failure)
+        except (jobs.NoLeader, jobs.OutcomeUnknown) as error:
+            self.logger.warning(f"Waiting for the Trimast cluster: {error}")
+        for step in active.values():
+            yield step
+
+    async def sleep(self) -> None:
+        await asyncio.sleep(max(POLL_S, 1 / self.max_status_checks_per_second))
+
+    def cancel_jobs(self, active_jobs: list[Any]) -> None:
+        """Leave the jobs to `shutdown`: Snakemake's list lacks those that are being checked."""
+
+    def shutdown(self) -> None:
+        """Cancel the unfinished jobs, whatever has stopped the workflow, and wait for them."""
+        self.wait = False
+        self.wait_thread.join()
+        try:
+            cancelled = []
+            for name in self._unfinished:
+                with suppress(jobs.NotFound):
+                    jobs.Job(name).cancel("Snakemake was stopped")
+                    cancelled.append(name)
+            with suppress(jobs.JobFailed):
+                jobs.wait_all(cancelled, STOP_MAX_S)
+        except (jobs.ClusterError, TimeoutError) as error:
+            names = " ".join(sorted(self._unfinished))
+            self.logger.error(f"Steps may still run: {error}. To stop them: trimast cancel {names}")
+        super().shutdown()
+
+    def _submit(self, step: Any) -> str | None:
+        """Submit the job of a step, and return the reason if the cluster refuses it."""
+        is_repeated = step.external_jobid in self._unfinished
+        self._unfinished.add(step.external_jobid)
+        try:
+            jobs.submit(name=step.external_jobid, **step.aux)
+        except (jobs.NoLeader, jobs.OutcomeUnknown):
+            raise
+        except (jobs.ClusterError, ValueError) as error:
+            # After a lost response, a conflict means that the job has already run.
+            if not (is_repeated and isinstance(error, jobs.Conflict)):
+                return str(error)
+        step.aux = None
+        return None
+
+    def _report(self, step: Any, failure: str | None) -> None:
+        self._unfinished.discard(step.external_jobid)
+        if failure is None:
+            self.report_job_success(step)
+            return
+        # Snakemake drops the message of `report_job_error` for a group.
+        self.logger.error(f"Trimast job {step.external_jobid} {failure}")
+        self.report_job_error(step, msg=f"Its job {failure.splitlines()[0]}. ")
+
+
+def _find_states(names: list[str]) -> dict[str, str]:
+    """Return the state of each job, which is "forgotten" if the cluster does not know it."""
+    try:
+        return jobs.states(names) if names else {}
+    except jobs.NotFound:
+        if len(names) == 1:
+            return {names[0]: "forgotten"}
+        return _find_states(names[::2]) | _find_states(names[1::2])
+
+
+def _describe_failure(name: str, state: str) -> str:
+    """Return the reason for which a job has not succeeded, followed by the end of its log."""
+    job, reason = jobs.Job(name), f"was {state}"
+    try:
+        try:
+            job.wait()
+        except jobs.JobFailed as error:
+            reason = str(error).removeprefix(f"{name} ").replace(f"{name}.0: ", "")
+        remedies = {"out_of_memory": "mem_mb", "time_limit": "runtime"}
+        for attempt in job.attempts[-1:]:
+            if attempt.reason in remedies:
+                reason += f" (in Snakemake, raise the resource {remedies[attempt.reason]})"
+        lines = job[0].logs.splitlines()[-LOG_LINES:]
+    except (jobs.JobFailed, jobs.ClusterError) as error:
+        return f"{reason}\nIts log cannot be read: {error}"
+    return "\n    ".join([f"{reason}\nThe end of its log (trimast logs {name}):", *lines])
