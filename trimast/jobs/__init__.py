@@ -14,6 +14,7 @@ that TRIMAST_CLUSTER or TRIMAST_MASTERS names. Pass `masters=` to use another on
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from trimast.jobs.adapters import find_own_address, list_draining_agents, upload
     from trimast.jobs.calls.parallel_map import as_completed, map, results  # noqa: A004 - Its own name.
     from trimast.jobs.connections import has_cluster
     from trimast.jobs.errors import (
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     )
 else:
     _MODULES = {
+        "jobs.adapters": ("find_own_address", "list_draining_agents", "upload"),
         "jobs.calls.parallel_map": ("as_completed", "map", "results"),
         "jobs.connections": ("has_cluster",),
         "jobs.errors": (
@@ -94,12 +96,15 @@ __all__ = [
     "Progress",
     "ResultsMissing",
     "as_completed",
+    "find_own_address",
     "has_cluster",
+    "list_draining_agents",
     "list_jobs",
     "map",
     "results",
     "states",
     "submit",
+    "upload",
     "wait_all",
     "wait_any",
 ]

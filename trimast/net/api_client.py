@@ -112,7 +112,7 @@ class ApiClient:
         warn: Callable[[str], None] = lambda _message: None,
         local_http: Mapping[str, str] | None = None,
     ) -> None:
-        self._addresses = addresses
+        self.addresses = addresses
         self._timeout_s = timeout_s
         self._identity = identity
         self._warn = warn
@@ -234,7 +234,7 @@ class ApiClient:
         from trimast.net import content, leader_finder
 
         finder = leader_finder.LeaderFinder(
-            self._addresses, random=Random(), identity=self._own_identity()
+            self.addresses, random=Random(), identity=self._own_identity()
         )
         try:
             return await content.store_content(finder, data, self._timeout_s)
@@ -485,7 +485,7 @@ class ApiClient:
         from trimast.net import leader_finder
 
         finder = leader_finder.LeaderFinder(
-            self._addresses, random=Random(), identity=self._own_identity()
+            self.addresses, random=Random(), identity=self._own_identity()
         )
         try:
             replies = await finder.poll(min(POLL_TIMEOUT_S, self._timeout_s) or POLL_TIMEOUT_S)
@@ -502,7 +502,7 @@ class ApiClient:
         from trimast.net import leader_finder
 
         finder = leader_finder.LeaderFinder(
-            self._addresses, random=Random(), identity=self._own_identity()
+            self.addresses, random=Random(), identity=self._own_identity()
         )
         deadline_s = time.monotonic() + timeout_s
         try:
