@@ -61,6 +61,7 @@ MAY_IMPORT = {
     "trimast/jobs": _SHARED | {"trimast.jobs", "trimast.local"},
     "trimast/snakemake": {"trimast.jobs", "trimast.snakemake"},
     "trimast/plugins": {"trimast"},
+    "trimast/dask": {"trimast.dask", "trimast.jobs"},
     "trimast/examples": {"trimast"},
     "trimast/cli": {"trimast", "protos"},
 }

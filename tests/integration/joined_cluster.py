@@ -73,6 +73,16 @@ class JoinedCluster:
             check=True,
         ).stdout
 
+    def begin_python(self, program: str, *, user: str) -> subprocess.Popen[str]:
+        """Start a Python program of this user, with pipes for stdin and stdout."""
+        return subprocess.Popen(
+            [sys.executable, "-P", "-c", program],
+            env=self._environment(user),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+
     def begin(self, *arguments: str, user: str = "admin") -> subprocess.Popen[str]:
         """Starts a command that keeps running."""
         return subprocess.Popen(

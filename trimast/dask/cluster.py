@@ -1,0 +1,303 @@
+"""A Dask cluster whose scheduler runs in this process, with one job for each worker."""
+
+import asyncio
+import itertools
+import json
+import logging
+import os
+import re
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from dask.utils import parse_bytes, parse_timedelta
+from distributed import Scheduler, Security, SpecCluster, Status
+from distributed.deploy.spec import ProcessInterface
+from distributed.exceptions import WorkerStartTimeoutError
+from tornado.ioloop import PeriodicCallback
+
+from trimast import jobs
+from trimast.dask.scheduler import RestoringScheduler
+
+RETRY_S: Final = 10
+_START: Final = (
+    "import os, runpy; "
+    "runpy.run_path(os.environ['MESOS_SANDBOX'] + '/dask-worker.py', run_name='__main__')"
+)
+_ENV: Final = {"OMP_NUM_THREADS": "1", "MALLOC_TRIM_THRESHOLD_": "65536", "PYTHONHASHSEED": "6640"}
+"""As in Dask's own workers: each thread uses one core, and all workers compute the same hashes."""
+_RESERVED: Final = {"array", "at_most_once", "count", "cron", "gang", "items", "kill_signal"}
+_log: Final = logging.getLogger(__name__)
+
+
+class WorkerJob(ProcessInterface):  # type: ignore[misc]
+    """The job of one worker. Both have the same name."""
+
+    def __init__(self, _address: str, name: str, cluster: "TrimastCluster", **_size: int) -> None:
+        super().__init__()
+        self.name, self.cluster = name, cluster
+        self.job: jobs.Job | None = None
+        self.has_left = False
+
+    async def start(self) -> None:
+        try:
+            self.job = await asyncio.to_thread(self.cluster._submit, self.name)
+        except (ValueError, jobs.ClusterError, jobs.NeverStarts) as error:
+            self.cluster._on_start_failed(self.name, error)
+        await super().start()
+
+    async def close(self) -> None:
+        """Cancel the job, which retires its worker. The watchdog does so for a closing cluster."""
+        while self.job is not None and self.cluster.status == Status.running:
+            with suppress(jobs.NoLeader, jobs.OutcomeUnknown):
+                if self.has_left and (error := await asyncio.to_thread(_find_error, self.job)):
+                    _log.warning("A Dask worker has exited: %s", error)
+                with suppress(jobs.NotFound):
+                    await asyncio.to_thread(self.job.cancel, "its Dask worker is no longer needed")
+                break
+        await super().close()
+
+
+class TrimastCluster(SpecCluster):  # type: ignore[misc]
+    """A Dask cluster on Trimast. All its connections use TLS with a temporary key.
+
+    Args:
+        n_workers: The initial number of workers; see also `scale` and `adapt`.
+        cpus: Cores of each worker, which has one thread per core.
+        memory: Memory of each worker, in MiB or as a string such as "4G".
+        name: The prefix of the names of the jobs.
+        python: The interpreter on the agents. It needs the same Dask as this one.
+        host: This machine's address for the workers; by default, that which the masters see.
+        keep_scattered: Keep a copy of scattered data here, so that it survives lost workers.
+        dashboard_address: Serve the dashboard here, without authentication.
+        scheduler_options, worker_options: Further arguments of Dask's `Scheduler` and `Worker`.
+        fields: Further fields of each job, such as `gpus`, `env` or `role`; see docs/jobs.md.
+    """
+
+    def __init__(
+        self,
+        n_workers: int = 0,
+        *,
+        cpus: float = 1,
+        memory: int | str = "1G",
+        name: str = "dask",
+        masters: str | Sequence[str] = (),
+        python: str = sys.executable,
+        host: str = "",
+        keep_scattered: bool = True,
+        dashboard_address: str | None = None,
+        scheduler_options: Mapping[str, Any] | None = None,
+        worker_options: Mapping[str, Any] | None = None,
+        asynchronous: bool = False,
+        loop: Any = None,
+        **fields: Any,
+    ) -> None:
+        if reserved := sorted(fields.keys() & {*_RESERVED, "service"}):
+            raise ValueError(f"{reserved[0]}: does not apply to Dask workers; use `scale`")
+        if isinstance(memory, str) and not memory.isdigit():  # All units are powers of 1024.
+            memory = parse_bytes(re.sub(r"(?i)([kmgt])i?b?$", r"\1iB", memory)) // 2**20
+        self._masters = masters if isinstance(masters, str) else ",".join(masters)
+        self._command = [python, "-c", _START]
+        self._fields = {**fields, "cpus": cpus, "memory": int(memory)}
+        self._fields["env"] = {**_ENV, **(fields.get("env") or {})}
+        self._options = {"nthreads": max(1, int(cpus)), **(worker_options or {})}
+        self._numbers = itertools.count()
+        self._upload_lock, self._uris_expire_s = threading.Lock(), 0.0
+        self._error: Exception | None = None
+        self._has_had_workers = False
+        self._watchdog: subprocess.Popen[bytes] | None = None
+        host = host or jobs.find_own_address(masters)
+        security = Security.temporary()
+        options = {
+            "host": f"[{host}]" if ":" in host else host,
+            "protocol": "tls",
+            "security": security,
+            "dashboard": dashboard_address is not None,
+            "dashboard_address": dashboard_address or "127.0.0.1:0",
+            **(scheduler_options or {}),
+        }
+        size = {"nthreads": self._options["nthreads"], "memory": int(memory) * 2**20}
+        super().__init__(
+            scheduler={
+                "cls": RestoringScheduler if keep_scattered else Scheduler,
+                "options": options,
+            },
+            worker={"cls": WorkerJob, "options": {"cluster": self, **size}},
+            security=security,
+            name=f"{name}-{os.urandom(4).hex()}",
+            asynchronous=asynchronous,
+            loop=loop,
+            silence_logs=logging.WARNING,
+        )
+        for _ in range(n_workers):
+            self.worker_spec.update(self.new_worker_spec())
+        if not self.asynchronous:
+            try:
+                self.scale(n_workers)
+            except BaseException:
+                self.close()
+                raise
+
+    def scale(self, n: int = 0, memory: str | None = None, cores: int | None = None) -> Any:
+        """Submit or retire workers until there are `n`, without waiting for them."""
+        self._error = None
+        if self.scheduler is not None:
+            self.scheduler.no_workers_timeout = self._no_workers_timeout
+        if self.asynchronous:
+            return super().scale(n, memory, cores)
+
+        async def scale_on_loop() -> None:
+            self.scale(n, memory, cores)
+            await self._correct_state()
+            self._check_started()
+
+        return self.sync(scale_on_loop)
+
+    def _new_worker_name(self, _number: int) -> str:
+        return f"{self.name}-{next(self._numbers)}"
+
+    def _submit(self, name: str) -> jobs.Job:
+        with self._upload_lock:  # Workers that start together share one upload.
+            if time.monotonic() > self._uris_expire_s:
+                self._uris = self._upload()
+                self._uris_expire_s = time.monotonic() + RETRY_S
+        fields = {**self._fields, "uris": [*self._fields.get("uris", ()), *self._uris]}
+        return jobs.submit(self._command, name=name, masters=self._masters, **fields)
+
+    def _upload(self) -> list[dict[str, Any]]:
+        # The key travels as a file, which only the jobs of this user can download.
+        security = {key: getattr(self.security, key) for key in Security.__slots__}
+        security = {key: value for key, value in security.items() if isinstance(value, str | bool)}
+        address = self.scheduler.contact_address or self.scheduler.address
+        settings = {"scheduler": address, "security": security, "options": self._options}
+        files = {
+            "dask-settings.json": json.dumps(settings).encode(),
+            "dask-worker.py": Path(__file__).with_name("worker.py").read_bytes(),
+        }
+        return [jobs.upload(data, path, masters=self._masters) for path, data in files.items()]
+
+    async def _start(self) -> None:
+        self.periodic_callbacks["jobs"] = PeriodicCallback(self._check_jobs, 1000)
+        await super()._start()
+        self._no_workers_timeout: float | None = self.scheduler.no_workers_timeout
+        self.scheduler.stream_handlers["trimast-stopping"] = self._on_stopping
+        if not self.scheduler_spec["options"]["dashboard"]:
+            self.scheduler.services.pop("dashboard").stop()  # It has no authentication.
+            self.scheduler_info["services"].clear()
+        program = [sys.executable, "-P", str(Path(__file__).with_name("watchdog.py"))]
+        self._watchdog = subprocess.Popen(  # noqa: ASYNC220 - It must not depend on the loop.
+            [*program, str(os.getpid()), f"{self.name}-*", self._masters],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+
+    async def _close(self) -> None:
+        await super()._close()
+        if self._watchdog is not None:
+            watchdog, self._watchdog = self._watchdog, None
+            watchdog.communicate(b"\n")  # No thread can be started while Python exits.
+
+    def _replace(self, name: str) -> None:
+        if self.worker_spec.pop(name, None) and self.status == Status.running:
+            self.worker_spec.update(self.new_worker_spec())
+            self._correct_state()
+
+    def _update_worker_status(self, op: str, message: Any) -> None:
+        if op == "add":
+            self._has_had_workers, self._error = True, None
+            self.scheduler.no_workers_timeout = self._no_workers_timeout
+        elif (name := self.scheduler_info["workers"][message]["name"]) in self.worker_spec:
+            if name in self.workers:
+                self.workers[name].has_left = True
+            if self._adaptive is not None and self._adaptive.periodic_callback:
+                del self.worker_spec[name]  # Adaptive scaling decides about a replacement.
+                self._correct_state()
+            self._replace(name)
+        super()._update_worker_status(op, message)
+
+    def _on_stopping(self, worker: str, **_: Any) -> None:
+        """Handle the notice of a worker that has received SIGTERM."""
+        if state := self.scheduler.workers.get(worker):
+            self.loop.add_callback(self._retire, state)
+
+    async def _retire(self, state: Any) -> None:
+        """Move a worker's results, if necessary to its replacement, and then end its job."""
+        job = self.workers.pop(state.name, None) if state.name in self.worker_spec else None
+        if job is not None:
+            job.status = Status.closing
+        self._replace(state.name)
+        while state.address in self.scheduler.workers and self.status == Status.running:
+            if not self.worker_spec:
+                await self.scheduler.remove_worker(state.address, expected=True, stimulus_id="stop")
+            elif not state.has_what or self.plan & {each.name for each in self.scheduler.running}:
+                await self.scheduler.retire_workers([state.address], close_workers=True)
+            await asyncio.sleep(0.2)
+        if job is not None:
+            await job.close()
+
+    async def _check_jobs(self) -> None:
+        """Handle drains, and jobs that have finished without a notice from the scheduler."""
+        known = {name: each.job for name, each in self.workers.items() if each.job is not None}
+        if not known:
+            return
+        with suppress(jobs.ClusterError):  # The next check asks again.
+            draining = await asyncio.to_thread(jobs.list_draining_agents, self._masters)
+            for state in self.scheduler.workers.values():
+                if state.name in known and state.extra.get("agent") in draining:
+                    self.loop.add_callback(self._retire, state)
+            states = await asyncio.to_thread(jobs.states, known.values())
+            for name in (name for name in states if states[name] not in ("waiting", "running")):
+                error = await asyncio.to_thread(_find_error, known[name])
+                if name in self.observed:  # Its machine is unresponsive.
+                    address = self.scheduler.coerce_address(name)
+                    await self.scheduler.remove_worker(address, stimulus_id="job-finished")
+                elif name in self.worker_spec and name in self.workers:
+                    self.workers[name].job = None
+                    self._on_start_failed(name, jobs.JobFailed(error or f"{name} has exited"))
+
+    def _on_start_failed(self, name: str, error: Exception) -> None:
+        """Try again if other workers have started. Otherwise, fail all that waits for workers."""
+        _log.error("A Dask worker could not start: %s", error)
+        if self._has_had_workers:
+            self.loop.call_later(RETRY_S, self._replace, name)
+            return
+        self._error = error
+        self.worker_spec.pop(name, None)
+        self.loop.add_callback(self._correct_state)
+        if not self.worker_spec:
+            self.scheduler.no_workers_timeout = 0.1
+            if self._adaptive is not None:
+                self._adaptive.stop()
+
+    def _check_started(self) -> None:
+        if self._error is not None:
+            raise self._error
+
+    async def _wait_for_workers(self, n_workers: int = 0, timeout: Any = None) -> None:  # noqa: ASYNC109
+        deadline_s = time.monotonic() + (parse_timedelta(timeout) or float("inf"))
+        while (ready := len({w.name for w in self.scheduler.running} & self.observed)) < n_workers:
+            self._check_started()
+            if time.monotonic() > deadline_s:
+                error = WorkerStartTimeoutError(ready, n_workers, timeout)
+                if queued := self.plan - self.observed:
+                    error.add_note(f"To see why: trimast explain job {min(queued)}")
+                raise error
+            await asyncio.sleep(0.02)
+
+
+def _find_error(job: jobs.Job) -> str:
+    """Return the reason if the job fails within a second, and otherwise an empty string."""
+    try:
+        job.wait(timeout=1)
+    except jobs.JobFailed as error:
+        lines = [each.last_error_line for each in job.attempts[-1:] if each.exit_code]
+        return "; ".join([str(error), *(line for line in lines if line not in str(error))])
+    except (TimeoutError, jobs.NotFound):
+        pass
+    return ""
