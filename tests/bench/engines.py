@@ -1,0 +1,96 @@
+"""Times `TrimastCluster` and `trimast.jobs.map` beside Dask's `LocalCluster`.
+
+python -m tests.bench.engines [--against BUILD] [--rounds 3] [--calls 2000]
+
+The other build must have `trimast.jobs.Executor`. The figures are medians.
+"""
+
+import argparse
+from typing import Final
+
+from tests.bench.build_cluster import cluster_of
+from tests.bench.other_build import AGAINST, checkouts
+
+EXECUTOR_BUILD: Final = "d6926b48"
+
+_ENGINES: Final = """
+import collections, json, statistics, sys, time
+from distributed import Client, LocalCluster
+import trimast.jobs
+from trimast.dask import TrimastCluster
+
+rounds, calls = map(int, sys.argv[1:])
+times_ms = collections.defaultdict(list)
+clusters = {
+    "trimast": lambda: TrimastCluster(2, cpus=1, memory=500),
+    "local": lambda: LocalCluster(2, threads_per_worker=1, dashboard_address=None),
+}
+
+def measure(name, work):
+    began_s = time.perf_counter()
+    result = work()
+    times_ms[name].append(1000 * (time.perf_counter() - began_s))
+    return result
+
+def start(create):
+    client = Client(create())
+    client.wait_for_workers(2, 60)
+    return client
+
+expected = list(range(calls))
+for _ in range(rounds):
+    for name, create in clusters.items():
+        client = measure(f"start {name}", lambda: start(create))
+        with client.cluster, client:
+            for number in range(50):
+                measure(f"call {name}", lambda: client.submit(abs, number, pure=False).result())
+            if name == "local":
+                mapped = measure("map local", lambda: client.gather(client.map(abs, expected)))
+                assert mapped == expected
+    mapped = measure("map trimast", lambda: trimast.jobs.map(abs, expected, progress=False))
+    assert mapped == expected
+print(json.dumps({name: statistics.median(each) for name, each in times_ms.items()}))
+"""
+
+_EXECUTOR: Final = """
+import json, statistics, time
+from trimast.jobs import Executor
+
+times_ms = []
+with Executor() as executor:
+    for number in range(9):
+        began_s = time.perf_counter()
+        executor.submit(abs, number).result()
+        times_ms.append(1000 * (time.perf_counter() - began_s))
+print(json.dumps({"call executor": statistics.median(times_ms)}))
+"""
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--against", metavar="BUILD", default=EXECUTOR_BUILD, help=AGAINST)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--calls", type=int, default=2000)
+    options = parser.parse_args()
+    with checkouts(options.against) as (own, other):
+        with cluster_of(own) as cluster:
+            times_ms = cluster.run(_ENGINES, str(options.rounds), str(options.calls))
+        with cluster_of(other) as cluster:
+            times_ms |= cluster.run(_EXECUTOR)
+    for title, figure, rival, label, target in (
+        ("one call", "call", "executor", "Executor", 0.05),
+        ("one call", "call", "local", "LocalCluster", 1.3),
+        ("two workers ready", "start", "local", "LocalCluster", 1.5),
+        (f"map, {options.calls} calls", "map", "local", "LocalCluster", 1 / 3),
+    ):
+        own_ms, rival_ms = times_ms[f"{figure} trimast"], times_ms[f"{figure} {rival}"]
+        print(
+            f"{title:18} {own_ms:8.1f} ms  {label:12} {rival_ms:8.1f} ms  "
+            f"{own_ms / rival_ms:.3f} x (target: at most {target:.2f} x)"
+        )
+
+
+if __name__ == "__main__":
+    main()
