@@ -226,7 +226,7 @@ class ApiClient:
         """Store a file on the masters over gRPC, and return its URI; see `store_content`."""
         return str(_run_in_thread(self._upload(data)))
 
-    async def _upload(self, data: bytes) -> str:
+    async def _upload(self, data: bytes, retries: int = 2) -> str:
         from random import Random
 
         import grpc.aio
@@ -243,6 +243,8 @@ class ApiClient:
         except content.ContentRefused as error:
             raise (Denied if error.is_denial else ClusterError)(str(error)) from None
         except grpc.aio.AioRpcError as error:
+            if retries:  # An upload can be repeated, and the next leader is found first.
+                return await self._upload(data, retries - 1)
             raise NoLeader(f"the leader failed before the upload: {error.details()}") from None
         finally:
             await finder.close()
