@@ -242,7 +242,8 @@ def test_other_users_get_neither_the_key_nor_a_connection(tmp_path: Path) -> Non
             assert key not in shown + str(psutil.Process(pid).environ())
             for process in (pid, program.pid):
                 connections = psutil.Process(process).net_connections()
-                [address] = [each.laddr for each in connections if each.status == "LISTEN"]
+                [port] = {each.laddr[1] for each in connections if each.status == "LISTEN"}
+                address = ("127.0.0.1", port)
                 stranger = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                 stranger.check_hostname, stranger.verify_mode = False, ssl.CERT_NONE
                 with (

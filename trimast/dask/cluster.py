@@ -2,13 +2,11 @@
 
 import asyncio
 import itertools
-import json
 import logging
 import os
 import re
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -17,50 +15,15 @@ from typing import Any, Final
 
 from dask.utils import parse_bytes, parse_timedelta
 from distributed import Scheduler, Security, SpecCluster, Status
-from distributed.deploy.spec import ProcessInterface
 from distributed.exceptions import WorkerStartTimeoutError
 from tornado.ioloop import PeriodicCallback
 
 from trimast import jobs
+from trimast.dask.job import JobTemplate, WorkerJob, find_error
 from trimast.dask.scheduler import RestoringScheduler
 
 RETRY_S: Final = 10
-_START: Final = (
-    "import os, runpy; "
-    "runpy.run_path(os.environ['MESOS_SANDBOX'] + '/dask-worker.py', run_name='__main__')"
-)
-_ENV: Final = {"OMP_NUM_THREADS": "1", "MALLOC_TRIM_THRESHOLD_": "65536", "PYTHONHASHSEED": "6640"}
-"""As in Dask's own workers: each thread uses one core, and all workers compute the same hashes."""
-_RESERVED: Final = {"array", "at_most_once", "count", "cron", "gang", "items", "kill_signal"}
 _log: Final = logging.getLogger(__name__)
-
-
-class WorkerJob(ProcessInterface):  # type: ignore[misc]
-    """The job of one worker. Both have the same name."""
-
-    def __init__(self, _address: str, name: str, cluster: "TrimastCluster", **_size: int) -> None:
-        super().__init__()
-        self.name, self.cluster = name, cluster
-        self.job: jobs.Job | None = None
-        self.has_left = False
-
-    async def start(self) -> None:
-        try:
-            self.job = await asyncio.to_thread(self.cluster._submit, self.name)
-        except (ValueError, jobs.ClusterError, jobs.NeverStarts) as error:
-            self.cluster._on_start_failed(self.name, error)
-        await super().start()
-
-    async def close(self) -> None:
-        """Cancel the job, which retires its worker. The watchdog does so for a closing cluster."""
-        while self.job is not None and self.cluster.status == Status.running:
-            with suppress(jobs.NoLeader, jobs.OutcomeUnknown):
-                if self.has_left and (error := await asyncio.to_thread(_find_error, self.job)):
-                    _log.warning("A Dask worker has exited: %s", error)
-                with suppress(jobs.NotFound):
-                    await asyncio.to_thread(self.job.cancel, "its Dask worker is no longer needed")
-                break
-        await super().close()
 
 
 class TrimastCluster(SpecCluster):  # type: ignore[misc]
@@ -97,22 +60,20 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         loop: Any = None,
         **fields: Any,
     ) -> None:
-        if reserved := sorted(fields.keys() & {*_RESERVED, "service"}):
-            raise ValueError(f"{reserved[0]}: does not apply to Dask workers; use `scale`")
         if isinstance(memory, str) and not memory.isdigit():  # All units are powers of 1024.
             memory = parse_bytes(re.sub(r"(?i)([kmgt])i?b?$", r"\1iB", memory)) // 2**20
         self._masters = masters if isinstance(masters, str) else ",".join(masters)
-        self._command = [python, "-c", _START]
-        self._fields = {**fields, "cpus": cpus, "memory": int(memory)}
-        self._fields["env"] = {**_ENV, **(fields.get("env") or {})}
-        self._options = {"nthreads": max(1, int(cpus)), **(worker_options or {})}
+        name = f"{name}-{os.urandom(4).hex()}"
+        jobs.list_jobs(name=name, masters=masters)  # Fail now if there is no cluster.
+        security = Security.temporary()
+        worker_options = {"nthreads": max(1, int(cpus)), **(worker_options or {})}
+        fields |= {"cpus": cpus, "memory": int(memory), "masters": masters}
+        self.template = JobTemplate(python, security, worker_options, **fields)
         self._numbers = itertools.count()
-        self._upload_lock, self._uris_expire_s = threading.Lock(), 0.0
         self._error: Exception | None = None
         self._has_had_workers = False
         self._watchdog: subprocess.Popen[bytes] | None = None
         host = host or jobs.find_own_address(masters)
-        security = Security.temporary()
         options = {
             "host": f"[{host}]" if ":" in host else host,
             "protocol": "tls",
@@ -121,7 +82,7 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
             "dashboard_address": dashboard_address or "127.0.0.1:0",
             **(scheduler_options or {}),
         }
-        size = {"nthreads": self._options["nthreads"], "memory": int(memory) * 2**20}
+        size = {"nthreads": worker_options["nthreads"], "memory": int(memory) * 2**20}
         super().__init__(
             scheduler={
                 "cls": RestoringScheduler if keep_scattered else Scheduler,
@@ -129,11 +90,12 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
             },
             worker={"cls": WorkerJob, "options": {"cluster": self, **size}},
             security=security,
-            name=f"{name}-{os.urandom(4).hex()}",
+            name=name,
             asynchronous=asynchronous,
             loop=loop,
             silence_logs=logging.WARNING,
         )
+        self._name = type(self).__name__
         for _ in range(n_workers):
             self.worker_spec.update(self.new_worker_spec())
         if not self.asynchronous:
@@ -160,26 +122,6 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
 
     def _new_worker_name(self, _number: int) -> str:
         return f"{self.name}-{next(self._numbers)}"
-
-    def _submit(self, name: str) -> jobs.Job:
-        with self._upload_lock:  # Workers that start together share one upload.
-            if time.monotonic() > self._uris_expire_s:
-                self._uris = self._upload()
-                self._uris_expire_s = time.monotonic() + RETRY_S
-        fields = {**self._fields, "uris": [*self._fields.get("uris", ()), *self._uris]}
-        return jobs.submit(self._command, name=name, masters=self._masters, **fields)
-
-    def _upload(self) -> list[dict[str, Any]]:
-        # The key travels as a file, which only the jobs of this user can download.
-        security = {key: getattr(self.security, key) for key in Security.__slots__}
-        security = {key: value for key, value in security.items() if isinstance(value, str | bool)}
-        address = self.scheduler.contact_address or self.scheduler.address
-        settings = {"scheduler": address, "security": security, "options": self._options}
-        files = {
-            "dask-settings.json": json.dumps(settings).encode(),
-            "dask-worker.py": Path(__file__).with_name("worker.py").read_bytes(),
-        }
-        return [jobs.upload(data, path, masters=self._masters) for path, data in files.items()]
 
     async def _start(self) -> None:
         self.periodic_callbacks["jobs"] = PeriodicCallback(self._check_jobs, 1000)
@@ -253,15 +195,15 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
                     self.loop.add_callback(self._retire, state)
             states = await asyncio.to_thread(jobs.states, known.values())
             for name in (name for name in states if states[name] not in ("waiting", "running")):
-                error = await asyncio.to_thread(_find_error, known[name])
+                error = await asyncio.to_thread(find_error, known[name])
                 if name in self.observed:  # Its machine is unresponsive.
                     address = self.scheduler.coerce_address(name)
                     await self.scheduler.remove_worker(address, stimulus_id="job-finished")
                 elif name in self.worker_spec and name in self.workers:
                     self.workers[name].job = None
-                    self._on_start_failed(name, jobs.JobFailed(error or f"{name} has exited"))
+                    self.on_start_failed(name, jobs.JobFailed(error or f"{name} has exited"))
 
-    def _on_start_failed(self, name: str, error: Exception) -> None:
+    def on_start_failed(self, name: str, error: Exception) -> None:
         """Try again if other workers have started. Otherwise, fail all that waits for workers."""
         _log.error("A Dask worker could not start: %s", error)
         if self._has_had_workers:
@@ -289,15 +231,3 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
                     error.add_note(f"To see why: trimast explain job {min(queued)}")
                 raise error
             await asyncio.sleep(0.02)
-
-
-def _find_error(job: jobs.Job) -> str:
-    """Return the reason if the job fails within a second, and otherwise an empty string."""
-    try:
-        job.wait(timeout=1)
-    except jobs.JobFailed as error:
-        lines = [each.last_error_line for each in job.attempts[-1:] if each.exit_code]
-        return "; ".join([str(error), *(line for line in lines if line not in str(error))])
-    except (TimeoutError, jobs.NotFound):
-        pass
-    return ""
