@@ -53,9 +53,10 @@ print(json.dumps({name: statistics.median(each) for name, each in times_ms.items
 """
 
 _EXECUTOR: Final = """
-import json, statistics, time
+import json, os, statistics, time
 from trimast.jobs import Executor
 
+os.chdir(os.environ["PYTHONPATH"])  # Tasks import from the current directory first.
 times_ms = []
 with Executor() as executor:
     for number in range(9):
