@@ -17,7 +17,7 @@ from trimast import jobs
 
 UPLOAD_REUSE_S: Final = 10
 _START: Final = (
-    "import os, runpy; "
+    "import gc, os, runpy; gc.disable(); "
     "runpy.run_path(os.environ['MESOS_SANDBOX'] + '/dask-worker.py', run_name='__main__')"
 )
 _ENV: Final = {"OMP_NUM_THREADS": "1", "MALLOC_TRIM_THRESHOLD_": "65536", "PYTHONHASHSEED": "6640"}

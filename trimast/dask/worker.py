@@ -1,6 +1,7 @@
 """The program of a worker's job. It is uploaded, so agents need Dask, but not Trimast."""
 
 import asyncio
+import gc
 import json
 import os
 import signal
@@ -48,4 +49,6 @@ async def run_worker(sandbox: Path) -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()  # The command has disabled it, so that the imports are faster.
     asyncio.run(run_worker(Path(os.environ["MESOS_SANDBOX"])))
