@@ -29,6 +29,7 @@ from master.api.job_routes import JobRoutes
 from master.api.job_waiters import JobWaiters
 from master.api.master_routes import MasterRoutes
 from master.api.openapi.document import OpenApiRoutes
+from master.api.report_routes import ReportRoutes
 from master.api.role_routes import RoleRoutes
 from master.api.router import Router
 from master.api.sandbox_routes import SandboxRoutes
@@ -291,6 +292,7 @@ async def run_master(config: MasterConfig) -> None:
         AgentRoutes(),
         FrameworkRoutes(),
         JobRoutes(waits, config.default_store),
+        ReportRoutes(registry_log.history),
         RoleRoutes(),
         TaskRoutes(registry_log.history),
         sandboxes,

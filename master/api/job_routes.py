@@ -1,10 +1,11 @@
 """The routes for jobs and their instances."""
 
+import dataclasses
 from collections.abc import Iterator
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from itertools import islice
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, TypeVar
 
 import msgspec
 import structlog
@@ -24,16 +25,20 @@ from master.registry.ownership import bind_stored_files
 from master.views.attempts import (
     LOCATED_MAX,
     AttemptRow,
+    InstanceStates,
     OutputLocation,
     attempt_rows,
+    deciding_attempt,
     locate_outputs,
 )
+from master.views.failure_groups import FailureGroup, select_like
 from master.views.job_rows import (
     InstanceRow,
     JobDetails,
     JobRow,
     explanation,
     instance_row,
+    item_of,
     job_details,
     job_row,
     warnings_about,
@@ -46,11 +51,12 @@ from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.refusal import Refused
-from trimast.process.event_loop import Slice, read_input, rest
+from trimast.process.event_loop import Slice, read_input, rest, run_in_slices
 
 log = structlog.get_logger()
 
 _Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX + TIME_CHARS)]
+_Row = TypeVar("_Row", AttemptRow, FailureGroup, InstanceRow)
 _UNFINISHED: Final = (None, JobState.WAITING, JobState.RUNNING)
 _SUGGESTED_JOBS_MAX: Final = 1_000
 
@@ -89,8 +95,10 @@ class RetryRequest(JobActionRequest, frozen=True):
         reason: Ignored.
         lost: Also start these instances again, which are done but whose results are gone. Each is
             the number of an instance and that of its deciding attempt.
+        like: Retry only the failure group of the failed instance with this number.
     """
 
+    like: Count | None = None
     lost: Annotated[tuple[tuple[Count, Count], ...], msgspec.Meta(max_length=LOST_MAX)] = ()
 
 
@@ -220,7 +228,7 @@ class JobRoutes:
         response = await call.commit(SubmitJob(job, request_id))
         log.info("job_submitted", job=job.name, instances=job.count)
         is_changed = not isinstance(response.outcome, Refused)
-        index = _find(call, job.name).index
+        index = find_job(call, job.name).index
         return Submission(job.name, index, is_changed, warnings_about(state, job.name))
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
@@ -256,11 +264,16 @@ class JobRoutes:
             name: The name of the job, or `last` for the caller's newest job.
             instance: Leave out all instances but the one with this number.
         """
-        name = _find(call, name).info.name
+        name = find_job(call, name).info.name
         addresses = await read_addresses(call.registry, name)
-        job = _find(call, name)
+        job = find_job(call, name)
         number = None if instance is None else parse_number(job, str(instance))
-        return job_details(call.leader.state, job, number, addresses)
+        shown = job_details(call.leader.state, job, number, addresses)
+        failures, attempts = (
+            without_output(job, shown.failures),
+            without_output(job, shown.attempts),
+        )
+        return dataclasses.replace(shown, failures=failures, attempts=attempts)
 
     @route("GET", "/v1/jobs/{name}/attempts", Verb.VIEW)
     async def list_attempts(
@@ -283,7 +296,9 @@ class JobRoutes:
             return attempt_rows(call.registry, job, numbers[first :: -1 if page.reverse else 1])
 
         return Listing(
-            seek, key=lambda row: f"{row.number:07d}.{row.attempt:010d}", row=lambda r: r
+            seek,
+            key=lambda row: f"{row.number:07d}.{row.attempt:010d}",
+            row=lambda row: without_output(job, [row])[0],
         )
 
     @route("GET", "/v1/jobs/{name}/outputs", Verb.VIEW)
@@ -313,7 +328,7 @@ class JobRoutes:
         Args:
             name: The name of the job, or `last`.
         """
-        return Explanation(explanation(call.leader.state, _find(call, name)))
+        return Explanation(explanation(call.leader.state, find_job(call, name)))
 
     @route("POST", "/v1/jobs/{name}/cancel", Verb.CONTROL)
     async def cancel_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
@@ -377,8 +392,8 @@ class JobRoutes:
             name: The name of the job, or `last`.
             number: The number of the instance, from 0.
         """
-        job = _find(call, name)
-        return instance_row(call.registry, job, parse_number(job, number))
+        job = find_job(call, name)
+        return without_output(job, [instance_row(call.registry, job, parse_number(job, number))])[0]
 
     @route("POST", "/v1/jobs/{name}/instances/{number}/cancel", Verb.CONTROL)
     async def cancel_instance(self, call: Call, name: str, number: str) -> JobActionResult:
@@ -388,7 +403,7 @@ class JobRoutes:
             name: The name of the job, or `last`.
             number: The number of the instance, from 0.
         """
-        job = _find(call, name)
+        job = find_job(call, name)
         name, index = job.info.name, parse_number(job, number)
         if job.info.is_service or job.info.is_gang or job.schedule is not None:
             raise ApiError(
@@ -398,9 +413,9 @@ class JobRoutes:
                 f"(trimast job move {name}.{index})",
             )
         if instance_row(call.registry, job, index).state in ("done", "failed", "cancelled"):
-            return JobActionResult(name, is_changed=False, item=_item_of(job, index))
+            return JobActionResult(name, is_changed=False, item=item_of(job, index))
         await call.commit(StopInstances(name, (index,), StopReason.WITHDRAWN))
-        return JobActionResult(name, is_changed=True, item=_item_of(job, index))
+        return JobActionResult(name, is_changed=True, item=item_of(job, index))
 
     @route("POST", "/v1/jobs/{name}/instances/{number}/move", Verb.CONTROL)
     async def move_instance(self, call: Call, name: str, number: str) -> JobActionResult:
@@ -410,7 +425,7 @@ class JobRoutes:
             name: The name of the job, or `last`.
             number: The number of the instance, from 0.
         """
-        job = _find(call, name)
+        job = find_job(call, name)
         name, index = job.info.name, parse_number(job, number)
         instance = call.registry.jobs.instance(name, index)
         is_running = instance is not None and instance.is_running and not instance.stopping
@@ -422,14 +437,14 @@ class JobRoutes:
             )
         await call.commit(StopInstances(name, (index,), StopReason.MOVED))
         return JobActionResult(
-            name, instance is not None and instance.is_running, _item_of(job, index)
+            name, instance is not None and instance.is_running, item_of(job, index)
         )
 
 
 async def _control(
     call: Call, name: str, action: JobAction, body: JobActionRequest
 ) -> JobActionResult:
-    job = _find(call, name)
+    job = find_job(call, name)
     name = job.info.name
     if action in (JobAction.RESTART, JobAction.HOLD) and job.ended_at_ms is not None:
         raise ApiError(409, f"cannot {action} {name}: it has finished; see: trimast job retry")
@@ -440,12 +455,40 @@ async def _control(
             raise ApiError(409, f"only the result of {name} is still known; submit it again")
         return JobActionResult(name, is_changed=False)
     lost = body.lost if isinstance(body, RetryRequest) else ()
-    response = await call.commit(ControlJob(name, action, body.reason, lost=lost))
+    only = bytearray()
+    if isinstance(body, RetryRequest) and body.like is not None:
+        if lost:
+            raise ApiError(400, "like: cannot be combined with `lost`")
+        only = bytearray(job.next // 8 + 1)
+        for number in await find_like(call, job, body.like):
+            only[number // 8] |= 1 << number % 8
+    response = await call.commit(ControlJob(name, action, body.reason, lost=lost, only=bytes(only)))
     log.info("job_action_requested", job=name, action=action, reason=body.reason)
     return JobActionResult(name, not isinstance(response.outcome, Refused))
 
 
-def _find(call: Call, name: str) -> JobRecord:
+async def find_like(call: Call, job: JobRecord, number: int) -> list[int]:
+    """Return the instances that have failed for the same cause as this one."""
+    name, registry = job.info.name, call.registry
+    example = deciding_attempt(registry, job, parse_number(job, str(number)))
+    if example is None or example.is_success:
+        raise ApiError(409, f"{name}.{number} has not failed; see: trimast job show {name}")
+    letters = InstanceStates(registry, job, 0, job.next).letters
+    return await run_in_slices(select_like(registry.jobs.attempts.of(name), letters, example))
+
+
+def may_read_output(job: JobRecord) -> bool:
+    return current_principal().validate_permission(Verb.LOGS, job.owner) is None
+
+
+def without_output(job: JobRecord, rows: list[_Row]) -> list[_Row]:
+    """Return the rows without their lines of stderr, unless the caller may read those."""
+    if may_read_output(job):
+        return rows
+    return [dataclasses.replace(row, last_error_line="") for row in rows]
+
+
+def find_job(call: Call, name: str) -> JobRecord:
     job = call.registry.jobs.find(JobName(_newest_own(call) if name == LAST else name))
     if job is not None:
         return job
@@ -456,7 +499,7 @@ def _find(call: Call, name: str) -> JobRecord:
 
 
 def find_with_attempts(call: Call, name: str) -> JobRecord:
-    job, jobs = _find(call, name), call.registry.jobs
+    job, jobs = find_job(call, name), call.registry.jobs
     name = job.info.name
     if job.schedule is not None:
         runs = job.schedule.runs
@@ -499,10 +542,6 @@ def _newest_own(call: Call) -> str:
     user, jobs = current_principal().by, call.registry.jobs
     own = (name for name, job in reversed(jobs.records.items()) if job.owner == user)
     return next((name for name in own if not jobs.records[name].is_run), LAST)
-
-
-def _item_of(job: JobRecord, number: int) -> str:
-    return job.info.items[number] if number < len(job.info.items) else ""
 
 
 def parse_number(job: JobRecord, text: str) -> int:

@@ -14,6 +14,7 @@ from trimast.model.jobs.info import task_id_of
 INSTANCES_SHOWN: Final = 100
 LOCATED_MAX: Final = 5_000
 """The most instances in one response with locations."""
+_STATES: Final = {each[0]: each for each in ("done", "failed", "cancelled", "waiting", "running")}
 _Group = tuple[str, Whereabouts]
 _NOWHERE: Final = (None, AgentId(""), False, False)
 
@@ -36,7 +37,8 @@ class AttemptRow:
         peak_memory_bytes: The most memory that its processes used, or null if it is not known.
         cpu_ms: The CPU time of its processes, or null if it is not known.
         message: A description of its end. It may be "" in a job with 1,000 different ones.
-        last_error_line: The last line of its stderr, unless it has succeeded.
+        last_error_line: The last line of its stderr, unless it has succeeded. It is "" for users
+            who may not read the job's output.
         is_stored: Whether its results are in the job's result store.
     """
 
@@ -84,30 +86,38 @@ class OutputLocation:
 
 
 class InstanceStates:
-    """The states of a range of instances, at the time of its creation."""
+    """The states of a range of instances, at the time of its creation.
+
+    Attributes:
+        letters: The initial of each state: done, failed, cancelled, waiting or running.
+    """
 
     def __init__(self, registry: RegistryState, job: JobRecord, start: int, end: int) -> None:
-        self._job, self._start = job, start
-        self._open = frozenset(registry.jobs.instances.get(job.info.name, ()))
-        # Strings, since testing one bit of a large integer copies all of it.
-        self._failed, self._again, self._withdrawn = (
-            f"{bits >> start & (1 << end - start) - 1:0{end - start}b}"[::-1]
-            for bits in (job.failed, job.again, job.withdrawn)
+        self._start, size = start, end - start
+        new = (1 << size) - (1 << min(size, max(0, job.next - start)))
+        # One hexadecimal digit per instance, since testing a bit of a large integer copies it.
+        failed, withdrawn, idle = (
+            int(f"{bits & (1 << size) - 1:b}", 16)
+            for bits in (job.failed >> start, job.withdrawn >> start, job.again >> start | new)
         )
+        waiting = "c" if job.cancelled else "w"
+        digits = f"{4 * failed + 2 * withdrawn + idle:0{size}x}"[::-1][:size]
+        letters = bytearray(
+            digits.translate(str.maketrans("01234567", f"d{waiting}ccffff")), "ascii"
+        )
+        instances = registry.jobs.instances.get(job.info.name, {})
+        for number in range(start, end) if size < len(instances) else instances:
+            if start <= number < end and (each := instances.get(number)):
+                is_running = each.is_running and not each.is_prefetched
+                letters[number - start] = ord("r" if is_running else waiting)
+        self.letters: Final = letters.decode()
 
     def of(self, number: int) -> str:
-        """Return done, failed or cancelled; or waiting, which includes running instances."""
-        at = number - self._start
-        if self._failed[at] == "1":
-            return "failed"
-        if self._withdrawn[at] == "1":
-            return "cancelled"
-        if number >= self._job.next or self._again[at] == "1" or number in self._open:
-            return "cancelled" if self._job.cancelled else "waiting"
-        return "done"
+        """Return done, failed, cancelled, waiting or running."""
+        return _STATES[self.letters[number - self._start]]
 
     def is_decided(self, number: int) -> bool:
-        return self.of(number) in ("done", "failed")
+        return self.letters[number - self._start] in "df"
 
 
 def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Iterator[AttemptRow]:
@@ -176,10 +186,10 @@ def locate_outputs(
     instances = registry.jobs.instances.get(name, {})
     groups: dict[_Group, list[int]] = {}
     for number in range(start, end):
-        instance, state = instances.get(number), states.of(number)
-        if instance is not None and instance.is_running and not instance.is_prefetched:
+        state = states.of(number)
+        if state == "running":
             agent_id = registry.task_of_instance(name, number).agent_id
-            key: _Group = ("running", (instance.attempt, agent_id, False, False))
+            key: _Group = (state, (instances[number].attempt, agent_id, False, False))
         elif number < job.info.count or states.is_decided(number):
             key = (state, latest.get(number, _NOWHERE))
         else:

@@ -206,6 +206,8 @@ def _framework_event(
 
 EVENTS_MAX: Final = 10_000
 FAILOVERS_MAX: Final = 50
+AGENT_CHANGES_MAX: Final = 1_000
+_AVAILABILITY: Final = ("draining", "activated", "unreachable", "removed")
 
 
 class EventRing:
@@ -258,16 +260,21 @@ class ClusterHistory:
     Attributes:
         failovers: The latest report of each failover, by epoch, oldest first.
         failovers_changed: The number of changes to `failovers`.
+        agent_changes: The latest drains and losses of agents. They outlast the other events.
     """
 
     def __init__(self) -> None:
         self.ring: Final = EventRing()
         self.failovers: Final[dict[int, RecordFailover]] = {}
         self.failovers_changed = 0
+        self.agent_changes: Final[deque[LogEvent]] = deque(maxlen=AGENT_CHANGES_MAX)
 
     def applied(self, registry: RegistryState, index: int, entry: Entry, outcome: Outcome) -> None:
         """Record a command. Call this right after applying it."""
-        self.ring.add(index, log_events(registry, index, entry, outcome))
+        events = log_events(registry, index, entry, outcome)
+        self.ring.add(index, events)
+        if events and events[0].subject is Subject.AGENT and events[0].state in _AVAILABILITY:
+            self.agent_changes.append(events[0])
         if isinstance(entry.command, RecordFailover) and isinstance(outcome, Applied):
             self._keep(entry.command)
 

@@ -45,8 +45,10 @@ from master.views.attempts import (
     deciding_attempt,
     first_successes,
 )
+from master.views.failure_groups import hostname_of
 from master.views.job_health import find_failure
-from master.views.service_addresses import InstanceAddress
+from master.views.job_report import started_at_ms
+from master.views.service_addresses import InstanceAddress, address_of, serving_task
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, task_id_of
 from trimast.model.ports import ports_in
@@ -81,6 +83,8 @@ class JobRow:
         outdated: The number of instances that run another version.
         is_held: Whether the job starts no instances until it is released.
         results: The URL of the job's directory in its result store, or "" if it has none.
+        is_cron: Whether the job starts runs on a schedule, each of which is a job.
+        healthy: For a service, the number of instances that run and pass their check; else null.
     """
 
     name: JobName
@@ -104,6 +108,8 @@ class JobRow:
     outdated: int
     is_held: bool
     results: str
+    is_cron: bool
+    healthy: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +128,17 @@ class InstanceRow:
         agent_http: The agent's `host:port`, or "" if it has no HTTP server.
         gpus: The numbers of the instance's GPUs.
         restart_reason: Why the previous attempt terminated, or "" if there was none.
-        last_error_line: The last line of the stderr of an instance that has failed.
+        last_error_line: The last line of the stderr of an instance that has failed. It is "" for
+            users who may not read the job's output.
+        hostname: The name of its agent, or "".
+        item: Its array index or item, or "".
+        started_at_ms: The start of its running or deciding attempt, or null.
+        ended_at_ms: The end of its deciding attempt, or null.
+        peak_memory_bytes: The most memory that its deciding attempt used, or null.
+        cpu_ms: The CPU time of its deciding attempt, or null.
+        address: Its `host:port` while it is running and healthy, or "".
+        version: The version of the job that it runs, or null if it is not running.
+        failures: How many of its attempts have failed, while it is unfinished.
     """
 
     number: int
@@ -136,6 +152,15 @@ class InstanceRow:
     gpus: str = ""
     restart_reason: str = ""
     last_error_line: str = ""
+    hostname: str = ""
+    item: str = ""
+    started_at_ms: int | None = None
+    ended_at_ms: int | None = None
+    peak_memory_bytes: int | None = None
+    cpu_ms: int | None = None
+    address: str = ""
+    version: int | None = None
+    failures: int = 0
 
 
 def job_rows(registry: RegistryState, *, completed: bool) -> Iterator[JobRow]:
@@ -172,6 +197,8 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
         outdated=_number_outdated(registry, job) if job.is_updating else 0,
         is_held=bool(job.held) and not job.cancelled,
         results=f"{info.store}/{job.store_prefix}" if info.store else "",
+        is_cron=job.schedule is not None,
+        healthy=_number_healthy(registry, job) if info.is_service else None,
     )
 
 
@@ -180,6 +207,11 @@ def _describe_state(registry: RegistryState, job: JobRecord) -> str:
     schedule = "" if cron is None else f"runs at {cron.schedule} ({cron.time_zone})"
     reasons = (schedule, "" if failure is None else failure.reason)
     return job.cancelled or job.held or "; ".join(filter(None, reasons))
+
+
+def _number_healthy(registry: RegistryState, job: JobRecord) -> int:
+    numbers = registry.jobs.instances.get(job.info.name, ())
+    return sum(serving_task(registry, job.info.name, number) is not None for number in numbers)
 
 
 def _number_outdated(registry: RegistryState, job: JobRecord) -> int:
@@ -202,7 +234,11 @@ def open_instances(
     if only in found:
         return [_open_row(registry, job, only, found[only])]
     is_new = bool(job.unstarted) and job.is_unstarted(only) and not job.cancelled
-    return [InstanceRow(only, TaskId(""), "waiting", AgentId(""))] if is_new else []
+    return (
+        [InstanceRow(only, TaskId(""), "waiting", AgentId(""), item=item_of(job, only))]
+        if is_new
+        else []
+    )
 
 
 def instance_row(registry: RegistryState, job: JobRecord, number: int) -> InstanceRow:
@@ -214,7 +250,12 @@ def instance_row(registry: RegistryState, job: JobRecord, number: int) -> Instan
     state = InstanceStates(registry, job, number, number + 1).of(number)
     if state == "waiting" and job.schedule is None:  # It is beyond a lowered `count`.
         state = "cancelled"
-    return InstanceRow(number, TaskId(""), state, AgentId(""), "", 0 if state == "done" else None)
+    exit_code, item = 0 if state == "done" else None, item_of(job, number)
+    return InstanceRow(number, TaskId(""), state, AgentId(""), "", exit_code, item=item)
+
+
+def item_of(job: JobRecord, number: int) -> str:
+    return job.info.items[number] if number < len(job.info.items) else ""
 
 
 def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> InstanceRow:
@@ -227,6 +268,12 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
         attempt.shell_status,
         _http_of(registry, attempt.agent_id),
         last_error_line=attempt.last_error_line,
+        hostname=hostname_of(registry, attempt.agent_id),
+        item=item_of(job, attempt.number),
+        started_at_ms=attempt.ended_at_ms - attempt.run_ms,
+        ended_at_ms=attempt.ended_at_ms,
+        peak_memory_bytes=attempt.peak_memory_bytes or None,
+        cpu_ms=attempt.cpu_ms if attempt.peak_memory_bytes else None,
     )
 
 
@@ -253,6 +300,50 @@ def count_calls(state: LeaderState, job: JobRecord) -> Calls | None:
 
 
 @dataclass(frozen=True, slots=True)
+class Schedule:
+    """The runs of a cron job.
+
+    Attributes:
+        next_run_ms: When the next run is due, in milliseconds since the Unix epoch; or null.
+        runs: The latest runs, newest first.
+        skip_reason: Why the run that was due at `skipped_ms` was skipped, or "".
+        skipped_ms: When the last skipped run was due, or null.
+    """
+
+    next_run_ms: int | None
+    runs: list[JobRow]
+    skip_reason: str
+    skipped_ms: int | None
+
+
+def _describe_schedule(state: LeaderState, job: JobRecord) -> Schedule | None:
+    if job.schedule is None:
+        return None
+    runs = filter(None, map(state.registry.jobs.find, reversed(job.schedule.runs)))
+    return Schedule(
+        None if job.held or job.cancelled else state.jobs.next_run_ms.get(job.info.name) or None,
+        [job_row(state.registry, run) for run in runs],
+        job.schedule.skip_reason,
+        job.schedule.skipped_ms or None,
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Rollout:
+    """The progress of a service's rolling update.
+
+    Attributes:
+        is_updating: Whether some instances run another version, or are not yet proven healthy.
+        newest_version: The last version submitted. After a rollback, the job has a lower one.
+        error: Why the last update failed, or "".
+    """
+
+    is_updating: bool
+    newest_version: int
+    error: str
+
+
+@dataclass(frozen=True, slots=True)
 class JobDetails:
     """A job with its unfinished instances, its latest results and its addresses.
 
@@ -266,6 +357,8 @@ class JobDetails:
         labels: The labels of the job.
         request_id: The `request_id` of the latest submission that took effect, or "".
         calls: The counts of its calls, or null if the job has no `calls`.
+        schedule: The runs of a cron job, or null.
+        rollout: The rolling update of a service, or null.
     """
 
     job: JobRow
@@ -277,6 +370,8 @@ class JobDetails:
     labels: dict[str, str]
     request_id: str
     calls: Calls | None
+    schedule: Schedule | None
+    rollout: Rollout | None
 
 
 def job_details(
@@ -308,6 +403,10 @@ def job_details(
         dict(job.info.template.labels),
         job.request_id,
         count_calls(state, job),
+        _describe_schedule(state, job),
+        Rollout(job.is_updating, job.newest_version, job.update_error)
+        if job.info.is_service
+        else None,
     )
 
 
@@ -450,14 +549,23 @@ def _open_row(
     task = registry.tasks.get(TaskKey(JOBS, task_id))
     if not instance.is_running or task is None:
         message = instance.last_failure if instance.failures else ""
-        reason = instance.restart_reason
-        return InstanceRow(number, task_id, "waiting", AgentId(""), message, restart_reason=reason)
+        return InstanceRow(
+            number,
+            task_id,
+            "waiting",
+            AgentId(""),
+            message,
+            restart_reason=instance.restart_reason,
+            item=item_of(job, number),
+            failures=instance.failures,
+        )
     state = "stopping" if instance.stopping else str(registry.state_of(task)).lower()
     if state == "running" and task.info.health_check is not None:
         state = _health_of(task)
     message = task.latest.message if task.latest is not None else ""
     agent_http = _http_of(registry, task.agent_id)
     ports = ports_in(task.info.resources) if job.info.ports else ()
+    address = address_of(registry, job.info.name, number)
     return InstanceRow(
         number,
         task_id,
@@ -468,6 +576,12 @@ def _open_row(
         ports=ports,
         gpus=task.gpus,
         restart_reason=instance.restart_reason,
+        hostname=hostname_of(registry, task.agent_id),
+        item=item_of(job, number),
+        started_at_ms=None if instance.is_prefetched else started_at_ms(task),
+        address="" if address is None else address.first,
+        version=instance.version,
+        failures=instance.failures,
     )
 
 

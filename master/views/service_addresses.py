@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from master.registry.jobs.records import JobRecord
-from master.registry.records import AgentState
+from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.addresses import join_host_port
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
@@ -41,7 +41,17 @@ def numbers_of(registry: RegistryState, name: JobName) -> list[int]:
 
 
 def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceAddress | None:
-    """Return the address of an instance, or None if it cannot serve requests.
+    """Return the address of an instance, or None if it cannot serve requests."""
+    task = serving_task(registry, name, number)
+    ports = () if task is None else ports_in(task.info.resources)
+    if task is None or not ports:  # It may run a version of the job that had no ports.
+        return None
+    hostname = registry.agents[task.agent_id].info.hostname
+    return InstanceAddress(number, hostname, ports, task.info.task_id, task.agent_id)
+
+
+def serving_task(registry: RegistryState, name: JobName, number: int) -> TaskRecord | None:
+    """Return the task of an instance, or None if it cannot serve requests.
 
     It must be running on a reachable agent, not paused or stopping, and healthy if it has a check.
     """
@@ -56,12 +66,7 @@ def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceA
     if task.info.health_check is not None and not (task.latest and task.latest.healthy):
         return None
     agent = registry.agents.get(task.agent_id)
-    if agent is None or agent.state is not AgentState.ACTIVE:
-        return None
-    ports = ports_in(task.info.resources)
-    if not ports:
-        return None  # It runs a version of the job that had none.
-    return InstanceAddress(number, agent.info.hostname, ports, task.info.task_id, task.agent_id)
+    return task if agent is not None and agent.state is AgentState.ACTIVE else None
 
 
 def services_of(registry: RegistryState) -> list[JobRecord]:

@@ -7,9 +7,9 @@ leader.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from time import perf_counter
-from typing import Final, ParamSpec, TypeVar
+from typing import Final, ParamSpec, TypeVar, cast
 
 from google.protobuf.message import Message
 from prometheus_client import CollectorRegistry, Histogram
@@ -79,6 +79,22 @@ class Slice:
 
 async def rest(rest_s: float = REST_S) -> None:
     await asyncio.sleep(rest_s)
+
+
+_Result = TypeVar("_Result")
+
+
+async def run_in_slices(steps: Generator[None, None, _Result]) -> _Result:
+    """Run a generator to its end, with a pause after each slice, and return its result."""
+    part = Slice()
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            return cast(_Result, end.value)
+        if part.is_over:
+            await rest()
+            part = Slice()
 
 
 # Large input is parsed in a thread, so that heartbeats and other clients do not wait for it. A few

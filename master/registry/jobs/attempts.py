@@ -6,7 +6,7 @@ Only the most recent of the attempts before it are kept. See docs/decisions/0057
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from struct import Struct
@@ -51,6 +51,23 @@ class EndReason(StrEnum):
     OUTPUT_MISSING = "output_missing"
 
 
+_INTERRUPTIONS: Final = frozenset(
+    map(
+        EndReason,
+        (
+            "cancelled",
+            "preempted",
+            "drained",
+            "moved",
+            "restarted",
+            "updated",
+            "gang",
+            "superseded",
+        ),
+    )
+)
+
+
 class Attempt(Value):
     """A finished attempt. A measurement that the agent could not make is 0.
 
@@ -79,6 +96,11 @@ class Attempt(Value):
         return self.reason is EndReason.EXITED and self.exit_code == 0
 
     @property
+    def is_failure(self) -> bool:
+        """Whether it neither succeeded nor was stopped on purpose."""
+        return not self.is_success and self.reason not in _INTERRUPTIONS
+
+    @property
     def shell_status(self) -> int:
         """The exit code as in a shell: 128 + the signal number, and never 0 after a failure."""
         if self.signal is not None:
@@ -95,6 +117,15 @@ _CODES: Final = {reason: code for code, reason in enumerate(_REASONS, 1)}
 _HAS_EXITED, _IS_SIGNALLED, _IS_STORED = 1, 2, 4
 Whereabouts = tuple[int | None, AgentId, bool, bool]
 """The number of an attempt, its agent, whether it is stored, and whether it had a process."""
+Span = tuple[int, int, AgentId, int, float, float, float, Hashable]
+"""An attempt in brief: its instance and number, agent, end and run time in ms, peak memory in
+bytes, CPU time in ms, and None after a success. Attempts that ended alike have equal last items."""
+
+
+def span_of(each: Attempt) -> Span:
+    ending = None if each.is_success else each
+    measured = each.run_ms, each.peak_memory_bytes, each.cpu_ms
+    return each.number, each.attempt, each.agent_id, each.ended_at_ms, *measured, ending
 
 
 class JobAttempts(Value):
@@ -118,6 +149,28 @@ class JobAttempts(Value):
         page, position = divmod(number, ROWS_PER_PAGE)
         row = self.pages.get(page, b"")[position * _ROW.size : (position + 1) * _ROW.size]
         return _unpack(number, row, self.agents, self.texts) if row and row[0] else None
+
+    def spans(self) -> Iterator[list[Span]]:
+        """Yield the latest attempts in order, a page at a time. This is faster than `latest`."""
+        agents, exited = self.agents, _CODES[EndReason.EXITED]
+        for page in sorted(self.pages):
+            rows = enumerate(_ROW.iter_unpack(self.pages[page]), page * ROWS_PER_PAGE)
+            yield [
+                (
+                    number,
+                    row[1],
+                    agents[row[2]],
+                    row[3] * 1000 + row[4],
+                    row[5],
+                    row[6],
+                    row[7],
+                    None
+                    if row[0] == exited and row[8] & _HAS_EXITED and not row[9]
+                    else (row[0], row[8:]),
+                )
+                for number, row in rows
+                if row[0]
+            ]
 
     def locations(self, start: int, end: int) -> Iterator[tuple[int, Whereabouts]]:
         """Yield the number and the latest attempt of each instance in a range that has one."""

@@ -1,6 +1,8 @@
 """Commands about whole jobs: submit, update, hold, release, cancel, retry and restart."""
 
+import re
 from enum import StrEnum
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -10,6 +12,7 @@ from master.registry.jobs.dependencies import dependents_of, validate_dependenci
 from master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from master.registry.jobs.records import CronState, JobRecord, JobState, StableVersion, size_of_info
+from master.registry.jobs.reports import FAILURES_MAX
 from master.registry.jobs.state import JobsState
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.state import RegistryState
@@ -147,6 +150,8 @@ class ControlJob(JobCommand):
         is_for_dependency: The leader cancels the job because a dependency has not succeeded.
         lost: For a retry, the number and deciding attempt of instances that are done, but whose
             results are gone. They run again, unless another attempt has decided them meanwhile.
+        only: For a retry, a little-endian bit set that selects among the failed instances; empty
+            for all failed and cancelled ones.
     """
 
     job: JobName
@@ -154,6 +159,7 @@ class ControlJob(JobCommand):
     reason: str = ""
     is_for_dependency: bool = False
     lost: tuple[tuple[int, int], ...] = ()
+    only: bytes = b""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
@@ -221,6 +227,19 @@ def _select_done(jobs: JobsState, job: JobRecord, attempts: tuple[tuple[int, int
     return int.from_bytes(bits, "little") & ~(job.failed | job.again | job.withdrawn)
 
 
+def _retry_some(jobs: JobsState, job: JobRecord, chosen: int) -> JobRecord:
+    """Retry some of the failed instances. A cancelled job also resumes its unfinished ones."""
+    if not chosen:
+        return job
+    failed, records = job.failed & ~chosen, jobs.attempts.of(job.info.name)
+    left = islice(re.finditer("1", f"{failed:b}"[::-1]), FAILURES_MAX)
+    failures = tuple(filter(None, (records.latest(found.start()) for found in left)))
+    job = replace(job, again=job.again | chosen, failed=failed, failures=failures)
+    return replace(
+        job.without_repeated_calls(), cancelled="", first_attempt=job.highest_attempt + 1
+    )
+
+
 def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: int) -> JobRecord:
     match command.action:
         case JobAction.HOLD:
@@ -236,6 +255,8 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
             )
             return replace(job, cancelled=reason, is_cancelled_by_dependency=is_for_dependency)
         case JobAction.RETRY:
+            if command.only and not (job.info.is_gang or job.info.is_at_most_once):
+                return _retry_some(jobs, job, job.failed & int.from_bytes(command.only, "little"))
             lost = _select_done(jobs, job, command.lost)
             if not (job.failed or job.cancelled or job.withdrawn or lost):
                 return job

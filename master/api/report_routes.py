@@ -1,0 +1,289 @@
+"""The routes that summarize work: reports, timelines, and the instances and definition of a job."""
+
+import asyncio
+import dataclasses
+import re
+from collections.abc import Callable, Generator, Hashable, Iterator
+from dataclasses import dataclass
+from time import monotonic, perf_counter
+from typing import Annotated, Any, Final, Literal, TypeVar
+
+import msgspec
+
+from master.api.job_routes import find_job, find_like, may_read_output, without_output
+from master.api.pages import Listing, PageRequest
+from master.api.router import ApiError, Call, Count, route
+from master.registry.jobs.records import JobRecord
+from master.registry.records import TaskRecord
+from master.views.attempts import InstanceStates
+from master.views.events import ClusterHistory
+from master.views.job_definition import define_job
+from master.views.job_report import JobReport, report_job
+from master.views.job_rows import InstanceRow, count_calls, instance_row, item_of
+from master.views.timeline import Timeline, build_timeline
+from trimast.auth.principal import current_principal
+from trimast.model.access import Verb
+from trimast.model.status_update import CallCounts
+from trimast.process.clock import wall_ms
+from trimast.process.event_loop import run_in_slices
+
+REUSE_FACTOR: Final = 50
+"""A summary is reused for this many times as long as it took, so it costs 2 % of a core at most."""
+CACHE_ENTRIES_MAX: Final = 100
+CLUSTER_RANGE_MS: Final = 15 * 60_000
+_Result = TypeVar("_Result")
+
+
+@dataclass(frozen=True, slots=True)
+class JobDefinition:
+    """What a job runs.
+
+    Attributes:
+        fields: The main job fields, without most that have their default value. `memory` is in MiB,
+            `env` has only the names, and `items` the first 20. Users who may not read the job's
+            output do not get `command`, `cwd`, `env`, `items` and `health`.
+        may_read_output: Whether the caller may read the job's output and files.
+        may_control: Whether the caller may cancel, hold and retry the job.
+    """
+
+    fields: dict[str, Any]
+    may_read_output: bool
+    may_control: bool
+
+
+@dataclass(slots=True)
+class _Entry:
+    task: "asyncio.Task[Any]"
+    until_s: float = float("inf")
+
+
+class SummaryCache:
+    """Shares slow summaries among requests, and computes one at a time."""
+
+    def __init__(self) -> None:
+        self._entries: dict[Hashable, _Entry] = {}
+        self._turn = asyncio.Lock()
+
+    async def get(
+        self, key: Hashable, steps: Callable[[], Generator[None, None, _Result]], *, is_final: bool
+    ) -> _Result:
+        """Return a recent result of `steps`, or any earlier one if it `is_final`."""
+        entry = self._entries.pop(key, None)
+        if entry is None or monotonic() >= entry.until_s:
+            entry = _Entry(asyncio.create_task(self._compute(key, steps, is_final=is_final)))
+        self._entries[key] = entry
+        if len(self._entries) > CACHE_ENTRIES_MAX:
+            del self._entries[next(iter(self._entries))]
+        result: _Result = await asyncio.shield(entry.task)
+        return result
+
+    async def _compute(
+        self, key: Hashable, steps: Callable[[], Generator[None, None, Any]], *, is_final: bool
+    ) -> Any:
+        reuse_s = 0.0
+        try:
+            async with self._turn:
+                began_s = perf_counter()
+                result = await run_in_slices(steps())
+                reuse_s = float("inf") if is_final else REUSE_FACTOR * (perf_counter() - began_s)
+                return result
+        finally:
+            if key in self._entries:
+                self._entries[key].until_s = monotonic() + reuse_s
+
+
+class ReportRoutes:
+    def __init__(self, history: ClusterHistory, now_ms: Callable[[], int] = wall_ms) -> None:
+        self._history = history
+        self._now_ms = now_ms
+        self._cache = SummaryCache()
+
+    @route("GET", "/v1/jobs/{name}/report", Verb.VIEW)
+    async def report_job(self, call: Call, name: str) -> JobReport:
+        """Summarize a job: failure groups, durations, resource usage, and the time left.
+
+        Args:
+            name: The name of the job, or `last`.
+        """
+        job = find_job(call, name)
+
+        def steps() -> Generator[None, None, JobReport]:
+            current = _refresh(call, job)
+            counted = call.state and count_calls(call.state, current)
+            calls = CallCounts(counted.done, counted.failed) if counted else None
+            return report_job(call.registry, current, calls, self._now_ms())
+
+        is_final = job.ended_at_ms is not None
+        report = await self._cache.get(_version_of(job), steps, is_final=is_final)
+        age_ms, timing = 0 if is_final else max(0, self._now_ms() - report.at_ms), report.timing
+        left_ms = timing.left_ms and max(0, timing.left_ms - age_ms)
+        timing = dataclasses.replace(timing, elapsed_ms=timing.elapsed_ms + age_ms, left_ms=left_ms)
+        groups = without_output(job, report.failure_groups)
+        return dataclasses.replace(report, failure_groups=groups, timing=timing)
+
+    @route("GET", "/v1/jobs/{name}/definition", Verb.VIEW)
+    async def define_job(self, call: Call, name: str) -> JobDefinition:
+        """Show what a job runs, and with which resources.
+
+        Args:
+            name: The name of the job, or `last`.
+        """
+        job = find_job(call, name)
+        may_read = may_read_output(job)
+        may_control = current_principal().validate_permission(Verb.CONTROL, job.owner) is None
+        return JobDefinition(define_job(job, may_read_output=may_read), may_read, may_control)
+
+    @route("GET", "/v1/jobs/{name}/instances", Verb.VIEW)
+    async def list_instances(
+        self,
+        call: Call,
+        name: str,
+        *,
+        state: Literal["waiting", "running", "done", "failed", "cancelled"] | None = None,
+        agent_id: str = "",
+        item: Annotated[str, msgspec.Meta(max_length=1_000)] = "",
+        like: Count | None = None,
+        start: Count = 0,
+    ) -> Listing[InstanceRow]:
+        """List the instances of a job by number.
+
+        Args:
+            name: The name of the job, or `last`.
+            state: Only instances in this state. `running` includes those that start or stop.
+            agent_id: Only instances whose running or deciding attempt is on this agent.
+            item: Only instances with this number, or whose item contains this string.
+            like: Only the failure group of the failed instance with this number.
+            start: Only instances with this number or a higher one.
+        """
+        job, registry = find_job(call, name), call.registry
+        group = None if like is None else set(await find_like(call, job, like))
+        size = 0 if job.schedule is not None else max(job.info.count, job.next)
+        letters = InstanceStates(registry, job, 0, size).letters
+        records = registry.jobs.attempts.of(job.info.name)
+        wanted = re.compile("f" if group is not None and not state else state[0] if state else ".")
+
+        def seek(page: PageRequest) -> Iterator[int]:
+            after = int(page.after) if re.fullmatch("[0-9]{7}", page.after) else None
+            if page.reverse:
+                end = size if after is None else min(size, after)
+                return (
+                    end - 1 - each.start() for each in wanted.finditer(letters[start:end][::-1])
+                )
+            return (each.start() for each in wanted.finditer(letters, max(start, after or 0)))
+
+        def find_agent(number: int) -> str:
+            if letters[number] == "r":
+                return instance_row(registry, _refresh(call, job), number).agent_id
+            latest = records.latest(number) if letters[number] in "df" else None
+            return "" if latest is None else latest.agent_id
+
+        def build_row(number: int) -> InstanceRow:
+            return without_output(job, [instance_row(registry, _refresh(call, job), number)])[0]
+
+        return Listing(
+            seek,
+            key=lambda number: f"{number:07d}",
+            row=build_row,
+            matches=lambda number: (
+                (group is None or number in group)
+                and (not item or item == str(number) or item in item_of(job, number))
+                and (not agent_id or agent_id == find_agent(number))
+            ),
+        )
+
+    @route("GET", "/v1/jobs/{name}/timeline", Verb.VIEW)
+    async def show_job_timeline(
+        self, call: Call, name: str, *, from_ms: Count = 0, to_ms: Count = 0, agent_id: str = ""
+    ) -> Timeline:
+        """Show where and when the attempts of a job ran. For a cron job, those of its runs.
+
+        Args:
+            name: The name of the job, or `last`.
+            from_ms: The start of the range, in milliseconds since the Unix epoch; 0 for the
+                submission.
+            to_ms: The end of the range; 0 for the end of the job, or the present.
+            agent_id: Only this agent.
+        """
+        job, registry = find_job(call, name), call.registry
+        _check_range(from_ms, to_ms)
+
+        def steps() -> Generator[None, None, Timeline]:
+            names = job.schedule.runs if job.schedule is not None else [job.info.name]
+            jobs = list(filter(None, map(registry.jobs.find, names)))
+            tasks = [
+                registry.task_of_instance(each, number)
+                for each in names
+                for number, instance in registry.jobs.instances.get(each, {}).items()
+                if instance.is_running
+            ]
+            begin_ms = from_ms or min(each.submitted_at_ms for each in jobs or [job])
+            return self._build(call, jobs, tasks, begin_ms, to_ms or job.ended_at_ms, agent_id)
+
+        key = (_version_of(job), from_ms, to_ms, agent_id)
+        return await self._cache.get(key, steps, is_final=job.ended_at_ms is not None)
+
+    @route("GET", "/v1/timeline", Verb.VIEW)
+    async def show_timeline(
+        self, call: Call, *, from_ms: Count = 0, to_ms: Count = 0, agent_id: str = ""
+    ) -> Timeline:
+        """Show where and when the attempts of all listed jobs ran, and the tasks that run now.
+
+        Args:
+            from_ms: The start of the range, in milliseconds since the Unix epoch. With 0, it is the
+                earliest submission of the jobs of the last 15 minutes, but no earlier than that.
+            to_ms: The end of the range; 0 for the present.
+            agent_id: Only this agent.
+        """
+        registry = call.registry
+        _check_range(from_ms, to_ms)
+
+        def steps() -> Generator[None, None, Timeline]:
+            jobs, end_ms = list(registry.jobs.records.values()), to_ms or self._now_ms()
+            limit_ms = end_ms - CLUSTER_RANGE_MS
+            recent = (e for e in jobs if e.next and (e.ended_at_ms or end_ms) > limit_ms)
+            first_ms = min((each.submitted_at_ms for each in recent), default=limit_ms)
+            begin_ms = from_ms or max(limit_ms, min(first_ms, end_ms - 10_000))
+            return self._build(
+                call, jobs, list(registry.tasks.values()), begin_ms, end_ms, agent_id
+            )
+
+        return await self._cache.get((from_ms, to_ms, agent_id), steps, is_final=False)
+
+    def _build(
+        self,
+        call: Call,
+        jobs: list[JobRecord],
+        tasks: list[TaskRecord],
+        from_ms: int,
+        to_ms: int | None,
+        agent_id: str,
+    ) -> Generator[None, None, Timeline]:
+        now_ms = self._now_ms()
+        return build_timeline(
+            call.registry,
+            self._history,
+            jobs,
+            tasks,
+            from_ms=from_ms,
+            to_ms=max(from_ms + 1, to_ms or now_ms),
+            agent_id=agent_id,
+            now_ms=now_ms,
+        )
+
+
+def _version_of(job: JobRecord) -> Hashable:
+    """Return a value that changes when a job finishes, is retried or is replaced."""
+    return job.info.name, job.index, job.ended_at_ms, job.first_attempt
+
+
+def _refresh(call: Call, job: JobRecord) -> JobRecord:
+    """Return the current record of a job, after the request has waited."""
+    current = call.registry.jobs.find(job.info.name)
+    if current is None or current.index != job.index:
+        raise ApiError(404, f"{job.info.name} was forgotten meanwhile")
+    return current
+
+
+def _check_range(from_ms: int, to_ms: int) -> None:
+    if 0 < to_ms <= from_ms:
+        raise ApiError(400, f"to_ms: must be later than from_ms ({from_ms}), not {to_ms}")

@@ -1,0 +1,158 @@
+"""Groups the failed attempts of a job by their cause."""
+
+import re
+from collections import Counter
+from collections.abc import Generator, Hashable
+from dataclasses import dataclass, field
+from typing import Final
+
+from master.registry.jobs.attempts import Attempt, EndReason, JobAttempts
+from master.registry.state import RegistryState
+from trimast.model.ids import AgentId
+
+GROUPS_MAX: Final = 20
+AGENTS_SHOWN: Final = 5
+NUMBERS_SHOWN: Final = 20
+_VARIABLE: Final = re.compile(r"\b(?=[a-f]*[0-9])[0-9a-f]{8,}\b|0x[0-9a-f]+|[0-9]+")
+_BY_MESSAGE: Final = (EndReason.NEVER_STARTED, EndReason.UPLOAD_FAILED, EndReason.OUTPUT_MISSING)
+
+
+@dataclass(frozen=True, slots=True)
+class AgentCount:
+    """An agent, and a number of attempts on it.
+
+    Attributes:
+        agent_id: The id of the agent.
+        hostname: Its host name, or "" if it was removed.
+        count: The number of attempts.
+    """
+
+    agent_id: AgentId
+    hostname: str
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
+class FailureGroup:
+    """Attempts that ended for the same reason, with the same status and last line of stderr.
+
+    Numbers in that line may differ.
+
+    Attributes:
+        count: The number of instances that have failed like this.
+        retried: The number of further attempts that ended like this, but decided no instance.
+        reason: Why the attempts ended.
+        exit_code: Their exit code, or null.
+        signal: The signal that terminated them, or null.
+        message: The description of the example's end.
+        last_error_line: The last line of the example's stderr. It is "" for users who may not read
+            the job's output.
+        number: The instance of an example. It is one that has failed, unless `count` is 0.
+        attempt: The attempt of the example.
+        numbers: The first 20 of the instances that have failed.
+        agents: The five agents with the most of these attempts.
+        agent_count: The number of agents with such attempts.
+    """
+
+    count: int
+    retried: int
+    reason: EndReason
+    exit_code: int | None
+    signal: int | None
+    message: str
+    last_error_line: str
+    number: int
+    attempt: int
+    numbers: list[int]
+    agents: list[AgentCount]
+    agent_count: int
+
+
+def cause_of(attempt: Attempt) -> Hashable:
+    """Return a value that is equal for the attempts of one group."""
+    if attempt.reason in (EndReason.EXITED, EndReason.SIGNALLED):
+        line = _VARIABLE.sub("0", attempt.last_error_line)
+        return attempt.reason, attempt.exit_code, attempt.signal, line
+    return attempt.reason, attempt.reason in _BY_MESSAGE and _VARIABLE.sub("0", attempt.message)
+
+
+@dataclass(slots=True)
+class _Tally:
+    example: Attempt
+    count: int = 0
+    retried: int = 0
+    numbers: list[int] = field(default_factory=list)
+    agents: Counter[AgentId] = field(default_factory=Counter)
+
+
+class FailureCounter:
+    """Counts the attempts of one job that have not succeeded."""
+
+    def __init__(self, records: JobAttempts) -> None:
+        self._records = records
+        self._by_cause: dict[Hashable, _Tally] = {}
+        self._by_ending: dict[Hashable, _Tally] = {}
+
+    def add(self, number: int, agent_id: AgentId, ending: Hashable, *, is_deciding: bool) -> None:
+        """Count an attempt. `ending` is the last item of its `Span`."""
+        tally = self._by_ending.get(ending)
+        if tally is None or (is_deciding and not tally.count):
+            attempt = ending if isinstance(ending, Attempt) else self._records.latest(number)
+            assert attempt is not None
+            tally = self._by_cause.setdefault(cause_of(attempt), _Tally(attempt))
+            self._by_ending[ending] = tally
+            tally.example = tally.example if tally.count else attempt
+        if is_deciding or tally.example.is_failure:
+            tally.agents[agent_id] += 1
+            tally.count += is_deciding
+            tally.retried += not is_deciding
+        if is_deciding and len(tally.numbers) < NUMBERS_SHOWN:
+            tally.numbers.append(number)
+
+    def groups(self, registry: RegistryState) -> list[FailureGroup]:
+        """Return the largest groups, largest first."""
+        tallies = [each for each in self._by_cause.values() if each.agents]
+        tallies.sort(key=lambda each: (-each.count, -each.retried))
+        return [_group(registry, each) for each in tallies[:GROUPS_MAX]]
+
+
+def _group(registry: RegistryState, tally: _Tally) -> FailureGroup:
+    example, most = tally.example, tally.agents.most_common(AGENTS_SHOWN)
+    return FailureGroup(
+        tally.count,
+        tally.retried,
+        example.reason,
+        example.exit_code,
+        example.signal,
+        example.message,
+        example.last_error_line,
+        example.number,
+        example.attempt,
+        tally.numbers,
+        [AgentCount(each, hostname_of(registry, each), count) for each, count in most],
+        len(tally.agents),
+    )
+
+
+def hostname_of(registry: RegistryState, agent_id: AgentId) -> str:
+    agent = registry.agents.get(agent_id)
+    return "" if agent is None else agent.info.hostname
+
+
+def select_like(
+    records: JobAttempts, letters: str, example: Attempt
+) -> Generator[None, None, list[int]]:
+    """Return the failed instances in the group of an attempt, and yield after each small step.
+
+    Args:
+        letters: See `InstanceStates`.
+    """
+    cause, is_alike, found = cause_of(example), dict[Hashable, bool](), list[int]()
+    for spans in records.spans():
+        failed = [(span[0], span[-1]) for span in spans if letters[span[0]] == "f"]
+        for number, ending in failed:
+            if ending not in is_alike and (attempt := records.latest(number)):
+                is_alike[ending] = cause_of(attempt) == cause
+        found += (number for number, ending in failed if is_alike[ending])
+        yield
+    return found

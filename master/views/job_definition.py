@@ -1,0 +1,73 @@
+"""Describes a stored job by the fields that users write."""
+
+from typing import Any, Final
+
+from master.registry.jobs.records import JobRecord
+from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
+from trimast.model.jobs.info import JobInfo
+from trimast.model.units import duration_text
+
+CHARS_MAX: Final = 4_000
+ITEMS_SHOWN: Final = 20
+
+
+def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
+    """Return the main fields of a job, without most of those that have their default value.
+
+    Args:
+        may_read_output: Include the fields that may contain secrets, as the output may. The
+            values of `env` are never included.
+    """
+    info, task = job.info, job.info.template
+    amounts = {name: milli / 1000 for name, milli in task.resources.amounts.scalars}
+    cpus, memory, gpus = (amounts.pop(name, 0) for name in ("cpus", "mem", "gpus"))
+    image = task.container and task.container.image
+    grace_ms = None if task.kill_grace_ms == KILL_GRACE_S * 1000 else task.kill_grace_ms
+    fields = {
+        **(_describe_command(info) if may_read_output else {}),
+        "image": image and image.name,
+        "user": task.command.user,
+        "role": info.role,
+        "cpus": cpus,
+        "memory": memory,
+        "memory_limit": (dict(task.limits).get("mem") or 0) / 1000,
+        "oom_policy": info.oom_policy is not OomPolicy.KILL and info.oom_policy,
+        "gpus": round(gpus),
+        "resources": amounts,
+        "ports": info.ports,
+        "count": info.count,
+        "calls": info.calls,
+        "max_parallel": info.max_parallel < info.count and info.max_parallel,
+        "max_per_agent": info.max_per_agent,
+        "gang": info.is_gang,
+        "service": info.is_service,
+        "cron": info.cron and {"schedule": info.cron.schedule, "time_zone": info.cron.time_zone},
+        "retries": "always" if info.retries is None else info.retries,
+        "at_most_once": info.is_at_most_once,
+        "time_limit": task.max_completion_ms and duration_text(task.max_completion_ms),
+        "kill_signal": info.kill_signal != "SIGTERM" and info.kill_signal,
+        "kill_grace": grace_ms is not None and duration_text(grace_ms),
+        "priority": info.priority,
+        "strategy": info.strategy,
+        "constraints": list(map(str, info.constraints)),
+        "after": [each.job + ":any" * each.may_fail for each in info.after],
+        "input_from": info.input_from,
+        "outputs": info.outputs,
+        "results": info.store,
+        "labels": dict(task.labels),
+    }
+    limits = {"max_failed": info.max_failed} if info.max_failed < COUNT_MAX else {}
+    return {name: value for name, value in fields.items() if value} | limits
+
+
+def _describe_command(info: JobInfo) -> dict[str, Any]:
+    command, check = info.template.command, info.template.health_check
+    probe = check and check.check.probe
+    health = probe and {"http": probe.path, "command": probe.command and probe.command.value}
+    return {
+        "command": command.value if command.shell else list(command.arguments),
+        "cwd": info.cwd,
+        "env": sorted(name for name, _ in command.environment),
+        "items": [item[:CHARS_MAX] for item in info.items[:ITEMS_SHOWN]],
+        "health": health and ({key: each for key, each in health.items() if each} or "tcp"),
+    }

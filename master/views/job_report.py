@@ -1,0 +1,372 @@
+"""Summarizes all attempts of a job: failures, durations, resource usage, and the time left.
+
+A job may have a million attempts, so the work is a generator that the caller can pause.
+"""
+
+import math
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Generator, Sequence
+from dataclasses import dataclass, field
+from heapq import heappush, heappushpop, nlargest
+from itertools import pairwise
+from typing import Final
+
+from master.registry.jobs.attempts import EndReason, Span, span_of
+from master.registry.jobs.records import JobRecord
+from master.registry.records import TaskRecord
+from master.registry.state import RegistryState
+from master.views.attempts import InstanceStates
+from master.views.failure_groups import FailureCounter, FailureGroup, hostname_of
+from trimast.model.ids import AgentId, TaskKey
+from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.status_update import CallCounts
+from trimast.model.task_lifecycle import TaskState
+
+SAMPLES_MAX: Final = 10_000
+CELLS_MAX: Final = 2_500
+STRAGGLERS_MAX: Final = 5
+BINS: Final = 20
+RATE_WINDOW_S: Final = 30
+SLOT_MODEL_MS: Final = 1_000
+"""For shorter attempts, the time between them matters, so the estimate follows from the rate."""
+_MIB: Final = 2**20
+
+
+@dataclass(frozen=True, slots=True)
+class Straggler:
+    """An attempt that has taken at least twice the median, and a second more than it.
+
+    Attributes:
+        number: The number of its instance.
+        attempt: The number of the attempt.
+        agent_id: The id of its agent.
+        hostname: The name of its agent, or "".
+        run_ms: How long it took, or has run so far.
+        is_running: Whether it still runs.
+    """
+
+    number: int
+    attempt: int
+    agent_id: AgentId
+    hostname: str
+    run_ms: int
+    is_running: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Durations:
+    """The run times of the instances that are done.
+
+    Beyond 10,000 instances, the quantiles and the histogram are estimated from a sample.
+
+    Attributes:
+        count: The number of these instances.
+        min_ms: The shortest run time.
+        median_ms: The median.
+        p95_ms: The 95th percentile.
+        max_ms: The longest run time.
+        bounds_ms: The bounds of the bins of a histogram, which has one bin fewer.
+        bins: The number of instances in each bin.
+        stragglers: The slowest attempts, including running ones, slowest first.
+    """
+
+    count: int
+    min_ms: int
+    median_ms: int
+    p95_ms: int
+    max_ms: int
+    bounds_ms: list[int]
+    bins: list[int]
+    stragglers: list[Straggler]
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    """The pace of a job.
+
+    Attributes:
+        queued_ms: The time from the submission to the first recorded start, or until now.
+        elapsed_ms: The time from the submission until the job finished, or until now.
+        per_second: The recent rate of finished instances, or of calls; null before the first.
+        left_ms: The estimated time until the job finishes, or null if that cannot be estimated.
+    """
+
+    queued_ms: int
+    elapsed_ms: int
+    per_second: float | None
+    left_ms: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Sizing:
+    """What each instance requests, beside what finished attempts have used.
+
+    Attributes:
+        cpus: The requested CPUs.
+        cpus_used: The CPU time of the attempts divided by their run time; null if not measured.
+        memory_bytes: The requested memory.
+        peak_memory_bytes: The highest peak of any attempt, including cached files; or null.
+        hints: Suggestions for better requests.
+    """
+
+    cpus: float
+    cpus_used: float | None
+    memory_bytes: int
+    peak_memory_bytes: int | None
+    hints: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Grid:
+    """The states of all instances, in at most 2,500 cells.
+
+    Attributes:
+        per_cell: The number of consecutive instances in each cell.
+        cells: One letter per cell: the initial of the first of failed, running, waiting, cancelled
+            and done that occurs in it.
+    """
+
+    per_cell: int
+    cells: str
+
+
+@dataclass(frozen=True, slots=True)
+class JobReport:
+    """A summary of a job's attempts. That of a large running job may be some seconds old.
+
+    Attributes:
+        at_ms: The time of the summary, in milliseconds since the Unix epoch.
+        failure_groups: The 20 largest groups of failures, largest first.
+        durations: The run times, or null if no instance is done.
+        timing: The pace, and the time left.
+        sizing: The requested and used resources.
+        grid: The states of the instances.
+    """
+
+    at_ms: int
+    failure_groups: list[FailureGroup]
+    durations: Durations | None
+    timing: Timing
+    sizing: Sizing
+    grid: Grid
+
+
+@dataclass(slots=True)
+class _Totals:
+    """Running totals over finished attempts. `done` ones are the successes."""
+
+    sample: list[float] = field(default_factory=list)
+    slowest: list[tuple[float, int, int, AgentId]] = field(default_factory=list)
+    ends: Counter[int] = field(default_factory=Counter)
+    """The number of decided instances by the second in which they finished."""
+    done: int = 0
+    shortest_ms: float = math.inf
+    decided: int = 0
+    decided_ms: float = 0
+    first_start_ms: float = math.inf
+    last_end_ms: int = 0
+    peak_bytes: float = 0
+    cpu_ms: float = 0
+    measured_ms: float = 0
+
+    def add(self, spans: Sequence[Span], decided: Sequence[Span], stride: int) -> None:
+        self.first_start_ms = min(self.first_start_ms, *(s[3] - s[4] for s in spans))
+        self.peak_bytes = max(self.peak_bytes, *(s[5] for s in spans))
+        self.cpu_ms += sum([s[6] for s in spans])
+        self.measured_ms += sum([s[4] for s in spans if s[5]])
+        if not decided:
+            return
+        self.decided += len(decided)
+        self.decided_ms += sum([s[4] for s in decided])
+        self.last_end_ms = max(self.last_end_ms, *(s[3] for s in decided))
+        self.ends.update([s[3] // 1000 for s in decided])
+        times = [s[4] for s in decided if s[7] is None]
+        if not times:
+            return
+        self.sample += times[-self.done % stride :: stride]
+        self.done += len(times)
+        self.shortest_ms = min(self.shortest_ms, *times)
+        if len(self.slowest) < STRAGGLERS_MAX or max(times) > self.slowest[0][0]:
+            for span in (s for s in decided if s[7] is None):
+                push = heappush if len(self.slowest) < STRAGGLERS_MAX else heappushpop
+                push(self.slowest, (span[4], *span[:3]))
+
+
+def report_job(
+    registry: RegistryState, job: JobRecord, calls: CallCounts | None, now_ms: int
+) -> Generator[None, None, JobReport]:
+    """Return the report of a job as it is at the call, and yield after each small step.
+
+    Args:
+        calls: The current counts of a job with `calls`.
+        now_ms: The wall clock time.
+    """
+    name, size = job.info.name, max(job.info.count, job.next)
+    records = registry.jobs.attempts.of(name)
+    letters = InstanceStates(registry, job, 0, size).letters
+    instances = list(registry.jobs.instances.get(name, {}).items())
+    running: list[TaskRecord] = []
+    for number, instance in instances:
+        task = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
+        running += [task] if task is not None and letters[number] == "r" else []
+        yield
+    totals, failures = _Totals(), FailureCounter(records)
+    stride = -(-max(1, job.done) // SAMPLES_MAX)
+    if earlier := list(map(span_of, records.earlier)):
+        totals.add(earlier, (), stride)
+    for span in (each for each in earlier if each[7] is not None):
+        failures.add(span[0], span[2], span[7], is_deciding=False)
+    for spans in records.spans():
+        if spans:
+            totals.add(spans, [s for s in spans if letters[s[0]] in "df"], stride)
+        for span in [each for each in spans if each[7] is not None]:
+            failures.add(span[0], span[2], span[7], is_deciding=letters[span[0]] == "f")
+        yield
+    groups = failures.groups(registry)
+    ages = [max(0, now_ms - started_at_ms(task)) for task in running]
+    yield
+    return JobReport(
+        now_ms,
+        groups,
+        _describe_durations(registry, totals, list(zip(ages, running, strict=True))),
+        _describe_timing(job, totals, ages, letters.count("w"), calls, now_ms),
+        _describe_sizing(job, totals, groups),
+        _build_grid(letters[: job.info.count] if job.info.is_service else letters),
+    )
+
+
+def started_at_ms(task: TaskRecord) -> int:
+    """Return when a task was first reported as running, or else when it was launched."""
+    times = (each.timestamp_ms for each in task.statuses if each.state is TaskState.RUNNING)
+    is_checked = task.info.health_check is not None  # Then each result is a newer report.
+    return task.launched_at_ms if is_checked else max(task.launched_at_ms, next(times, 0))
+
+
+def _describe_durations(
+    registry: RegistryState, totals: _Totals, running: Sequence[tuple[int, TaskRecord]]
+) -> Durations | None:
+    if not totals.done:
+        return None
+    sample = sorted(totals.sample)
+    median, p95 = (sample[math.ceil(share * len(sample)) - 1] for share in (0.5, 0.95))
+    shortest, longest = round(totals.shortest_ms), round(max(totals.slowest)[0])
+    width = max(1, -(-(longest + 1 - shortest) // BINS))
+    bounds = list(range(shortest, longest + width + 1, width))
+    ranks = [round(bisect_left(sample, each - 0.5) * totals.done / len(sample)) for each in bounds]
+    slowest = [(*each, False) for each in totals.slowest]
+    for age_ms, task in nlargest(STRAGGLERS_MAX, running, key=lambda each: each[0]):
+        instance = task.instance_id
+        slowest.append((age_ms, instance.number, instance.attempt, task.agent_id, True))
+    stragglers = [
+        Straggler(number, attempt, agent, hostname_of(registry, agent), round(run_ms), is_running)
+        for run_ms, number, attempt, agent, is_running in nlargest(STRAGGLERS_MAX, slowest)
+        if run_ms >= max(2 * median, median + 1_000)
+    ]
+    bins = [high - low for low, high in pairwise(ranks)]
+    return Durations(
+        totals.done, shortest, round(median), round(p95), longest, bounds, bins, stragglers
+    )
+
+
+def _describe_timing(
+    job: JobRecord,
+    totals: _Totals,
+    ages_ms: Sequence[int],
+    waiting: int,
+    calls: CallCounts | None,
+    now_ms: int,
+) -> Timing:
+    end_ms = job.ended_at_ms or now_ms
+    first_ms = min(totals.first_start_ms, end_ms - max(ages_ms, default=0))
+    rate, left_ms = _find_rate(totals), None
+    if calls is not None:
+        finished = calls.done + calls.failed
+        rate = finished / max(1, end_ms - first_ms) if finished else None
+        left_ms = rate and max(0, job.info.calls - finished) / rate
+    elif rate is not None:
+        left_ms = _estimate_left_ms(totals, rate, ages_ms, waiting, now_ms)
+    is_stalled = not ages_ms and now_ms - totals.last_end_ms > 5_000
+    if job.ended_at_ms or job.cancelled or job.held or job.info.is_service or is_stalled:
+        left_ms = None
+    return Timing(
+        max(0, round(first_ms) - job.submitted_at_ms),
+        max(0, end_ms - job.submitted_at_ms),
+        rate and float(f"{rate * 1000:.3g}"),
+        None if left_ms is None else round(left_ms),
+    )
+
+
+def _find_rate(totals: _Totals) -> float | None:
+    """Return the instances per millisecond in the half minute before the latest one finished."""
+    if not totals.decided:
+        return None
+    last_s = totals.last_end_ms // 1000
+    recent = {
+        s: totals.ends[s] for s in range(last_s - RATE_WINDOW_S, last_s + 1) if totals.ends[s]
+    }
+    count, mean_ms = sum(recent.values()), totals.decided_ms / totals.decided
+    if count == totals.decided or mean_ms >= RATE_WINDOW_S * 100:
+        return totals.decided / max(1, totals.last_end_ms - totals.first_start_ms)
+    return count / max(mean_ms, 1, totals.last_end_ms - min(recent) * 1000)
+
+
+def _estimate_left_ms(
+    totals: _Totals, rate: float, ages_ms: Sequence[int], waiting: int, now_ms: int
+) -> float | None:
+    """Assume that each remaining instance takes the mean time, with the present parallelism."""
+    mean_ms = totals.decided_ms / totals.decided
+    if not waiting and min(ages_ms, default=0) > max(2 * mean_ms, mean_ms + 1_000):
+        return None  # Only stragglers are left.
+    if mean_ms < SLOT_MODEL_MS or not ages_ms:
+        since_ms = min(mean_ms, max(0, now_ms - totals.last_end_ms))
+        return max(0, (waiting + len(ages_ms)) / rate - since_ms)
+    free_at_ms = sorted(max(0, mean_ms - age_ms) for age_ms in ages_ms)
+    rounds, extra = divmod(waiting, len(ages_ms))
+    return rounds * mean_ms + (free_at_ms[extra - 1] + mean_ms if extra else free_at_ms[-1])
+
+
+def _describe_sizing(job: JobRecord, totals: _Totals, groups: Sequence[FailureGroup]) -> Sizing:
+    amounts = job.info.template.resources.amounts
+    cpus, memory_mib = amounts.scalar_milli("cpus") / 1000, amounts.scalar_milli("mem") / 1000
+    used = round(totals.cpu_ms / totals.measured_ms, 2) if totals.measured_ms else None
+    peak_mib, hints = totals.peak_bytes / _MIB, list[str]()
+    enough = _round_up_mib(1.25 * peak_mib)
+    compared = (
+        f"requested {_format_mib(memory_mib)} of memory, used at most {_format_mib(peak_mib)}"
+    )
+    if any(each.reason is EndReason.OUT_OF_MEMORY for each in groups):
+        more = _round_up_mib(2 * max(peak_mib, memory_mib))
+        hints.append(f"attempts were killed for lack of memory; try --memory {more}")
+    elif totals.done and peak_mib and 1.25 * peak_mib + 128 <= memory_mib >= 2 * peak_mib:
+        hints.append(f"{compared}; --memory {enough} would be enough")
+    elif peak_mib > 1.25 * memory_mib:
+        hints.append(f"{compared}; reserve it with --memory {enough}")
+    # Starting a process dominates the CPU time of very short attempts.
+    if used is not None and totals.done and totals.decided_ms >= SLOT_MODEL_MS * totals.decided:
+        compared = f"requested {cpus:g} CPU{'s' * (cpus != 1)}, used {used:g} on average"
+        fitting = math.ceil(used - 0.1) if used > 0.6 else max(1, math.ceil(used * 12.5)) / 10
+        if cpus >= 0.5 and fitting <= cpus / 2:
+            hints.append(f"{compared}; --cpus {fitting:g} would be enough")
+        elif used > max(1.5 * cpus, cpus + 0.3):
+            hints.append(f"{compared}; reserve that with --cpus {fitting:g}")
+    return Sizing(cpus, used, round(memory_mib * _MIB), round(totals.peak_bytes) or None, hints)
+
+
+def _format_mib(mib: float) -> str:
+    return f"{mib / 1024:.1f} GiB".replace(".0", "") if mib >= 1024 else f"{math.ceil(mib)} MiB"
+
+
+def _round_up_mib(mib: float) -> str:
+    """Return a size for `--memory`, in steps of an eighth of the next power of two."""
+    step = max(32, 2 ** math.ceil(math.log2(max(1, mib))) // 8)
+    rounded = math.ceil(mib / step) * step
+    return f"{rounded}M" if rounded % 1024 else f"{rounded // 1024}G"
+
+
+def _build_grid(letters: str) -> Grid:
+    per_cell = max(1, -(-len(letters) // CELLS_MAX))
+    if per_cell == 1:
+        return Grid(1, letters)
+    parts = (letters[begin : begin + per_cell] for begin in range(0, len(letters), per_cell))
+    return Grid(per_cell, "".join(next(each for each in "frwcd" if each in part) for part in parts))
