@@ -63,6 +63,10 @@ class JobApi:
         """Return the `JobDetails`, with only one instance if its number is given."""
         return self.api.get(_path(name), instance=number)
 
+    def report(self, name: str) -> Document:
+        """Return the `JobReport`: failure groups, durations, timing and sizing."""
+        return self.api.get(f"{_path(name)}/report")
+
     def instance(self, name: str, number: int) -> Document:
         return self.api.get(_path(name, number))
 

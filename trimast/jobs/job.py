@@ -5,6 +5,7 @@ import reprlib
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from html import escape
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +15,10 @@ from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
 from trimast.jobs.errors import FailedInstances, JobFailed, PartialResults, find_remedy, warn_about
 from trimast.jobs.locations import Gaps, JobLocations, JobRow, format_instances, locate
+from trimast.jobs.report import describe_instances, describe_report
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
-from trimast.net.errors import NotFound
+from trimast.net.errors import ClusterError, NotFound
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +152,22 @@ class Job:
         """The finished attempts, by instance. `pandas.DataFrame(job.attempts)` tabulates them."""
         return _to_attempts(self._checked.attempts(self.name))
 
+    def _repr_html_(self) -> str:
+        """Return the table that a notebook shows."""
+        try:
+            shown = self._show()
+            row, calls = shown["job"], shown["calls"]
+            lines = [("state", ": ".join(filter(None, (row["state"], row["reason"]))))]
+            lines.append(("progress", describe_instances(row)))
+            if calls:
+                lines.append(("calls", "{count}: {done} done, {failed} failed".format(**calls)))
+            lines += describe_report(row, self._client.report(row["name"]))
+        except ClusterError as error:
+            lines = [("error", str(error))]
+        cell = '<{0} style="text-align: left">{1}</{0}>'.format
+        rows = (f"<tr>{cell('th', topic)}{cell('td', escape(text))}</tr>" for topic, text in lines)
+        return f"<table><caption>Job {escape(self.name)}</caption>{''.join(rows)}</table>"
+
     def __getitem__(self, number: int) -> "Instance":
         count = self.progress.count
         if not 0 <= number < count:
@@ -222,12 +240,17 @@ class Job:
         """Stop all instances, without waiting for them. This does nothing to a finished job."""
         self._checked.cancel(self.name, reason)
 
-    def retry(self, *, lost: bool = False) -> bool:
+    def retry(self, *, lost: bool = False, like: int | None = None) -> bool:
         """Start the failed and cancelled instances again, and return whether there were any.
 
         Args:
             lost: Also start those that are done, but whose results are gone.
+            like: Start only the instances that have failed like the one with this number.
         """
+        if like is not None:
+            if lost:
+                raise ValueError("like: cannot be combined with `lost`")
+            return bool(self._checked.control(self.name, "retry", like=like)["is_changed"])
         if lost:
             return outputs.retry_lost(self._checked, self.name)[1]
         return bool(self._checked.control(self.name, "retry")["is_changed"])

@@ -19,4 +19,10 @@ def an_instance(**fields: Any) -> dict[str, Any]:
 
 def details(job: dict[str, Any], **fields: Any) -> dict[str, Any]:
     lists: dict[str, Any] = {key: [] for key in ("instances", "failures", "successes", "addresses")}
-    return {"job": job, "request_id": "", "calls": None, **lists, **fields}
+    return {
+        "job": job,
+        "request_id": "",
+        **dict.fromkeys(("calls", "schedule", "rollout")),
+        **lists,
+        **fields,
+    }

@@ -16,13 +16,14 @@ from agent.sandbox.job_files import add_job_files_route
 from agent.sandbox.sandboxes import Sandboxes
 from master.api.agent_routes import AgentRoutes
 from master.api.job_routes import JobRoutes
+from master.api.report_routes import ReportRoutes
 from master.api.router import Router
 from master.api.sandbox_routes import SandboxRoutes
 from master.api.task_routes import TaskRoutes
 from master.views.events import ClusterHistory
 from tests.master.api.job_api import JobEdge
 from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import SETTINGS
+from tests.master.led_cluster import SETTINGS, WALL_OFFSET_MS
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
@@ -56,7 +57,14 @@ class ServedCluster:
         sandboxes = SandboxRoutes()
         app.on_cleanup.append(sandboxes.close)
         app.middlewares.append(self._identify_caller)
-        routes = [JobRoutes(edge.waits), AgentRoutes(), TaskRoutes(ClusterHistory()), sandboxes]
+        reports = ReportRoutes(ClusterHistory(), lambda: self.core.now_ms + WALL_OFFSET_MS)
+        routes = [
+            JobRoutes(edge.waits),
+            reports,
+            AgentRoutes(),
+            TaskRoutes(ClusterHistory()),
+            sandboxes,
+        ]
         Router(edge.leader_check, self.core.registry, edge).mount(app, routes)
         self.address: Final = self._serve(app)
         self.client: Final = JobApi(ApiClient((), 5, http=[self.address]))

@@ -9,7 +9,8 @@ import click
 from trimast.cli.completion import complete_job
 from trimast.cli.connection import masters_options, open_jobs
 from trimast.cli.job.commands import parse_instance
-from trimast.cli.output import Row, format_duration, json_option, print_rows
+from trimast.cli.output import Row, json_option, print_rows
+from trimast.jobs.report import format_time
 
 COLUMNS: Final = ("task", "decides", "reason", "exit", "agent", "took", "cpu", "memory", "error")
 
@@ -47,12 +48,8 @@ def _row(attempt: Row) -> Row:
         "reason": attempt["reason"],
         "exit": attempt["exit_code"] if signal is None else f"signal {signal}",
         "agent": attempt["agent_id"],
-        "took": _format_time(attempt["ended_at_ms"] - attempt["started_at_ms"]),
-        "cpu": None if cpu_ms is None else _format_time(cpu_ms),
+        "took": format_time(attempt["ended_at_ms"] - attempt["started_at_ms"]),
+        "cpu": None if cpu_ms is None else format_time(cpu_ms),
         "memory": None if peak is None else f"{peak / 2**20:.1f} MiB",
         "error": attempt["last_error_line"],
     }
-
-
-def _format_time(time_ms: int) -> str:
-    return f"{time_ms / 1000:.2f}s" if time_ms < 120_000 else format_duration(time_ms)

@@ -15,8 +15,10 @@ from trimast.cli.job.progress import JobWatch
 from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import Row, json_option
 from trimast.jobs.api import JobApi
+from trimast.jobs.report import describe_instances, describe_report, format_time
 from trimast.model.strings import printable
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
+from trimast.process.clock import wall_ms
 
 _NUMBER_DIGITS_MAX: Final = 15
 
@@ -65,7 +67,7 @@ def show(
     addresses: bool,
     as_json: bool,
 ) -> None:
-    """Show a job's progress, active instances and failures.
+    """Show a job's progress, time left, durations, failure groups and active instances.
 
     NAME.3 selects one instance.
     """
@@ -74,6 +76,11 @@ def show(
         shown = client.show(name, number)
         if number is not None and not (shown["instances"] or shown["failures"]):
             shown["instances"] = [client.instance(name, number)]
+        if number is None and not addresses:
+            report = client.report(shown["job"]["name"])
+            shown |= {
+                key: report[key] for key in ("failure_groups", "durations", "timing", "sizing")
+            }
     if addresses:
         print("".join(f"{address}\n" for address in shown["addresses"]), end="")
     elif as_json:
@@ -127,7 +134,10 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
         timeout_s: float,
         reason: str = "",
         lost: bool = False,
+        like: int | None = None,
     ) -> None:
+        if like is not None and (lost or names[1:]):
+            raise InvalidUsage("--like applies to one job, and cannot be combined with --lost")
         if action == "move" and any(parse_instance(name)[1] is None for name in names):
             raise InvalidUsage("name the instance to move, as in: trimast job move web.3")
         if action not in ("cancel", "move"):
@@ -135,7 +145,8 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
         with open_jobs(master, directory, timeout_s) as client:
             if lost:
                 sys.exit(_retry_lost(client, names))
-            sys.exit(_apply(client, names, action, reason, (if_unchanged, confirmation)))
+            details = {} if like is None else {"like": like}
+            sys.exit(_apply(client, names, action, reason, (if_unchanged, confirmation), details))
 
     if action in ("cancel", "hold"):
         text = "The reason, which is shown with the job."
@@ -143,6 +154,9 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
     if action == "retry":
         text = "Also run the instances that are done, but whose results are gone or unreachable."
         command.params.insert(1, click.Option(["--lost"], is_flag=True, help=text))
+        text = "Retry only the instances that have failed like the one with this number."
+        like = click.Option(["--like"], type=click.IntRange(0), metavar="NUMBER", help=text)
+        command.params.insert(1, like)
 
 
 def _retry_lost(client: JobApi, names: Sequence[str]) -> int:
@@ -158,13 +172,18 @@ def _retry_lost(client: JobApi, names: Sequence[str]) -> int:
 
 
 def _apply(
-    client: JobApi, names: Sequence[str], action: str, reason: str, messages: tuple[str, str]
+    client: JobApi,
+    names: Sequence[str],
+    action: str,
+    reason: str,
+    messages: tuple[str, str],
+    details: Row,
 ) -> int:
     """Apply an action to each job, even if it is refused for some, and return the exit code."""
     exit_code = 0
     for name, number in [parse_instance(each) for each in names]:
         try:
-            result = client.control(name, action, reason, number=number)
+            result = client.control(name, action, reason, number=number, **details)
         except (NotFound, Denied, Conflict, InvalidRequest) as error:
             click.echo(f"trimast: {printable(str(error))}", err=True)
             exit_code = 1
@@ -213,9 +232,13 @@ def _print(shown: Row) -> None:
     row = shown["job"]
     reason = f" ({row['reason']})" if row["reason"] else ""
     print(printable(f"{row['name']}  {row['state']}{reason}"))
-    states = ("done", "running", "unreachable", "waiting", "failed", "cancelled")
-    counts = (f"{row[s]} {s}" for s in states if row[s] or s not in ("unreachable", "cancelled"))
-    print(f"  {row['count']} instance{'s' * (row['count'] != 1)}: {', '.join(counts)}")
+    if schedule := shown["schedule"]:
+        if schedule["next_run_ms"]:
+            print(f"  next run in {format_time(max(0, schedule['next_run_ms'] - wall_ms()))}")
+        for run in schedule["runs"]:
+            print(f"  {run['name']}  {run['state']}")
+    else:
+        print(f"  {describe_instances(row)}")
     if calls := shown["calls"]:
         print(f"  {calls['count']} calls: {calls['done']} done, {calls['failed']} failed")
     if row["results"]:
@@ -224,6 +247,16 @@ def _print(shown: Row) -> None:
         run = "instance runs" if row["outdated"] == 1 else "instances run"
         old = f"; {row['outdated']} {run} another version" if row["outdated"] else ""
         print(f"  version {row['version']}{old}")
+    is_whole = "timing" in shown
+    for topic, text in describe_report(row, shown) if is_whole else ():
+        print(printable(f"  {topic + ':':<11}{text}"))
+    if is_whole and row["failed"] and row["count"] > 1:
+        name, number = (
+            row["name"],
+            shown["failure_groups"][0]["number"] if shown["failure_groups"] else 0,
+        )
+        print(f"  see one failure: trimast logs {name}.{number}")
+        print(f"  retry its group: trimast job retry {name} --like {number}")
     for each in shown["instances"]:
         ports = f"  ports {' '.join(map(str, each['ports']))}" if each["ports"] else ""
         gpus = f"  gpus {each['gpus']}" if each["gpus"] else ""
@@ -231,7 +264,7 @@ def _print(shown: Row) -> None:
         reason = f": {printable(each['message'])}" if has_reason else ""
         task = each["task_id"] or f"{row['name']}.{each['number']}"
         print(f"  {task}  {each['state']}{reason}  {each['agent_id']}{ports}{gpus}")
-    for each in shown["failures"]:
+    for each in () if is_whole and shown["failure_groups"] else shown["failures"]:
         print(f"  {each['task_id']}  failed on {each['agent_id']}: {printable(each['message'])}")
         if each["last_error_line"]:
             print(f"    stderr: {printable(each['last_error_line'])}")

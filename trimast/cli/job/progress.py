@@ -14,6 +14,7 @@ from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.cli.output import Row
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import COMMAND_NOT_FOUND, ResultsMissing, find_remedy
+from trimast.jobs.report import describe_group, describe_time_left
 from trimast.model.strings import printable, printable_lines
 
 EXPLAIN_AFTER_S: Final = 3.0
@@ -102,7 +103,7 @@ class JobWatch:
         job = shown["job"]
         if job["count"] > 1 or job["is_service"]:
             if not self._is_quiet:
-                self._show_counts(job)
+                self._show_counts(job, shown["calls"])
             for reason in (row["restart_reason"] for row in shown["instances"]):
                 if reason and not job["is_service"] and len(self._printed) < FAILURES_SHOWN:
                     self._print_once(f"restarting an instance of {self._name}: {reason}")
@@ -200,12 +201,14 @@ class JobWatch:
         job, failures = shown["job"], shown["failures"]
         if job["state"] == "done":
             return
+        if job["count"] > 1 and job["failed"]:
+            groups = self._client.report(self._name)["failure_groups"]
+            for group in (each for each in groups if each["count"]):
+                _print_message(describe_group(self._name, group))
         remedies: dict[str, None] = {}
         for failure in failures[:FAILURES_SHOWN]:
             message, exit_code = failure["message"], failure["exit_code"] or 0
-            if job["count"] > 1:
-                _print_message(f"{self._name}.{failure['number']}: {message}")
-            elif message and not _OWN_EXIT.fullmatch(message):
+            if job["count"] == 1 and message and not _OWN_EXIT.fullmatch(message):
                 _print_message(message)
             is_missing = exit_code == COMMAND_NOT_FOUND or "No such file" in message
             remedy = find_remedy(message, exit_code)
@@ -218,15 +221,25 @@ class JobWatch:
         if job["reason"] and all(job["reason"] != failure["message"] for failure in failures):
             _print_message(f"{self._name} was cancelled: {job['reason']}")
 
-    def _show_counts(self, job: Row) -> None:
-        counts = f"{job['done']} of {job['count']} done, {job['running']} running"
+    def _show_counts(self, job: Row, calls: Row | None) -> None:
+        total, failed = (calls or job)["count"], (calls or job)["failed"]
+        counts = f"{(calls or job)['done']} of {total} {'calls ' * bool(calls)}done"
+        if job["is_service"]:
+            counts = f"{job['healthy']} of {total} healthy"
+        counts += f", {job['running']} {'instances ' * bool(calls)}running"
         if job["unreachable"]:
             counts += f", {job['unreachable']} unreachable"
-        if job["failed"]:
-            counts += f", {job['failed']} failed"
+        if failed:
+            counts += f", {failed} failed"
         if counts != self._shown:
             self._shown = counts
-            click.echo(f"{job['name']}: {counts}", err=True)
+            has_estimate = (calls or job)["done"] and job["ended_at_ms"] is None
+            left = (
+                describe_time_left(self._client.report(self._name)["timing"])
+                if has_estimate
+                else ""
+            )
+            click.echo(f"{job['name']}: {', '.join(filter(None, (counts, left)))}", err=True)
 
     def _explain(self, job: Row) -> None:
         """Print why the job is waiting, if the reason has changed."""

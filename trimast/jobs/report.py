@@ -1,0 +1,87 @@
+"""Puts the report of a job into words, for the terminal and for notebooks."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+Document = Mapping[str, Any]
+_STATES: Final = ("done", "running", "unreachable", "waiting", "failed", "cancelled")
+
+
+def format_time(time_ms: float) -> str:
+    """Format a duration with two or three digits: 85ms, 4.2s, 37s, 12m05s, 3h20m."""
+    seconds = round(time_ms / 1000)
+    if time_ms < 9_950:
+        return f"{time_ms:.0f}ms" if time_ms < 1_000 else f"{time_ms / 1000:.1f}s"
+    if seconds < 3_600:
+        return f"{seconds // 60}m{seconds % 60:02d}s" if seconds >= 60 else f"{seconds}s"
+    return f"{seconds // 3_600}h{seconds // 60 % 60:02d}m"
+
+
+def describe_instances(job: Document) -> str:
+    """Return the counts of a job's instances, such as "4 instances: 3 done, 1 running, ..."."""
+    total = f"{job['count']} instance{'s' * (job['count'] != 1)}"
+    states = ("healthy", "running", "unreachable", "waiting") if job["is_service"] else _STATES
+    counts = (f"{job[s]} {s}" for s in states if job[s] or s not in ("unreachable", "cancelled"))
+    return f"{total}: {', '.join(counts)}"
+
+
+def describe_time_left(timing: Document) -> str:
+    """Return a phrase such as "about 2m10s left", or "" if there is no estimate."""
+    left_ms = timing["left_ms"]
+    return "" if left_ms is None else f"about {format_time(max(1_000, left_ms))} left"
+
+
+def describe_group(name: str, group: Document) -> str:
+    """Return a line such as "18 x exit 1: No space left on device (all on node2; example: a.7)"."""
+    if group["reason"] == "exited":
+        cause = [f"exit {group['exit_code']}", group["last_error_line"]]
+    elif group["reason"] == "signalled":
+        cause = [group["message"] or f"signal {group['signal']}", group["last_error_line"]]
+    else:
+        cause = [group["reason"].replace("_", " "), group["message"]]
+    agent, total = group["agents"][0], group["count"] + group["retried"]
+    where = f"{'all ' * (total > 1)}on {_name_agent(agent)}"
+    if group["agent_count"] > 1:
+        where = f"on {group['agent_count']} agents"
+    retried = ""
+    if group["retried"]:
+        retried = f"; {group['retried']} more were retried" if group["count"] else "; retried"
+    notes = f"{where}{retried}; example: {name}.{group['number']}"
+    return f"{group['count'] or total} x {': '.join(filter(None, cause))} ({notes})"
+
+
+def describe_report(job: Document, report: Document) -> Iterator[tuple[str, str]]:
+    """Yield the topic and the text of each line of a report."""
+    name, timing, durations = job["name"], report["timing"], report["durations"]
+    if not (job["is_service"] or job["is_cron"]):
+        parts = (
+            f"{format_time(timing['elapsed_ms'])} elapsed",
+            timing["queued_ms"] >= 1_000 and f"{format_time(timing['queued_ms'])} of it queued",
+            job["count"] > 1 and timing["per_second"] and _format_rate(timing["per_second"]),
+            describe_time_left(timing),
+        )
+        yield "time", ", ".join(filter(None, parts))
+    if durations and job["count"] > 1:
+        figures = ("min", "median", "p95", "max")
+        yield "durations", ", ".join(f"{s} {format_time(durations[f'{s}_ms'])}" for s in figures)
+        for each in durations["stragglers"]:
+            verb, took = "has run" if each["is_running"] else "took", format_time(each["run_ms"])
+            yield "slow", f"{name}.{each['number']} {verb} {took} on {_name_agent(each)}"
+    for hint in report["sizing"]["hints"]:
+        yield "sizing", hint
+    for group in report["failure_groups"]:
+        yield "failures", describe_group(name, group)
+
+
+def _format_rate(per_second: float) -> str:
+    if per_second >= 1:
+        return f"{per_second:g} a second"
+    return (
+        f"{per_second * 60:.3g} a minute"
+        if per_second >= 1 / 60
+        else f"{per_second * 3600:.3g} an hour"
+    )
+
+
+def _name_agent(each: Document) -> str:
+    return f"agent {each['agent_id']}" + (f" at {each['hostname']}" if each["hostname"] else "")
