@@ -87,6 +87,8 @@ class TrimastJob(core.Job):  # type: ignore[misc]
         instance = _find_instance(self.job_id)
         try:
             attempts = (instance if "_" in self.job_id else instance.job).attempts
+            if not attempts and instance.state == "cancelled" and instance.job.state != "cancelled":
+                return "it was cancelled before it started"
             if not attempts:
                 instance.job.wait(timeout=0)  # The job may know why it never started.
         except (jobs.JobFailed, jobs.ClusterError) as error:

@@ -2,6 +2,8 @@
 
 import asyncio
 import os
+import subprocess
+import sys
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
@@ -55,19 +57,21 @@ def test_calls_fail_alone_and_the_job_counts_them(shared_cluster: ClusterFile) -
     def act(number: int) -> int:
         if number == 35:
             return len(b"x" * (300 << 20))
+        if number == 70:
+            return subprocess.call([sys.executable, "-c", "b'x' * (300 << 20)"]) * 0 + number
         return 1 // (number - 7) * 0 + number
 
     results = jobs.map(
         act, range(100), name="mixed", return_exceptions=True, **where(shared_cluster)
     )
-    assert [at for at, each in enumerate(results) if each != at] == [7, 35]
+    assert [at for at, each in enumerate(results) if each != at] == [7, 35, 70]
     assert isinstance(results[7], ZeroDivisionError)
     assert isinstance(results[35], CallFailed)
-    assert "item 35 (35) of mixed: its process was killed, most likely for lack" in str(results[35])
+    assert "item 35 (35) of mixed: it was killed for lack of memory" in str(results[35])
     job = jobs.Job("mixed", tuple(shared_cluster.master_addresses))
     with pytest.raises(JobFailed):
         job.wait()
-    assert job.calls == Calls(100, 98, 2)
+    assert job.calls == Calls(100, 97, 3)
     assert {each.reason for each in job.attempts} == {"exited"}
     again = jobs.results("mixed", masters=job.masters)
     assert list(map(type, again)) == list(map(type, results))

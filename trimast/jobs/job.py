@@ -118,7 +118,8 @@ class Job:
         self.check_row(row)
         if row["state"] != "done":
             failed = Job(row["name"], self.masters).failures
-            messages = [f"{row['name']}.{each.number}: {each.message}" for each in failed[-3:]]
+            others = [each for each in failed[-3:] if each.message != row["reason"]]
+            messages = [f"{row['name']}.{each.number}: {each.message}" for each in others]
             remedies = {find_remedy(each.message, each.exit_code or 0) for each in failed}
             reason = "; ".join(filter(None, (row["reason"], *messages, *remedies)))
             reason = reason or f"{row['cancelled']} of its instances did not run to the end"

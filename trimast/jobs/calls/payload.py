@@ -48,7 +48,10 @@ def pack_calls(
     Raises:
         ValueError: The archive is too large.
     """
+    script = getattr(sys.modules["__main__"], "__file__", None)
+    directory = Path(script).resolve().parent if script else Path.cwd()
     settings = {
+        "script_directory": str(directory),
         "python": ".".join(map(str, sys.version_info[:2])),
         "path": [os.path.abspath(path) for path in sys.path],
         "total": len(items),
@@ -62,7 +65,7 @@ def pack_calls(
         file.writestr("settings", pickle.dumps(settings))
         for name, data in _pickle_calls(function, items, count).items():
             file.writestr(name, data)
-        for path, relative in _find_own_modules():
+        for path, relative in _find_own_modules(directory):
             file.write(path, f"modules/{relative}")
     data = archive.getvalue()
     if len(data) > CONTENT_BYTES_MAX:
@@ -90,13 +93,11 @@ def _pickle_calls(
     return parts
 
 
-def _find_own_modules() -> Iterator[tuple[Path, Path]]:
+def _find_own_modules(root: Path) -> Iterator[tuple[Path, Path]]:
     """Yield the absolute and relative path of each source file of the modules beside the script.
 
     These are the imported modules and packages that consist only of Python source.
     """
-    script = getattr(sys.modules["__main__"], "__file__", None)
-    root = Path(script).resolve().parent if script else Path.cwd()
     if any(
         root.is_relative_to(path) for path in sysconfig.get_paths().values() if path != sys.prefix
     ):

@@ -17,6 +17,7 @@ import sys
 import time
 import traceback
 from contextlib import suppress
+from types import ModuleType
 from typing import Any, NoReturn
 from zipfile import ZipFile
 
@@ -65,9 +66,11 @@ def main() -> None:
     indexes = indexes_of(settings["total"], settings["count"], number)
     writer, child = Writer(sandbox), None
     for index in indexes:
-        for _ in range(settings["retries"] + 1):
-            if child is None or child.has_exited:
+        for retry in range(settings["retries"] + 1):
+            if child is None or child.has_exited or retry:  # The call may have changed its item.
                 writer.write()
+                if child is not None:
+                    child.stop()
                 child = Child(settings, number, indexes, writer)
             outcome = child.call(index, settings["time_limit_s"])
             if outcome[1] == RETURNED:
@@ -157,11 +160,22 @@ class Relay:
             self.tail = (self.tail + data)[-_TAIL_BYTES:]
 
 
+def open_oom_counter() -> int | None:
+    """Open the file that counts the kills for memory in this instance's cgroup, if it has one."""
+    with suppress(OSError), open("/proc/self/cgroup") as file:
+        paths = {line.rstrip().split(":", 2)[2] for line in file if "/task-" in line}
+        for path in [*paths, *[""] * os.path.exists("/run/.containerenv")]:
+            for name in (f"/memory{path}/memory.oom_control", f"{path}/memory.events"):
+                with suppress(OSError):
+                    return os.open(f"/sys/fs/cgroup{name}", os.O_RDONLY)
+    return None
+
+
 class Child:
     """The process that makes the calls. The constructor exits if it cannot load the function."""
 
-    _exit: tuple[int, int] | None = None
-    """Its exit code, or the negated signal, and its peak memory in KiB."""
+    _exit: int | None = None
+    """Its exit code, or the negated signal."""
 
     def __init__(
         self, settings: dict[str, Any], number: int, indexes: range, writer: Writer
@@ -175,9 +189,11 @@ class Child:
                 os.dup2(relay.inlet, relay.target)
             serve_calls(other, settings, number, indexes)
         other.close()
+        self._oom_counter = open_oom_counter()
+        self._oom_kills = self._count_oom_kills()
         if self._receive(None) is None:
-            if self._exit is not None and self._exit[0] > 0:
-                sys.exit(self._exit[0])  # Its last line is the reason.
+            if self._exit is not None and self._exit > 0:
+                sys.exit(self._exit)  # Its last line is the reason.
             sys.exit(f"cannot load the function and its items: {self._describe_exit()}")
 
     @property
@@ -196,8 +212,10 @@ class Child:
             kind, data, text = pickle.loads(message)
             logged = text
         else:
+            is_late = self._exit is None and self._count_oom_kills() == self._oom_kills
             if self._exit is None:
                 self._kill()
+            if is_late:
                 logged = f"it exceeded the time limit of {time_limit_s:g} s (`time_limit`)"
             else:
                 logged = self._describe_exit()
@@ -216,11 +234,14 @@ class Child:
         if not self.has_exited:
             self._socket.shutdown(socket.SHUT_WR)
             self._receive(_EXIT_S)
+            if self._exit is None:
+                self._kill()
             for relay in self._relays:
                 relay.begin(b"")
+            self._close()
 
     def _receive(self, timeout_s: float | None) -> bytes | None:
-        """Return the next message, or None if the child has exited or the time is over."""
+        """Return the next message, or None after an exit, a kill for memory or the timeout."""
         deadline_s = time.monotonic() + (float("inf") if timeout_s is None else timeout_s)
         sources = [self._socket.fileno(), *(relay.source for relay in self._relays)]
         data, poll_s = bytearray(), _POLL_S
@@ -234,10 +255,12 @@ class Child:
                 data += part
                 if not part:  # It is exiting.
                     sources, poll_s = sources[1:], 0.002
-            elif exited := _reap(self._pid, os.WNOHANG):  # Its own children may hold the socket.
-                self._exit = exited
+            else:  # Its own children may hold the socket.
+                self._exit = _reap(self._pid, os.WNOHANG)
             for relay in self._relays:
                 relay.copy()
+            if self._count_oom_kills() != self._oom_kills:
+                return None  # The call may wait for that process forever, or miss its result.
             if (
                 len(data) >= _LENGTH.size
                 and len(data) == _LENGTH.size + _LENGTH.unpack_from(data)[0]
@@ -246,21 +269,22 @@ class Child:
             if self.has_exited or (not data and time.monotonic() > deadline_s):
                 return None
 
+    def _count_oom_kills(self) -> bytes:
+        counters = b"" if self._oom_counter is None else os.pread(self._oom_counter, 4096, 0)
+        return counters.partition(b"\noom_kill ")[2].partition(b"\n")[0]
+
     def _describe_exit(self) -> str:
+        if self._count_oom_kills() != self._oom_kills:
+            limit = os.environ.get("TRIMAST_MEMORY_LIMIT_MIB")
+            shortage = f"it needs more than {limit} MiB" if limit else "its machine is full"
+            return f"it was killed for lack of memory: {shortage}; request more with `memory`"
         assert self._exit is not None
-        code, peak_kib = self._exit
-        if code >= 0:
-            return f"its process exited with status {code}"
+        if self._exit >= 0:
+            return f"its process exited with status {self._exit}"
         # If the whole instance is being stopped, the signal arrives here too, and the call has not
         # failed: it is made again when the instance restarts.
         time.sleep(2 * _POLL_S)
-        if code != -signal.SIGKILL:
-            return f"its process was killed by signal {-code} ({signal.strsignal(-code)})"
-        limit = os.environ.get("TRIMAST_MEMORY_LIMIT_MIB")
-        return (
-            f"its process was killed, most likely for lack of memory: it used {peak_kib >> 10} MiB"
-            f"{f', and the limit is {limit} MiB' if limit else ''}; request more with `memory`"
-        )
+        return f"its process was killed by signal {-self._exit} ({signal.strsignal(-self._exit)})"
 
     def _kill(self) -> None:
         """Kill the child and its descendants. They share the process group of the instance."""
@@ -277,14 +301,16 @@ class Child:
 
     def _close(self) -> None:
         self._socket.close()
+        if self._oom_counter is not None:
+            os.close(self._oom_counter)
         for relay in self._relays:
             os.close(relay.source)
             os.close(relay.inlet)
 
 
-def _reap(pid: int, options: int) -> tuple[int, int] | None:
-    found, status, usage = os.wait4(pid, options)
-    return (os.waitstatus_to_exitcode(status), usage.ru_maxrss) if found else None
+def _reap(pid: int, options: int) -> int | None:
+    found, status = os.waitpid(pid, options)
+    return os.waitstatus_to_exitcode(status) if found else None
 
 
 # The child.
@@ -300,11 +326,17 @@ def serve_calls(
     faulthandler.enable()
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
     function, items = load(settings, number, indexes)
-    message, own_pid = b"", os.getpid()
+    # So that `multiprocessing` finds the functions of the user's script by their names.
+    script = sys.modules["__main__"] = ModuleType("__main__")
+    own = getattr(function, "func", function)
+    if getattr(own, "__module__", "") == "__main__" and hasattr(own, "__globals__"):
+        vars(script).update(own.__globals__, **{own.__name__: own})
+    message, own_pid, directory = b"", os.getpid(), os.getcwd()
     while os.getpid() == own_pid:  # A call may have forked.
         with suppress(Exception):  # A call may have closed or replaced them.
             sys.stdout.flush()
             sys.stderr.flush()
+        os.chdir(directory)
         channel.sendall(_LENGTH.pack(len(message)) + message)
         request = channel.recv(_LENGTH.size, socket.MSG_WAITALL)
         if not request:
@@ -316,8 +348,7 @@ def serve_calls(
 def load(settings: dict[str, Any], number: int, indexes: range) -> tuple[Any, dict[int, Any]]:
     """Return the function, and the items of this instance by index."""
     path = os.path.join(os.environ["MESOS_SANDBOX"], ARCHIVE)
-    # The modules beside the user's script come first, since this machine may have other versions.
-    sys.path[:1] = [os.path.join(path, "modules")]
+    sys.path[:1] = [find_own_modules(path, settings["script_directory"])]
     sys.path += [each for each in settings["path"] if each not in sys.path]
     try:
         import cloudpickle
@@ -331,6 +362,19 @@ def load(settings: dict[str, Any], number: int, indexes: range) -> tuple[Any, di
             return function, dict(zip(indexes, items, strict=True))
     except ImportError as error:
         sys.exit(explain_import_error(error, settings["path"]))
+
+
+def find_own_modules(path: str, directory: str) -> str:
+    """Return the directory of the user's script if it has the same modules here, else our copy."""
+    with suppress(OSError), ZipFile(path) as archive:
+        for name in archive.namelist():
+            if name.startswith("modules/") and not name.endswith("/"):
+                with open(os.path.join(directory, name.removeprefix("modules/")), "rb") as file:
+                    if file.read() != archive.read(name):
+                        break
+        else:
+            return directory
+    return os.path.join(path, "modules")
 
 
 def explain_import_error(error: ImportError, paths: list[str]) -> str:

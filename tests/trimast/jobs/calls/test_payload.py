@@ -102,7 +102,7 @@ def test_a_crash_an_exit_or_the_time_limit_affects_only_its_own_call(tmp_path: P
     first, *failures, last = run(tmp_path, act, items).results
     assert (first, last, {type(each) for each in failures}) == ("a", "b", {CallFailed})
     killed, *others = map(str, failures)
-    assert killed.startswith("item 1: its process was killed, most likely for lack of memory")
+    assert killed.startswith("item 1: its process was killed by signal 9")
     assert killed.endswith("last words")
     assert others == [
         "item 2: it called sys.exit(0)",
@@ -130,6 +130,20 @@ def test_a_call_that_fails_is_repeated(tmp_path: Path) -> None:
     assert run(tmp_path, count, [str(tmp_path / "tries")], retries=2).results == [3]
 
 
+def test_a_retry_gets_the_original_item_and_each_call_the_original_directory(
+    tmp_path: Path,
+) -> None:
+    def double(item: list[int]) -> tuple[int, str]:
+        item[0] *= 2
+        os.mkdir(f"tried-{item[0]}") if not os.path.exists(f"tried-{item[0]}") else item.append(0)
+        directory = os.getcwd()
+        os.chdir("/")
+        return item[0] + item[1], directory
+
+    results = run(tmp_path, double, [[1], [5, 0]], retries=1).results
+    assert results == [(2, str(tmp_path)), (10, str(tmp_path))]
+
+
 def test_shared_data_is_sent_once(tmp_path: Path) -> None:
     shared = [random.Random(0).randbytes(500_000)]
     data = pack_calls(
@@ -145,13 +159,17 @@ def test_a_module_beside_the_script_is_sent(tmp_path: Path) -> None:
     (tmp_path / "home" / "package" / "__init__.py").write_text("N = 2")
     (tmp_path / "home" / "mine.py").write_text("import package\ndouble = lambda n: package.N * n")
     (tmp_path / "home" / "script.py").write_text(
-        "import mine, sys; from trimast.jobs.calls.payload import pack_calls\n"
-        "sys.stdout.buffer.write(pack_calls(lambda n: mine.double(n), [4], 1))"
+        "import mine, multiprocessing, sys; from trimast.jobs.calls.payload import pack_calls\n"
+        "def inner(n): return mine.double(n), mine.__file__\n"
+        "def outer(n):\n"
+        "    with multiprocessing.get_context('fork').Pool(1) as p: return p.apply(inner, [n])\n"
+        "sys.stdout.buffer.write(pack_calls(outer, [4], 1))"
     )
     data = subprocess.check_output([sys.executable, tmp_path / "home" / "script.py"])
     (tmp_path / "calls").write_bytes(data)
-    (tmp_path / "home").rename(tmp_path / "gone")
-    assert run_archive(tmp_path).results == [8]
+    assert run_archive(tmp_path).results == [(8, f"{tmp_path}/home/mine.py")]
+    (tmp_path / "home" / "mine.py").write_text("another = 'version'")
+    assert run_archive(tmp_path).results == [(8, f"{tmp_path}/calls/modules/mine.py")]
 
 
 @pytest.mark.parametrize(("total", "count"), [(1, 1), (8, 8), (9, 7), (100, 8), (1001, 334)])
