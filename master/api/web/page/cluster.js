@@ -3,15 +3,15 @@
 import { h } from "./dom.js";
 import { eventList } from "./events.js";
 import { failoverPanel } from "./failover.js";
-import { buttons, inCluster, killLeader, TRANSFER } from "./orders.js";
-import { badge, command, count, link, number, panel, RESOURCES, usage } from "./parts.js";
-import { isRunning, leader, maySpare } from "./state.js";
+import { buttons, inCluster, killLeader, TRANSFER } from "./operations.js";
+import { badge, command, count, link, number, panel, RESOURCES, usage } from "./components.js";
+import { isRunning, leader, failureTolerance } from "./state.js";
 
-export function cluster(state, acts) {
+export function cluster(state, actions) {
   const failover = state.failovers[0];
   return [
-    failover ? failoverPanel(failover, state.replay, state.now, { play: acts.replay, more: earlier(state.failovers.slice(1, 6)) }) : noFailover(state),
-    masters(state, acts),
+    failover ? failoverPanel(failover, state.replay, state.now, { play: actions.replay, more: earlier(state.failovers.slice(1, 6)) }) : noFailover(state),
+    masters(state, actions),
     resources(state.counts),
     work(state.counts),
     panel("Events", { aside: link("all events", "events"), wide: true }, eventList(state.events.slice(0, 20), state.events)),
@@ -31,22 +31,22 @@ function earlier(failovers) {
       h("span", { class: "earlier", key: epoch }, `${old_leader} → ${new_leader} in ${committed_ms} ms, ${lost} lost`)));
 }
 
-function masters(state, acts) {
+function masters(state, actions) {
   const all = Object.values(state.masters).sort((a, b) => a.id.localeCompare(b.id, "en", { numeric: true }));
   const leading = leader(state);
   const newest = Math.max(0, ...all.map((each) => each.commit_index ?? 0));
-  const spare = maySpare(state);
+  const spare = failureTolerance(state);
   const safety = spare > 0 ? `${number(spare)} of ${all.length} may fail` : spare === 0 ? "one more failure loses quorum" : "no majority: changes wait";
   return panel("Masters", { aside: badge(spare > 0 ? "active" : spare === 0 ? "waiting" : "lost", safety), wide: true },
     h("div", { class: "cards" }, all.map((each) => card(each, newest, stateOf(state, each, leading), each.id === state.stream))),
     state.localDir && all.some((each) => !each.connected) && h("p", { class: "sum" }, "Start stopped masters again: ", command(inCluster(state, "trimast revive"))),
-    spare >= 0 && leading && all.length > 1 && buttons(state, [TRANSFER, state.localDir && killLeader(leading, spare)], acts));
+    spare >= 0 && leading && all.length > 1 && buttons(state, [TRANSFER, state.localDir && killLeader(leading, spare)], actions));
 }
 
 function stateOf(state, master, leading) {
   if (!master.connected) return isRunning(state, master) ? "not reachable" : "no connection";
   // A frozen or cut off leader does not know yet that another one leads.
-  return master.state === "leading" && master !== leading ? "no answer" : master.state;
+  return master.state === "leading" && master !== leading ? "unresponsive" : master.state;
 }
 
 function card(master, newest, state, is_stream) {

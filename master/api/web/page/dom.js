@@ -4,11 +4,11 @@ const SVG = "http://www.w3.org/2000/svg";
 const SVG_TAGS = new Set(["svg", "g", "rect", "circle", "line", "path", "text"]);
 const PROPERTIES = new Set(["value", "checked", "disabled"]);
 /** Links lead to views, or download a file from a master. */
-const LINKS = /^(#|\/\/[\w.:[\]-]+\/v1\/agents\/[^?]*\/download\?)/;
+const LINKS = /^(#|\/\/[\w.:[\]-]+\/v1\/(agents|jobs)\/[^?]*\/download\?)/;
 
 /** Describes an element. `props.on` has event handlers, `props.key` identifies it among its siblings. */
 export function h(tag, props, ...children) {
-  const shown = children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
+  const shown = children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false && child !== "");
   return { tag, props: props ?? {}, children: shown };
 }
 

@@ -1,19 +1,19 @@
 // The list of events.
 
 import { h } from "./dom.js";
-import { badge, clock, link, number, panel, short } from "./parts.js";
+import { badge, clock, link, number, panel, short } from "./components.js";
 
 const VIEWS = { agent: "agent", framework: "framework", job: "job" };
 
-export function events(state, acts) {
+export function events(state, actions) {
   const { text = "", subject = "" } = state.route.query;
   const wanted = text.toLowerCase();
   const found = state.events.filter((event) => (!subject || event.subject === subject)
     && (!wanted || `${event.id} ${event.state} ${event.detail}`.toLowerCase().includes(wanted)));
   return [panel("Events", { wide: true, aside: `${number(found.length)} of the newest ${number(state.events.length)}` },
     h("form", { class: "filters", on: { submit: (event) => event.preventDefault() } },
-      h("label", {}, "Search ", h("input", { type: "search", value: text, on: { input: (event) => acts.search({ text: event.target.value }) } })),
-      h("label", {}, "About ", h("select", { value: subject, on: { change: (event) => acts.search({ subject: event.target.value }) } },
+      h("label", {}, "Search ", h("input", { type: "search", value: text, on: { input: (event) => actions.search({ text: event.target.value }) } })),
+      h("label", {}, "About ", h("select", { value: subject, on: { change: (event) => actions.search({ subject: event.target.value }) } },
         ["", "leader", "agent", "framework", "job", "task"].map((each) => h("option", { value: each, key: each }, each || "everything"))))),
     state.gap && h("p", { class: "quiet" }, "Some events are missing here: there were too many at a time. trimast events prints all."),
     eventList(found.slice(0, 200), state.events))];

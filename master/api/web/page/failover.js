@@ -1,7 +1,7 @@
 // The failover strip: who did what in the milliseconds after a leader failed, and its slow motion.
 
 import { h } from "./dom.js";
-import { ago, count, number } from "./parts.js";
+import { ago, count, number } from "./components.js";
 
 export const SLOWER = 50;
 

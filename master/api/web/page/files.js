@@ -1,54 +1,53 @@
 // The sandbox of a task: its directories, and a part of a text file at a time.
 
 import { h } from "./dom.js";
-import { failed } from "./jobs.js";
-import { ago, count, number, panel, table } from "./parts.js";
+import { ago, count, errorMessage, number, panel, table } from "./components.js";
 import { sandboxOf } from "./requests.js";
-import { fileOf, hashOf, PIECE_BYTES } from "./state.js";
+import { fileOf, hashOf, PART_BYTES } from "./state.js";
 
 const OUTPUTS = ["stdout", "stderr"];
 const KINDS = { l: "link", p: "pipe", s: "socket" };
 
 /** The chosen file. A long one is shown in parts, the end of it first, and live. */
 export function output(state) {
-  const { route, answers } = state;
-  const { answer, error } = answers.file ?? {};
+  const { route, responses } = state;
+  const { data, error } = responses.file ?? {};
   const file = fileOf(route);
   const names = OUTPUTS.includes(file) ? OUTPUTS : [...OUTPUTS, file];
   return panel("Output", { wide: true, aside: h("nav", { class: "tabs", "aria-label": "files" },
     names.map((name) => h("a", { key: name, href: place(route, { file: name, at: "" }), "aria-current": name === file && "page" }, name))) },
-  failed(error),
-  !answer && !error && "Loading",
-  answer && !error && [
+  errorMessage(error),
+  !data && !error && "Loading",
+  data && !error && [
     isRotated(state, file) && h("p", { class: "quiet sum" }, `This is only the newest part of ${file}. trimast task logs prints the older parts, too.`),
-    parts(route, answer),
+    parts(route, data),
     h("div", { class: route.query.at ? "output" : "output live", tabindex: 0, role: "region", "aria-label": file },
-      h("pre", {}, answer.text || (answer.bytes ? "Nothing more." : "Nothing written yet."))),
-    answer.bytes > 0 && h("p", { class: "pages" }, download(state, file, `download all ${size(answer.bytes)}`)),
+      h("pre", {}, data.text || (data.bytes ? "Nothing more." : "Nothing written yet."))),
+    data.bytes > 0 && h("p", { class: "pages" }, download(state, file, `download all ${size(data.bytes)}`)),
   ]);
 }
 
-function isRotated({ answers }, file) {
-  return answers.directory?.answer?.entries.some(({ name }) => name === `${file}.rotated.1`) ?? false;
+function isRotated({ responses }, file) {
+  return responses.directory?.data?.entries.some(({ name }) => name === `${file}.rotated.1`) ?? false;
 }
 
 function parts(route, { begin, bytes }) {
-  if (bytes <= PIECE_BYTES) return null;
-  const end = Math.min(bytes, begin + PIECE_BYTES);
+  if (bytes <= PART_BYTES) return null;
+  const end = Math.min(bytes, begin + PART_BYTES);
   const part = (text, at) => h("a", { key: text, href: place(route, { at }) }, text);
   return h("nav", { class: "pages parts", "aria-label": "parts of the file" },
     h("span", { class: "quiet" }, `${number(begin)} to ${number(end)} of ${number(bytes)} bytes`),
-    begin > 0 && [part("start", "0"), part("earlier", String(Math.max(0, begin - PIECE_BYTES)))],
+    begin > 0 && [part("start", "0"), part("earlier", String(Math.max(0, begin - PART_BYTES)))],
     end < bytes && part("later", String(end)),
     route.query.at && part("end, live", ""));
 }
 
 export function files(state) {
-  const { route, answers, now } = state;
-  const { answer, error } = answers.directory ?? {};
+  const { route, responses, now } = state;
+  const { data, error } = responses.directory ?? {};
   const directory = route.query.directory ?? "";
   const inside = (name) => (directory ? `${directory}/${name}` : name);
-  return panel("Files", { wide: true, aside: path(route, directory) }, failed(error), !answer && !error && "Loading", answer && !error && [
+  return panel("Files", { wide: true, aside: path(route, directory) }, errorMessage(error), !data && !error && "Loading", data && !error && [
     table([
       ["Name", ({ name, kind }) => {
         if (kind === "d") return h("a", { href: place(route, { directory: inside(name) }) }, `${name}/`);
@@ -57,8 +56,8 @@ export function files(state) {
       ["Size", ({ kind, bytes }) => (kind === "-" ? size(bytes) : ""), true],
       ["Changed", ({ changed_at_ms }) => (changed_at_ms ? ago(changed_at_ms, now) : "")],
       ["Whole file", ({ name, kind }) => kind === "-" && download(state, inside(name), "download", `Download ${name}`)],
-    ], answer.entries, { key: ({ name }) => name, empty: "This directory is empty." }),
-    answer.omitted > 0 && h("p", { class: "quiet sum" }, `${count(answer.omitted, "more entry", "more entries")}: trimast task files lists all.`),
+    ], data.entries, { key: ({ name }) => name, empty: "This directory is empty." }),
+    data.omitted > 0 && h("p", { class: "quiet sum" }, `${count(data.omitted, "more entry", "more entries")}: trimast task files lists all.`),
   ]);
 }
 

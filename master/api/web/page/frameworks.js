@@ -1,12 +1,11 @@
 // The list of frameworks, and one framework: its share, its offers, and why it gets no more.
 
 import { h } from "./dom.js";
-import { failed } from "./jobs.js";
-import { badge, link, number, pages, panel, short, table } from "./parts.js";
+import { badge, errorMessage, link, number, pages, panel, placeholder, short, table } from "./components.js";
 
 export function frameworks(state) {
-  const { answer, error } = state.answers.frameworks ?? {};
-  return panel("Frameworks", { wide: true }, failed(error),
+  const { data, error } = state.responses.frameworks ?? {};
+  return panel("Frameworks", { wide: true }, errorMessage(error),
     table([
       ["Framework", (row) => link(row.name || row.id, "framework", row.id)],
       ["Id", (row) => row.id],
@@ -14,14 +13,14 @@ export function frameworks(state) {
       ["User", (row) => row.user],
       ["Tasks", (row) => link(number(row.tasks), "tasks", "", { framework: row.id }), true],
       ["Uses", (row) => row.used],
-    ], answer?.items ?? [], { key: (row) => row.id, empty: answer ? "No framework has subscribed. Jobs need none." : "Loading" }), pages(state, answer));
+    ], data?.items ?? [], { key: (row) => row.id, empty: data ? "No framework has subscribed. Jobs need none." : "Loading" }), pages(state, data));
 }
 
 export function framework(state) {
-  const { answer, error } = state.answers.framework ?? {};
-  if (!answer) return panel(state.route.id || "Framework", { wide: true }, failed(error) || "Loading");
-  const { framework: row, roles, share_milli, offers, offers_count, filters, filters_count } = answer;
-  const explanation = state.answers.explanation?.answer?.lines ?? [];
+  const { data, error } = state.responses.framework ?? {};
+  if (!data) return placeholder(state.route.id || "Framework", state.responses.framework, "frameworks");
+  const { framework: row, roles, share_milli, offers, offers_count, filters, filters_count } = data;
+  const explanation = state.responses.explanation?.data?.lines ?? [];
   const facts = [
     ["id", row.id],
     ["user", row.user],
@@ -31,7 +30,7 @@ export function framework(state) {
     ["tasks use", row.used],
   ];
   return [
-    panel(row.name || row.id, { wide: true, aside: badge(row.state) }, failed(error),
+    panel(row.name || row.id, { wide: true, aside: badge(row.state) }, errorMessage(error),
       h("dl", { class: "facts" }, facts.filter(([, value]) => value).map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)))),
       h("h3", {}, "Offers to it"),
       h("ul", { class: "explanation" }, explanation.map((line) => h("li", { key: line }, line)))),

@@ -1,13 +1,13 @@
 // The list of jobs, and one job: its progress, why it waits, and its failures.
 
 import { h } from "./dom.js";
-import { buttons, jobOrders } from "./orders.js";
-import { ago, badge, bar, command, count, link, number, pages, panel, short, table } from "./parts.js";
+import { buttons, jobOperations } from "./operations.js";
+import { ago, badge, bar, command, count, errorMessage, link, number, pages, panel, placeholder, short, table } from "./components.js";
 
 export function jobs(state) {
-  const { answer, error } = state.answers.jobs ?? {};
-  const rows = answer?.items ?? [];
-  return panel("Jobs", { wide: true, aside: answer && !answer.next && !state.route.query.after && count(rows.length, "job") }, failed(error),
+  const { data, error } = state.responses.jobs ?? {};
+  const rows = data?.items ?? [];
+  return panel("Jobs", { wide: true, aside: data && !data.next && !state.route.query.after && count(rows.length, "job") }, errorMessage(error),
     table([
       ["Job", (job) => link(job.name, "job", job.name)],
       ["State", (job) => badge(job.is_held ? "held" : job.state)],
@@ -17,20 +17,20 @@ export function jobs(state) {
       ["Done", (job) => number(job.done), true],
       ["Failed", (job) => number(job.failed), true],
       ["Submitted", (job) => ago(job.submitted_at_ms, state.now)],
-    ], rows, { key: (job) => job.name, empty: answer ? ["No jobs yet. ", command("trimast submit -- sleep 60")] : "Loading" }), pages(state, answer));
+    ], rows, { key: (job) => job.name, empty: data ? ["No jobs yet. ", command("trimast submit -- sleep 60")] : "Loading" }), pages(state, data));
 }
 
-export function job(state, acts) {
-  const { answer, error } = state.answers.job ?? {};
-  if (!answer) return panel(state.route.id, { wide: true }, failed(error) || "Loading");
-  const { job: row, instances, failures, successes } = answer;
-  const explanation = state.answers.explanation?.answer?.lines ?? [];
+export function job(state, actions) {
+  const { data, error } = state.responses.job ?? {};
+  if (!data) return placeholder(state.route.id || "Job", state.responses.job, "jobs");
+  const { job: row, instances, failures, successes } = data;
+  const explanation = state.responses.explanation?.data?.lines ?? [];
   return [
-    panel(row.name, { wide: true, aside: badge(row.state) }, failed(error), progress(row),
+    panel(row.name, { wide: true, aside: badge(row.state) }, errorMessage(error), progress(row),
       h("p", { class: "sum" }, `${number(row.done)} of ${count(row.count, "instance")} done, ${away(row, `${number(row.running)} running`)}, ${number(row.waiting)} waiting, ${number(row.failed)} failed.`),
       row.results ? h("p", {}, "Results are in ", h("code", {}, row.results)) : null,
       h("ul", { class: "explanation" }, reasons(row, explanation).map((line) => h("li", { key: line }, line.trim()))),
-      buttons(state, jobOrders(row), acts)),
+      buttons(state, jobOperations(row), actions)),
     panel("Open instances", { wide: true, aside: instances.length > 0 && instances.length < row.running + row.unreachable + row.waiting && "those with the lowest numbers" },
       instanceTable("open instances", instances, "No instance is running or waiting for a retry.")),
     failures.length > 0 && panel("Failures", { wide: true }, instanceTable("failures", failures.toReversed(), "")),
@@ -63,8 +63,4 @@ function instanceTable(label, rows, empty) {
     ["Exit code", (row) => row.exit_code ?? "", true],
     ["Message", (row) => [row.message, row.last_error_line && h("code", {}, ` ${row.last_error_line}`)]],
   ], rows, { key: (row) => row.task_id, empty, label });
-}
-
-export function failed(error) {
-  return error && h("p", { class: "error", role: "alert" }, error);
 }

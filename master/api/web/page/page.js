@@ -1,11 +1,12 @@
 // The whole page as a description: header, and the view that the address names.
 
 import { cluster, leaderLine } from "./cluster.js";
+import { link, panel } from "./components.js";
 import { h } from "./dom.js";
 import { events } from "./events.js";
 import { framework, frameworks } from "./frameworks.js";
 import { job, jobs } from "./jobs.js";
-import { agent, agents } from "./machines.js";
+import { agent, agents } from "./agents.js";
 import { roles } from "./roles.js";
 import { hashOf } from "./state.js";
 import { task } from "./task.js";
@@ -14,9 +15,9 @@ import { tasks } from "./tasks.js";
 const VIEWS = { cluster, jobs, job, agents, agent, tasks, task, frameworks, framework, roles, events };
 const TABS = ["cluster", "jobs", "agents", "tasks", "frameworks", "roles", "events"];
 
-export function page(state, acts) {
+export function page(state, actions) {
   const { view } = state.route;
-  const show = VIEWS[view];
+  const show = Object.hasOwn(VIEWS, view) && VIEWS[view];
   return [
     h("header", { class: "top", key: "top" },
       h("h1", {}, h("a", { class: "brand", href: hashOf("cluster") }, h("strong", {}, "Trimast"), ` ${state.cluster}`)),
@@ -24,7 +25,7 @@ export function page(state, acts) {
         key: tab, href: hashOf(tab), "aria-current": (tab === view || tab === `${view}s`) && "page",
       }, tab))),
       h("div", { class: "status", role: "status" }, leaderLine(state))),
-    h("main", { key: `${view} ${state.route.id}` },
-      show ? [show(state, acts)].flat().filter(Boolean) : h("p", {}, "There is no such view.")),
+    h("main", { key: `${view} ${state.route.id}`, tabindex: -1 },
+      show ? [show(state, actions)].flat().filter(Boolean) : panel("Not found", { wide: true }, h("p", {}, `There is no view "${view}". `, link("Show the cluster", "cluster")))),
   ];
 }

@@ -16,7 +16,7 @@ export function sandboxOf(state) {
   return api`/v1/agents/${agentOf(state)}/tasks/${query.framework ?? ""}/${id}`;
 }
 
-/** The requests of a view, by the name of their response. `of_leader`: followers lack this state. */
+/** The requests of a view, by the name of their response. `needs_leader`: followers lack this state. See poller.js for `interval_ms`. */
 export function requests(state) {
   const { view, id, query } = state.route;
   const after = query.after ?? "";
@@ -25,7 +25,7 @@ export function requests(state) {
     case "jobs":
       return { jobs: newest("/v1/jobs") };
     case "job":
-      return { job: { path: api`/v1/jobs/${id}`, of_leader: true }, explanation: { path: api`/v1/jobs/${id}/explanation`, of_leader: true } };
+      return { job: { path: api`/v1/jobs/${id}`, needs_leader: true }, explanation: { path: api`/v1/jobs/${id}/explanation`, needs_leader: true } };
     case "agents":
       return { agents: { path: "/v1/agents", query: { limit: AGENTS_MAX, after } } };
     case "agent":
@@ -39,9 +39,9 @@ export function requests(state) {
     case "task":
       return taskRequests(state);
     case "framework":
-      return { framework: { path: api`/v1/frameworks/${id}`, of_leader: true }, explanation: { path: api`/v1/frameworks/${id}/explanation`, of_leader: true } };
+      return { framework: { path: api`/v1/frameworks/${id}`, needs_leader: true, interval_ms: 1000 }, explanation: { path: api`/v1/frameworks/${id}/explanation`, needs_leader: true, interval_ms: 1000 } };
     case "roles":
-      return { roles: { path: "/v1/roles", query: { after }, of_leader: true } };
+      return { roles: { path: "/v1/roles", query: { after }, needs_leader: true } };
     case "frameworks":
       return { frameworks: { path: "/v1/frameworks", query: { after } } };
     default:
@@ -54,7 +54,7 @@ function taskRequests(state) {
   const fence = query.fence ?? "";
   const task = { path: api`/v1/tasks/${query.framework ?? ""}/${id}`, query: { fence } };
   if (!agentOf(state)) return { task };
-  const onAgent = (name, filters) => ({ path: `${sandboxOf(state)}/${name}`, query: filters, is_local: true });
+  const onAgent = (name, filters) => ({ path: `${sandboxOf(state)}/${name}`, query: filters, is_local: true, interval_ms: 1000 });
   return {
     task,
     file: onAgent("file", { fence, path: fileOf(state.route), offset: query.at ?? "" }),

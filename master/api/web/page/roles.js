@@ -1,21 +1,20 @@
 // The tree of roles: how much of the cluster each uses, beside what operators have set for it.
 
 import { h } from "./dom.js";
-import { failed } from "./jobs.js";
-import { inCluster } from "./orders.js";
-import { amount, amountsIn, command, number, pages, panel, table, usage } from "./parts.js";
+import { inCluster } from "./operations.js";
+import { amount, amountsIn, command, errorMessage, number, pages, panel, table, usage } from "./components.js";
 
 const TITLES = { cpus: "Cores", mem: "Memory", disk: "Disk", gpus: "GPUs" };
 const ALWAYS_SHOWN = ["cpus", "mem"];
 const NO_BREAK = "\u00a0";
 
 export function roles(state) {
-  const { answer, error } = state.answers.roles ?? {};
-  const rows = (answer?.items ?? []).map((row) => ({
+  const { data, error } = state.responses.roles ?? {};
+  const rows = (data?.items ?? []).map((row) => ({
     ...row, used: amountsIn(row.consumed), offered: amountsIn(row.offered), limit: amountsIn(row.limit), guarantee: amountsIn(row.guarantee),
   }));
   const names = Object.keys(TITLES).filter((name) => ALWAYS_SHOWN.includes(name) || rows.some((row) => name in row.limit || name in row.guarantee));
-  return panel("Roles", { wide: true, aside: "with all roles below them" }, failed(error),
+  return panel("Roles", { wide: true, aside: "with all roles below them" }, errorMessage(error),
     table([
       ["Role", ({ name }) => NO_BREAK.repeat(4 * (name.split("/").length - 1)) + name],
       ["Weight", ({ weight }) => weight.toLocaleString("en"), true],
@@ -23,7 +22,7 @@ export function roles(state) {
       ["Frameworks", ({ frameworks }) => number(frameworks), true],
       ["Waiting jobs", ({ waiting_jobs: waiting }) => number(waiting), true],
       ["Set by", ({ set_by: name }) => name],
-    ], rows, { key: ({ name }) => name, empty: answer ? "No role is set up or in use." : "Loading" }), pages(state, answer),
+    ], rows, { key: ({ name }) => name, empty: data ? "No role is set up or in use." : "Loading" }), pages(state, data),
     h("p", { class: "sum" }, "Change the share of a role: ", command(inCluster(state, "trimast role set eng --weight 2 --limit 'cpus:8;mem:16GB'"))));
 }
 

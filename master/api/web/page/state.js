@@ -3,7 +3,7 @@
 export const EVENTS_MAX = 500;
 export const SAMPLES_MAX = 120;
 /** A file is shown in parts of this size. */
-export const PIECE_BYTES = 64 * 1024;
+export const PART_BYTES = 64 * 1024;
 
 export const START = {
   cluster: "",
@@ -18,10 +18,11 @@ export const START = {
   replay: null, // { epoch, ms }: how far the replay of a failover is
   gap: false, // events are missing in the list
   route: { view: "cluster", id: "", query: {} },
-  answers: {}, // by the name of the request, for the current view
+  responses: {}, // { data, error, status } by the name of the request, for the current view
   samples: [], // what the task of this view uses, oldest first
-  pending: null, // title of the order that waits for a confirmation
+  pending: null, // title of the operation that waits for a confirmation
   notice: "",
+  focus: "", // selector of the element that gets the focus if the next rendering removes the focused one
   now: 0,
 };
 
@@ -57,17 +58,17 @@ const CHANGES = {
   resync: (_state, { after }) => ({ gap: true, cursor: after }),
   failover: (state, { failover }) => ({ failovers: withFailover(state.failovers, failover) }),
   replayed: (_state, { epoch, ms }) => ({ replay: epoch === null ? null : { epoch, ms } }),
-  went: (state, { route }) => {
-    const is_same = route.view === state.route.view && route.id === state.route.id && route.query.fence === state.route.query.fence;
-    return { route, answers: is_same ? state.answers : {}, samples: is_same ? state.samples : [], pending: null, notice: "" };
+  navigated: (state, { route }) => {
+    const fresh = isSameView(route, state.route) ? {} : { responses: {}, samples: [], focus: "main" };
+    return { route, pending: null, notice: "", ...fresh };
   },
-  answered: (state, { name, answer, error, code }) => ({
-    // The last response outlasts an error, unless its subject is gone.
-    answers: { ...state.answers, [name]: error ? { ...(code !== "not_found" && state.answers[name]), error } : { answer } },
-    samples: name === "usage" && answer ? withSample(state.samples, answer) : state.samples,
+  responded: (state, { name, data, error, status }) => ({
+    // The last response outlasts an error, unless its subject is gone or forbidden.
+    responses: { ...state.responses, [name]: error ? { ...(![403, 404].includes(status) && state.responses[name]), error, status } : { data } },
+    samples: name === "usage" && data ? withSample(state.samples, data) : state.samples,
   }),
-  confirming: (_state, { order }) => ({ pending: order, notice: "" }),
-  noticed: (_state, { text }) => ({ notice: text, pending: null }),
+  confirming: (_state, { operation }) => ({ pending: operation, notice: "", focus: operation ? ".confirm button" : ".operations button" }),
+  notified: (_state, { text }) => ({ notice: text, pending: null, focus: ".operations button" }),
   ticked: (_state, { now }) => ({ now }),
 };
 
@@ -97,15 +98,15 @@ export function isRunning(state, { id }) {
 }
 
 /** How many more masters may fail before the cluster stops accepting changes. */
-export function maySpare(state) {
+export function failureTolerance(state) {
   const masters = Object.values(state.masters);
   const running = masters.filter((each) => isRunning(state, each)).length;
   return running - (Math.floor(masters.length / 2) + 1);
 }
 
 /** The agent of the task that the address names. The registry forgets ended tasks of jobs, events keep them longer. */
-export function agentOf({ route, answers }) {
-  const { task, events = [] } = answers.task?.answer ?? {};
+export function agentOf({ route, responses }) {
+  const { task, events = [] } = responses.task?.data ?? {};
   return task?.agent_id || route.query.agent || events.findLast((event) => event.agent_id)?.agent_id || "";
 }
 
@@ -113,10 +114,23 @@ export function fileOf({ query }) {
   return query.file || "stdout";
 }
 
+/** Whether two routes show the same subject, so that the responses of one are valid for the other. */
+export function isSameView(one, other) {
+  return one.view === other.view && one.id === other.id && ["fence", "framework"].every((name) => one.query[name] === other.query[name]);
+}
+
+function decode(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text; // A truncated link leads to "not found".
+  }
+}
+
 export function routeOf(hash) {
   const [path, search] = hash.replace(/^#\/?/, "").split("?");
   const [view, ...rest] = path.split("/");
-  return { view: view || "cluster", id: decodeURIComponent(rest.join("/")), query: Object.fromEntries(new URLSearchParams(search)) };
+  return { view: view || "cluster", id: decode(rest.join("/")), query: Object.fromEntries(new URLSearchParams(search)) };
 }
 
 export function hashOf(view, id = "", query = {}) {

@@ -2,22 +2,21 @@
 
 import { h } from "./dom.js";
 import { files, output } from "./files.js";
-import { failed } from "./jobs.js";
-import { buttons, taskOrders } from "./orders.js";
-import { ago, badge, clock, link, number, panel, short } from "./parts.js";
+import { buttons, taskOperations } from "./operations.js";
+import { ago, badge, clock, errorMessage, link, number, panel, short } from "./components.js";
 import { agentOf } from "./state.js";
 import { taskUsage } from "./usage.js";
 
 const ENDS = new Set(["finished", "failed", "killed", "lost", "gone", "dropped", "error", "gone_by_operator"]);
 
-export function task(state, acts) {
+export function task(state, actions) {
   const { id } = state.route;
-  const { answer, error } = state.answers.task ?? {};
-  const row = answer?.task;
+  const { data, error } = state.responses.task ?? {};
+  const row = data?.task;
   const is_over = !row || ENDS.has(row.state);
-  const now_in = row ? (row.paused ? "paused" : row.state) : answer?.events.at(-1).state;
+  const now_in = row ? (row.paused ? "paused" : row.state) : data?.events.at(-1).state;
   return [
-    panel(id, { wide: true, aside: now_in && badge(now_in) }, failed(error), answer && lifeline(answer, state.now), row && [facts(answer), buttons(state, taskOrders({ ...row, is_over }), acts)], launches(state)),
+    panel(id, { wide: true, aside: now_in && badge(now_in) }, errorMessage(error), data && lifeline(data, state.now), row && [facts(data), buttons(state, taskOperations({ ...row, is_over }), actions)], launches(state)),
     row && !is_over && taskUsage(state.samples),
     output(state),
     files(state),
@@ -38,8 +37,8 @@ function facts({ task: row, hostname, command }) {
 
 /** Ids are used again: says which launch is shown if the agent has the files of several. */
 function launches(state) {
-  const { route, answers } = state;
-  const fences = answers.launches?.answer?.fences ?? [];
+  const { route, responses } = state;
+  const fences = responses.launches?.data?.fences ?? [];
   const shown = Number(route.query.fence ?? fences[0]);
   return fences.length > 1 && h("p", { class: "sum" }, `This is the launch at log ${number(shown)}${shown === fences[0] ? ", the newest" : ""}. Others with this id: `,
     fences.filter((fence) => fence !== shown).map((fence) => [link(`log ${number(fence)}`, "task", route.id, { framework: route.query.framework ?? "", agent: agentOf(state), fence }), " "]));

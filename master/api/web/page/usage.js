@@ -1,14 +1,14 @@
 // What a running task uses, beside what it asked for.
 
 import { h } from "./dom.js";
-import { number, panel, RESOURCES, usage } from "./parts.js";
+import { number, panel, RESOURCES, usage } from "./components.js";
 
 const MIB = 1024 * 1024;
 const SHOWN_S = 120;
 /** In cores. */
 const IDLE = 0.005;
 
-/** `samples`: answers of its agent, oldest first. */
+/** `samples`: the responses of its agent, oldest first. */
 export function taskUsage(samples) {
   const newest = samples.at(-1);
   if (!newest) return null;

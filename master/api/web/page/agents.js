@@ -1,14 +1,13 @@
 // The list of agents, and one agent: its resources, what is reserved on it, and its tasks.
 
 import { h } from "./dom.js";
-import { failed } from "./jobs.js";
-import { agentOrders, buttons } from "./orders.js";
-import { ago, amount, amountsIn, badge, count, link, number, pages, panel, RESOURCES, short, table, usage } from "./parts.js";
+import { agentOperations, buttons } from "./operations.js";
+import { ago, amount, amountsIn, badge, count, errorMessage, link, number, pages, panel, placeholder, RESOURCES, short, table, usage } from "./components.js";
 import { taskTable } from "./tasks.js";
 
 export function agents(state) {
-  const { answer, error } = state.answers.agents ?? {};
-  return panel("Agents", { wide: true, aside: answer && !answer.next && !state.route.query.after && count(answer.items.length, "agent") }, failed(error),
+  const { data, error } = state.responses.agents ?? {};
+  return panel("Agents", { wide: true, aside: data && !data.next && !state.route.query.after && count(data.items.length, "agent") }, errorMessage(error),
     table([
       ["Agent", (agent) => link(short(agent.id), "agent", agent.id)],
       ["State", (agent) => [badge(agent.state), agent.broken_gpus ? [" ", badge("failed", "broken GPUs")] : null]],
@@ -18,38 +17,38 @@ export function agents(state) {
       ["Tasks", (agent) => number(agent.tasks), true],
       ["Version", (agent) => agent.version],
       ["Since", (agent) => ago(agent.changed_at_ms, state.now)],
-    ], (answer?.items ?? []).map(withAmounts), { key: (agent) => agent.id, empty: answer ? "No agents have registered yet." : "Loading" }), pages(state, answer));
+    ], (data?.items ?? []).map(withAmounts), { key: (agent) => agent.id, empty: data ? "No agents have registered yet." : "Loading" }), pages(state, data));
 }
 
 function withAmounts(row) {
   return { ...row, total: amountsIn(row.resources), used: amountsIn(row.used) };
 }
 
-export function agent(state, acts) {
-  const { answer, error } = state.answers.agent ?? {};
-  if (!answer) return panel(short(state.route.id) || "Agent", { wide: true }, failed(error) || "Loading");
-  const found = withAmounts(answer.agent);
-  const tasks = state.answers.tasks;
-  const facts = [["host", found.http || found.hostname], ["version", found.version], ["state since", ago(found.changed_at_ms, state.now)], ["limits of tasks", isolation(state.answers.isolation)]];
+export function agent(state, actions) {
+  const { data, error } = state.responses.agent ?? {};
+  if (!data) return placeholder(state.route.id || "Agent", state.responses.agent, "agents");
+  const found = withAmounts(data.agent);
+  const tasks = state.responses.tasks;
+  const facts = [["host", found.http || found.hostname], ["version", found.version], ["state since", ago(found.changed_at_ms, state.now)], ["limits of tasks", isolation(state.responses.isolation)]];
   if (found.attributes) facts.push(["attributes", found.attributes]);
   if (found.gpus) facts.push(["GPUs in use", found.gpus]);
   if (found.broken_gpus) facts.push(["broken GPUs", found.broken_gpus]);
   if (found.distrusted) facts.push(["not trusted with", found.distrusted]);
   return [
-    panel(found.id, { wide: true, aside: badge(found.state) }, failed(error),
+    panel(found.id, { wide: true, aside: badge(found.state) }, errorMessage(error),
       Object.keys(RESOURCES).filter((name) => found.total[name]).map((name) => usage(RESOURCES[name], name, found)),
       h("dl", { class: "facts" }, facts.map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)))),
-      buttons(state, agentOrders(found), acts)),
-    reservations(answer),
-    answer.volumes.length > 0 && volumes(answer),
-    panel("Tasks on this agent", { wide: true }, failed(tasks?.error), taskTable(tasks, state.now, { has_agent: false }), pages(state, tasks?.answer)),
+      buttons(state, agentOperations(found), actions)),
+    reservations(data),
+    data.volumes.length > 0 && volumes(data),
+    panel("Tasks on this agent", { wide: true }, errorMessage(tasks?.error), taskTable(tasks, state.now, { has_agent: false }), pages(state, tasks?.data)),
   ];
 }
 
 /** Without cgroups, tasks may use more than they asked for. */
-function isolation({ answer, error } = {}) {
-  if (!answer) return error ? `unknown: ${error}` : "Loading";
-  return answer.reason ? `none: ${answer.reason}` : `enforced by ${answer.kind}`;
+function isolation({ data, error } = {}) {
+  if (!data) return error ? `unknown: ${error}` : "Loading";
+  return data.reason ? `none: ${data.reason}` : `enforced by ${data.kind}`;
 }
 
 function reservations({ reservations: rows, volumes: kept }) {

@@ -1,24 +1,24 @@
 // Buttons that change something. Each asks for a confirmation, and shows the command that does the same.
 
 import { h } from "./dom.js";
-import { command, quoted } from "./parts.js";
+import { command, quoted } from "./components.js";
 import { api } from "./requests.js";
 
-/** An order has `title`, `effect`, `command`, the `request` for the leader, and `danger` if something stops. */
-export function buttons(state, orders, acts) {
-  const asked = orders.find((order) => order && order.title === state.pending);
-  if (asked) return confirmation(asked, state, acts);
-  return h("div", { class: "orders", key: "orders" },
-    orders.filter(Boolean).map(({ title }) => h("button", { key: title, on: { click: () => acts.confirm(title) } }, title)),
+/** An operation has `title`, `effect`, `command`, the `request` for the leader, and `danger` if something stops. */
+export function buttons(state, operations, actions) {
+  const pending = operations.find((operation) => operation && operation.title === state.pending);
+  if (pending) return confirmation(pending, state, actions);
+  return h("div", { class: "operations", key: "operations" },
+    operations.filter(Boolean).map(({ title }) => h("button", { key: title, on: { click: () => actions.confirm(title) } }, title)),
     state.notice && h("output", {}, state.notice));
 }
 
-function confirmation(order, state, acts) {
-  return h("div", { class: order.danger ? "confirm stops" : "confirm", key: "confirm", role: "group", "aria-label": order.title },
-    h("p", {}, order.effect),
-    h("button", { class: order.danger ? "danger" : "primary", on: { click: () => acts.order(order) } }, order.title),
-    h("button", { on: { click: () => acts.confirm(null) } }, "Go back"),
-    h("span", { class: "quiet" }, "or: ", command(inCluster(state, order.command))));
+function confirmation(operation, state, actions) {
+  return h("div", { class: operation.danger ? "confirm stops" : "confirm", key: "confirm", role: "group", "aria-label": operation.title },
+    h("p", {}, operation.effect),
+    h("button", { class: operation.danger ? "danger" : "primary", on: { click: () => actions.execute(operation) } }, operation.title),
+    h("button", { on: { click: () => actions.confirm(null) } }, "Go back"),
+    h("span", { class: "quiet" }, "or: ", command(inCluster(state, operation.command))));
 }
 
 /** The command line finds other clusters by itself: through a variable, or at the usual address. */
@@ -26,20 +26,20 @@ export function inCluster({ localDir }, text) {
   return localDir ? `${text} --dir ${quoted(localDir)}` : text;
 }
 
-export function jobOrders(job) {
-  const order = (verb, title, effect, danger = false) =>
+export function jobOperations(job) {
+  const operation = (verb, title, effect, danger = false) =>
     ({ title, effect, danger, command: `trimast job ${verb} ${quoted(job.name)}`, request: { path: api`/v1/jobs/${job.name}/${verb}`, body: { reason: "in the web UI" } } });
   const is_open = job.ended_at_ms === null;
   return [
-    is_open && !job.is_held && job.state !== "cancelled" && order("hold", "Hold", "No new instances are started. Running instances continue."),
-    is_open && job.is_held && order("release", "Release", "Scheduling of its waiting instances resumes."),
-    job.running > 0 && order("restart", "Restart", `Its ${job.running} running instances are restarted${job.is_service ? ", a few at a time" : ""}.`, true),
-    (job.failed > 0 || job.state === "cancelled") && order("retry", "Retry", "Its failed and cancelled instances are started again."),
-    is_open && order("cancel", "Cancel job", `Its ${job.running + job.unreachable} running instances are stopped, and no new ones are started.`, true),
+    is_open && !job.is_held && job.state !== "cancelled" && operation("hold", "Hold", "No new instances are started. Running instances continue."),
+    is_open && job.is_held && operation("release", "Release", "Scheduling of its waiting instances resumes."),
+    job.running > 0 && operation("restart", "Restart", `Its ${job.running} running instances are restarted${job.is_service ? ", a few at a time" : ""}.`, true),
+    (job.failed > 0 || job.state === "cancelled") && operation("retry", "Retry", "Its failed and cancelled instances are started again."),
+    is_open && operation("cancel", "Cancel job", `Its ${job.running + job.unreachable} running instances are stopped, and no new ones are started.`, true),
   ];
 }
 
-export function agentOrders({ id, state, tasks }) {
+export function agentOperations({ id, state, tasks }) {
   const path = api`/v1/agents/${id}`;
   if (state === "draining") return [{ title: "Activate", effect: "It takes new tasks again.", command: `trimast agent activate ${quoted(id)}`, request: { path: `${path}/activate` } }];
   return [{
@@ -51,7 +51,7 @@ export function agentOrders({ id, state, tasks }) {
   }];
 }
 
-export function taskOrders({ id, framework_id, state, paused, is_over }) {
+export function taskOperations({ id, framework_id, state, paused, is_over }) {
   const path = api`/v1/tasks/${framework_id}/${id}`;
   const pause = (title, effect, verb) =>
     ({ title, effect, command: `trimast task ${verb} ${quoted(id)}`, request: { path: `${path}/${verb}` } });

@@ -1,20 +1,21 @@
 // Connects the pure parts of the page to the world: address, clock, connections and DOM.
 
+import { MasterConnections } from "./connections.js";
 import { render } from "./dom.js";
 import { end_ms, moments, SLOWER } from "./failover.js";
-import { Links } from "./links.js";
 import { page } from "./page.js";
+import { Poller } from "./poller.js";
 import { requests } from "./requests.js";
-import { hashOf, reduce, routeOf, START } from "./state.js";
+import { hashOf, isSameView, reduce, routeOf, START } from "./state.js";
 
-const ASK_AGAIN_MS = 1000;
+const POLL_MS = 250;
+const CLOCK_MS = 1000;
 const REPLAY_PAUSE_MS = 1500;
-/** Views that show more than the events tell of. */
-const LIVE_VIEWS = new Set(["task", "framework"]);
+/** Requests wait this long for the first connection to a master that can serve them. */
+const CONNECT_MS = 1500;
 
 let state = { ...START, now: Date.now(), route: routeOf(location.hash) };
 let is_drawing = false;
-let asked_at = null;
 
 function dispatch(message) {
   state = reduce(state, message);
@@ -26,40 +27,48 @@ function dispatch(message) {
 function draw() {
   is_drawing = false;
   document.title = `${state.route.id || state.route.view} · Trimast ${state.cluster}`;
-  render(document.getElementById("page"), page(state, acts));
+  render(document.getElementById("page"), page(state, actions));
+  // Keep the keyboard's place when the focused control is replaced, as by a confirmation.
+  if (state.focus && document.activeElement === document.body) document.querySelector(state.focus)?.focus({ preventScroll: true });
+  state = { ...state, focus: "" };
+  poll();
 }
 
-const links = new Links(dispatch, () => state.cursor);
+const connections = new MasterConnections(dispatch, () => state.cursor);
+const poller = new Poller((request) => connections.request(request), (name, result) => dispatch({ type: "responded", name, ...result }));
+const started_ms = performance.now();
 
-const acts = {
+const actions = {
   /** Change the query in the address, without an entry in the history for each letter. */
   search(changes) {
     const { view, id, query } = state.route;
     history.replaceState(null, "", hashOf(view, id, { ...query, ...changes }));
-    go();
+    navigate();
   },
-  confirm: (order) => dispatch({ type: "confirming", order }),
-  order({ title, request }) {
-    links.request({ method: "POST", ...request })
+  confirm: (operation) => dispatch({ type: "confirming", operation }),
+  execute({ title, request }) {
+    connections.request({ method: "POST", ...request })
       .then(() => `${title}: done.`, (error) => error.message)
-      .then((text) => dispatch({ type: "noticed", text }))
-      .then(askAll);
+      .then((text) => {
+        poller.reset();
+        dispatch({ type: "notified", text });
+      });
   },
   replay,
 };
 
-function go() {
-  dispatch({ type: "went", route: routeOf(location.hash) });
-  askAll();
+function navigate() {
+  const route = routeOf(location.hash);
+  if (!isSameView(route, state.route)) {
+    poller.reset();
+    scrollTo(0, 0);
+  }
+  dispatch({ type: "navigated", route });
 }
 
-function askAll() {
-  const { route } = state;
-  asked_at = state.cursor;
-  for (const [name, request] of Object.entries(requests(state))) {
-    const answered = (result) => state.route === route && dispatch({ type: "answered", name, ...result });
-    links.request(request).then((answer) => answered({ answer }), (error) => answered({ error: error.message, code: error.code }));
-  }
+function poll() {
+  if (document.hidden || (!connections.hasLeader() && performance.now() - started_ms < CONNECT_MS)) return;
+  poller.poll(requests(state), state.cursor);
 }
 
 /** Replay a failover in slow motion; null stops it. Without motion, it goes from moment to moment. */
@@ -84,10 +93,7 @@ function replay(epoch) {
   requestAnimationFrame(step);
 }
 
-addEventListener("hashchange", go);
-setInterval(() => {
-  dispatch({ type: "ticked", now: Date.now() });
-  if (!document.hidden && (state.cursor !== asked_at || LIVE_VIEWS.has(state.route.view))) askAll();
-}, ASK_AGAIN_MS);
-setTimeout(askAll, 100);
+addEventListener("hashchange", navigate);
+setInterval(() => document.hidden || dispatch({ type: "ticked", now: Date.now() }), CLOCK_MS);
+setInterval(poll, POLL_MS);
 draw();

@@ -3,14 +3,16 @@
 import { h } from "./dom.js";
 import { hashOf } from "./state.js";
 
-const GOOD = new Set(["running", "active", "leading", "following", "subscribed", "done", "finished", "activated", "kept"]);
-const BAD = new Set(["failed", "killed", "lost", "gone", "dropped", "error", "unhealthy", "unreachable", "disconnected", "removed", "no answer", "no connection", "no leader", "cancelled"]);
-const ENDED = new Set(["done", "finished", "cancelled", "removed"]);
+const GOOD = new Set(["running", "active", "leading", "following", "subscribed", "done", "finished", "activated", "kept", "healthy"]);
+const BAD = new Set(["failed", "killed", "lost", "gone", "dropped", "error", "unhealthy", "unreachable", "disconnected", "unresponsive", "no connection", "no leader"]);
+const ENDED = new Set(["done", "finished"]);
+const STOPPED = new Set(["cancelled", "removed", "stopped"]);
 
-/** The shape tells the same as the colour: a disc is well, a triangle is not, a ring is on its way. */
+/** The shape tells the same as the colour: a disc is healthy, a triangle has failed, a ring is pending, a square was stopped. */
 const SHAPES = {
   good: h("circle", { cx: 6, cy: 6, r: 4.2 }),
   ended: h("path", { d: "M2 6.5 5 9.5 10.5 3", class: "stroke" }),
+  stopped: h("rect", { x: 2, y: 2, width: 8, height: 8, rx: 1 }),
   bad: h("path", { d: "M6 1.2 11.2 10.6H.8Z" }),
   busy: h("circle", { cx: 6, cy: 6, r: 3.6, class: "stroke" }),
 };
@@ -20,7 +22,7 @@ const NO_BREAK = "\u00a0";
 export const RESOURCES = { cpus: "cores", mem: "memory", disk: "disk", gpus: "GPUs" };
 
 export function badge(state, text = state) {
-  const kind = ENDED.has(state) ? "ended" : GOOD.has(state) ? "good" : BAD.has(state) ? "bad" : "busy";
+  const kind = ENDED.has(state) ? "ended" : STOPPED.has(state) ? "stopped" : GOOD.has(state) ? "good" : BAD.has(state) ? "bad" : "busy";
   return h("span", { class: `badge ${kind}` },
     h("svg", { viewBox: "0 0 12 12", "aria-hidden": "true" }, SHAPES[kind]), text);
 }
@@ -30,13 +32,61 @@ export function panel(title, { aside, key, wide } = {}, ...content) {
     h("header", {}, h("h2", {}, title), aside && h("div", { class: "aside" }, aside)), content);
 }
 
-/** `columns`: title, and what to show of a row; `number` aligns to the right. `label` tells it from others. */
-export function table(columns, rows, { empty, key, label = "table" }) {
+/** An error of the API is a clause, and is shown as a sentence. */
+export function errorMessage(error) {
+  return error && h("p", { class: "error", role: "alert" }, error.replace(/^(there|no|the|this|only|you)\b/, (word) => word[0].toUpperCase() + word.slice(1)));
+}
+
+/** Shows `show(data)` once a response has data, below its error if it has one; else that it is loading. */
+export function loaded(response, show) {
+  const { data, error } = response ?? {};
+  return [errorMessage(error), data ? show(data) : !error && h("p", { class: "empty" }, "Loading")];
+}
+
+/** The whole view of a subject without data: it is loading, unknown or forbidden, or no master responds. `list`: a view such as "jobs". */
+export function placeholder(title, response, list) {
+  const { error, status } = response ?? {};
+  const verdict = { 403: "not permitted", 404: "not found" }[status];
+  return panel(title, { wide: true, aside: verdict && badge("error", verdict) }, loaded(response, () => null),
+    error && h("p", {}, status === 404 && "It may have been forgotten, or the address is mistyped. ",
+      !(status < 500) && "The page keeps trying. ", link(`Show all ${list}`, list)));
+}
+
+/** A list of `[name, value, is_wide]`. Entries that are false or have no value are left out. */
+export function facts(entries) {
+  return h("dl", { class: "facts" }, entries.filter((entry) => entry && (entry[1] || entry[1] === 0)).map(([name, value, is_wide]) =>
+    h("div", { key: name, class: is_wide && "wide" }, h("dt", {}, name), h("dd", {}, value))));
+}
+
+/** A form of `searchField` and `selectField`, which keep their values in the address. */
+export function filters(...fields) {
+  return h("form", { class: "filters", on: { submit: (event) => event.preventDefault() } }, fields);
+}
+
+/** `reset`: the other parameters that a change resets, such as the page. */
+export function searchField(label, name, { route }, actions, { hint, reset = { after: "" } } = {}) {
+  const input = (event) => actions.search({ ...reset, [name]: event.target.value });
+  return h("label", { key: name }, h("span", {}, label), h("input", { type: "search", placeholder: hint, maxlength: 200, value: route.query[name] ?? "", on: { input } }));
+}
+
+/** `options`: values, or `[value, text]`. The value "" is shown as "all". */
+export function selectField(label, name, options, { route }, actions, { reset = { after: "" } } = {}) {
+  const change = (event) => actions.search({ ...reset, [name]: event.target.value });
+  return h("label", { key: name }, h("span", {}, label), h("select", { value: route.query[name] ?? "", on: { change } },
+    options.map((each) => [each].flat()).map(([value, text]) => h("option", { value, key: value }, text ?? (value || "all")))));
+}
+
+/**
+ * `columns`: title, a function that shows a row, and whether it is a number; false ones are left out. `label` tells it from others.
+ * On a phone, each row is a card with the first column as its heading, and without its empty cells.
+ */
+export function table(all, rows, { empty, key, label = "table" }) {
+  const columns = all.filter(Boolean);
   if (rows.length === 0) return h("p", { class: "empty" }, empty);
   return h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": label }, h("table", {},
     h("thead", {}, h("tr", {}, columns.map(([title, , number]) => h("th", { scope: "col", class: number && "number" }, title)))),
     h("tbody", {}, rows.map((row) => h("tr", { key: key(row) },
-      columns.map(([, show, number]) => h("td", { class: number && "number" }, show(row))))))));
+      columns.map(([title, show, number]) => h("td", { class: number && "number", "data-label": title }, show(row))))))));
 }
 
 /** Parts of a whole, as one bar. */

@@ -1,0 +1,54 @@
+// Decides when each request of the current view is sent.
+
+const DEFAULT_INTERVAL_MS = 1000;
+const RETRY_MS = 1000;
+/** These errors rarely go away by themselves. */
+const SLOW_RETRY_MS = 5000;
+const CLIENT_ERRORS = new Set([400, 401, 403, 404, 409]);
+
+/**
+ * A request is sent at once when any of its fields changes, so `version` can force that. `interval_ms` says when it is
+ * repeated: `Infinity` never; by default once a second, but only if the cluster has changed. Failed requests are retried,
+ * and a request is never sent while the same one is in flight.
+ */
+export class Poller {
+  constructor(send, receive) {
+    this.send = send;
+    this.receive = receive;
+    this.entries = new Map();
+  }
+
+  /** Send those of `requests` that are due. `cursor` changes with each change of the cluster. */
+  poll(requests, cursor) {
+    for (const name of this.entries.keys()) {
+      if (!requests[name]) this.entries.delete(name);
+    }
+    for (const [name, request] of Object.entries(requests)) {
+      if (!request) continue;
+      const key = JSON.stringify(request);
+      const entry = this.entries.get(name);
+      if (entry?.key !== key || isDue(entry, request, cursor)) this.start(name, request, { key, cursor, due_ms: Infinity });
+    }
+  }
+
+  /** Make all requests due, and ignore the responses that are in flight. */
+  reset() {
+    this.entries.clear();
+  }
+
+  start(name, request, entry) {
+    this.entries.set(name, entry);
+    const finish = (delay_ms, result) => {
+      if (this.entries.get(name) !== entry) return;
+      Object.assign(entry, { due_ms: performance.now() + delay_ms, has_failed: "error" in result });
+      this.receive(name, result);
+    };
+    this.send(request).then(
+      (data) => finish(request.interval_ms ?? DEFAULT_INTERVAL_MS, { data }),
+      ({ message, status }) => finish(CLIENT_ERRORS.has(status) && !request.is_local ? SLOW_RETRY_MS : RETRY_MS, { error: message, status }));
+  }
+}
+
+function isDue(entry, request, cursor) {
+  return performance.now() >= entry.due_ms && (entry.has_failed || request.interval_ms !== undefined || entry.cursor !== cursor);
+}
