@@ -67,7 +67,7 @@ function patch(node, child) {
   for (const name of Object.keys(before)) {
     if (!(name in child.props)) set(node, name, null);
   }
-  render(node, child.children);
+  if (!child.tag.includes("-")) render(node, child.children); // A custom element manages its own.
   // After the children: the value of a select is one of its options.
   for (const [name, value] of Object.entries(child.props)) {
     if (name === "on") listen(node, value);
