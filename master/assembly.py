@@ -27,6 +27,7 @@ from master.api.drill_routes import DrillRoutes
 from master.api.framework_routes import FrameworkRoutes
 from master.api.job_routes import JobRoutes
 from master.api.job_waiters import JobWaiters
+from master.api.log_routes import LogRoutes
 from master.api.master_routes import MasterRoutes
 from master.api.openapi.document import OpenApiRoutes
 from master.api.report_routes import ReportRoutes
@@ -293,6 +294,7 @@ async def run_master(config: MasterConfig) -> None:
         FrameworkRoutes(),
         JobRoutes(waits, config.default_store),
         ReportRoutes(registry_log.history),
+        LogRoutes(sandboxes),
         RoleRoutes(),
         TaskRoutes(registry_log.history),
         sandboxes,

@@ -36,6 +36,7 @@ from trimast.net.result_store import (
 TIMEOUT_S: Final = 30.0
 VERIFIED_BYTES_MAX: Final = 256 * 1024 * 1024
 """The largest file of which a part is served. Its checksum requires reading all of it."""
+CACHED_BYTES_MAX: Final = 64 * 1024
 _POOL: Final = ThreadPoolExecutor(8, thread_name_prefix="store")
 """A store that hangs must not occupy the threads that the rest of the master uses."""
 
@@ -63,7 +64,8 @@ class StoredAttempt:
     async def read_part(self, file: StoredFile, begin: int, end: int) -> bytes:
         if file.size > VERIFIED_BYTES_MAX:
             raise ApiError(409, f"{file.path} is too large to be read in parts; download it")
-        return await self._run(lambda: _read_part(self.url, self.prefix, file, begin, end))
+        read = _read_part if end - begin <= CACHED_BYTES_MAX else _read_part.__wrapped__
+        return await self._run(lambda: read(self.url, self.prefix, file, begin, end))
 
     async def stream(self, file: StoredFile) -> AsyncIterator[bytes]:
         """Yield the contents of a file. The last chunk comes only if all of them are right."""
@@ -121,7 +123,7 @@ def find_instance(call: Call, name: str, number: str, attempt: int | None) -> Lo
     """Return an attempt whose output the caller may read, or raise ApiError."""
     job = find_with_attempts(call, name)
     instance = f"{job.info.name}.{parse_number(job, number)}"
-    _check_owner(job, f"the output of {instance}")
+    check_may_read(job, f"the output of {instance}")
     location = locate_attempt(call.registry, job, int(number), attempt)
     if location is None and attempt is None:
         raise ApiError(404, f"{instance} has not started; see: trimast explain {job.info.name}")
@@ -147,7 +149,7 @@ def find_task(
     return LocatedAttempt(job, location) if location and location.agent_id == agent_id else None
 
 
-def _check_owner(job: JobRecord, what: str) -> None:
+def check_may_read(job: JobRecord, what: str) -> None:
     """Raise ApiError unless the caller may read the output of this job."""
     if refusal := current_principal().validate_permission(Verb.LOGS, job.owner):
         record_refused(f"read {what}", refusal)
@@ -172,7 +174,7 @@ async def read_attempt(
             if not location.is_stored:
                 raise
             cause = error
-    _check_owner(job, f"the stored output of {attempt.task_id}")
+    check_may_read(job, f"the stored output of {attempt.task_id}")
     try:
         return await from_store(StoredAttempt.of(job, location.numbers[0], location.attempt or 0))
     except ApiError as error:

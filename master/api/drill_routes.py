@@ -136,7 +136,7 @@ class DrillRoutes:
         """
         if self.local_dir is None:
             raise ApiError(409, "this cluster was not made by trimast up; see: trimast drill")
-        if not _is_owner(call.request.transport):
+        if not is_owner(call.request.transport):
             owner = name_of(os.geteuid())
             raise ApiError(403, f"only {owner} and root may kill processes of this cluster")
         await call.audit("kill the leading master")
@@ -218,7 +218,7 @@ def _refuse(drill: BeginDrill, error: str) -> ApiError:
     return ApiError(409, error)
 
 
-def _is_owner(transport: asyncio.BaseTransport | None) -> bool:
+def is_owner(transport: asyncio.BaseTransport | None) -> bool:
     peer = None if transport is None else transport.get_extra_info("peername")
     if transport is None or peer is None:
         return False

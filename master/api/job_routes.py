@@ -174,6 +174,7 @@ class JobRoutes:
         label: tuple[str, ...] = (),
         state: JobState | None = None,
         owner: str = "",
+        search: _Name = "",
     ) -> Listing[JobRow]:
         """List jobs, in the order of their submission.
 
@@ -183,9 +184,16 @@ class JobRoutes:
             label: Only jobs with all these labels, each given as `KEY` or `KEY=VALUE`.
             state: Only jobs in this state. The state of a finished job implies `completed`.
             owner: Only the jobs of this user.
+            search: Only jobs whose name, owner or state contains each of these words, in any case.
         """
         registry = call.registry
         completed = completed or state not in _UNFINISHED
+        words = search.lower().split()
+
+        def has_words(job: JobRecord) -> bool:
+            text = f"{job.info.name} {job.owner} {registry.jobs.state_of(job).value}".lower()
+            return all(word in text for word in words)
+
         return Listing(
             list(registry.jobs.records.values()),
             key=lambda job: f"{job.index:016d}-{job.info.name}",
@@ -195,6 +203,7 @@ class JobRoutes:
                 and owner in ("", job.owner)
                 and (state is None or state is registry.jobs.state_of(job))
                 and (not name or fnmatchcase(job.info.name, name))
+                and (not words or has_words(job))
                 and has_labels(job.info.template.labels, label)
             ),
         )
@@ -496,6 +505,14 @@ def find_job(call: Call, name: str) -> JobRecord:
         raise ApiError(404, f"`{LAST}` is your newest job, but you have none; see: trimast jobs")
     advice = _suggest_name(call, name) or "see: trimast jobs --completed"
     raise ApiError(404, f"there is no job {name:.250}; {advice}")
+
+
+def refresh_job(call: Call, job: JobRecord) -> JobRecord:
+    """Return the current record of a job, after the request has waited."""
+    current = call.registry.jobs.find(job.info.name)
+    if current is None or current.index != job.index:
+        raise ApiError(404, f"{job.info.name} was forgotten meanwhile")
+    return current
 
 
 def find_with_attempts(call: Call, name: str) -> JobRecord:

@@ -44,12 +44,14 @@ class Listing(Generic[RowT]):
         key: Returns a unique, non-empty string by which the records are sorted.
         row: Converts a record to its item. It is called only for the records of the page.
         matches: Returns whether a record passes the filters of the request.
+        unsorted: Further records in any order, if `records` is a function.
     """
 
     records: Iterable[Any] | Callable[[PageRequest], Iterable[Any]]
     key: Callable[[Any], str]
     row: Callable[[Any], RowT]
     matches: Callable[[Any], bool] = lambda _record: True
+    unsorted: Iterable[Any] = ()
 
 
 async def encode_page(listing: Listing[Any], page: PageRequest) -> bytes:
@@ -77,20 +79,24 @@ async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, A
         chosen.sort(key=itemgetter(0), reverse=page.reverse)
         del chosen[wanted:]
 
-    is_sorted = callable(listing.records)
-    records = listing.records(page) if callable(listing.records) else listing.records
-    for number, record in enumerate(records, 1):
-        key = listing.key(record)
-        is_within = (not first or precedes(first, key)) and (not last or precedes(key, last))
-        if is_within and listing.matches(record):
-            chosen.append((key, record))
-            if is_sorted and len(chosen) == wanted:
-                break
-            if len(chosen) >= 2 * wanted:
-                trim()
-                last = chosen[-1][0]
-        if number % _RECORDS_PER_STEP == 0 and part.is_over:
-            await rest()
-            part = Slice()
+    async def scan(records: Iterable[Any], *, is_sorted: bool) -> None:
+        nonlocal last, part
+        for number, record in enumerate(records, 1):
+            key = listing.key(record)
+            is_within = (not first or precedes(first, key)) and (not last or precedes(key, last))
+            if is_within and listing.matches(record):
+                chosen.append((key, record))
+                if is_sorted and len(chosen) == wanted:
+                    break
+                if len(chosen) >= 2 * wanted:
+                    trim()
+                    last = chosen[-1][0]
+            if number % _RECORDS_PER_STEP == 0 and part.is_over:
+                await rest()
+                part = Slice()
+
+    if callable(listing.records):
+        await scan(listing.records(page), is_sorted=True)
+    await scan(listing.unsorted if callable(listing.records) else listing.records, is_sorted=False)
     trim()
     return chosen

@@ -1,4 +1,4 @@
-"""The routes that summarize work: reports, timelines, and the instances and definition of a job."""
+"""The routes that summarize work: reports, timelines, events, instances and definitions."""
 
 import asyncio
 import dataclasses
@@ -10,13 +10,14 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 
-from master.api.job_routes import find_job, find_like, may_read_output, without_output
+from master.api.job_routes import find_job, find_like, may_read_output, refresh_job, without_output
 from master.api.pages import Listing, PageRequest
 from master.api.router import ApiError, Call, Count, route
 from master.registry.jobs.records import JobRecord
 from master.registry.records import TaskRecord
 from master.views.attempts import InstanceStates
-from master.views.events import ClusterHistory
+from master.views.event_rows import EventRow, select_events
+from master.views.events import ClusterHistory, Subject
 from master.views.job_definition import define_job
 from master.views.job_report import JobReport, report_job
 from master.views.job_rows import InstanceRow, count_calls, instance_row, item_of
@@ -108,7 +109,7 @@ class ReportRoutes:
         job = find_job(call, name)
 
         def steps() -> Generator[None, None, JobReport]:
-            current = _refresh(call, job)
+            current = refresh_job(call, job)
             counted = call.state and count_calls(call.state, current)
             calls = CallCounts(counted.done, counted.failed) if counted else None
             return report_job(call.registry, current, calls, self._now_ms())
@@ -173,12 +174,12 @@ class ReportRoutes:
 
         def find_agent(number: int) -> str:
             if letters[number] == "r":
-                return instance_row(registry, _refresh(call, job), number).agent_id
+                return instance_row(registry, refresh_job(call, job), number).agent_id
             latest = records.latest(number) if letters[number] in "df" else None
             return "" if latest is None else latest.agent_id
 
         def build_row(number: int) -> InstanceRow:
-            return without_output(job, [instance_row(registry, _refresh(call, job), number)])[0]
+            return without_output(job, [instance_row(registry, refresh_job(call, job), number)])[0]
 
         return Listing(
             seek,
@@ -249,6 +250,32 @@ class ReportRoutes:
 
         return await self._cache.get((from_ms, to_ms, agent_id), steps, is_final=False)
 
+    @route("GET", "/v1/events", Verb.VIEW)
+    async def list_events(
+        self,
+        call: Call,
+        *,
+        search: Annotated[str, msgspec.Meta(max_length=200)] = "",
+        subject: Subject | None = None,
+        group: str = "",
+        fold: bool = False,
+    ) -> Listing[EventRow]:
+        """List the last 10,000 events, oldest first.
+
+        Args:
+            search: Only events whose id, state, detail or agent contains this, in any case.
+            subject: Only events about this kind of thing.
+            group: Only the events of `job/NAME`, or of the tasks of `framework/ID`.
+            fold: List each group once, with its latest event and a summary.
+        """
+        events = self._history.ring.after(0)
+        steps = select_events(events, search=search, subject=subject, group=group, fold=fold)
+        return Listing(
+            await run_in_slices(steps),
+            key=lambda row: f"{row.event.index:016d}.{row.position:06d}",
+            row=lambda row: row,
+        )
+
     def _build(
         self,
         call: Call,
@@ -274,14 +301,6 @@ class ReportRoutes:
 def _version_of(job: JobRecord) -> Hashable:
     """Return a value that changes when a job finishes, is retried or is replaced."""
     return job.info.name, job.index, job.ended_at_ms, job.first_attempt
-
-
-def _refresh(call: Call, job: JobRecord) -> JobRecord:
-    """Return the current record of a job, after the request has waited."""
-    current = call.registry.jobs.find(job.info.name)
-    if current is None or current.index != job.index:
-        raise ApiError(404, f"{job.info.name} was forgotten meanwhile")
-    return current
 
 
 def _check_range(from_ms: int, to_ms: int) -> None:

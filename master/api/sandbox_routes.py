@@ -386,7 +386,13 @@ class SandboxRoutes:
             offset: Where the part begins, in bytes. By default, it is the end of the file.
             length: The largest size of the part, in bytes.
         """
-        found, wanted = find_instance(call, name, number, attempt), FileRange(offset, length)
+        found = find_instance(call, name, number, attempt)
+        return await self.read_part(call, found, path, FileRange(offset, length))
+
+    async def read_part(
+        self, call: Call, found: LocatedAttempt, path: str, wanted: FileRange
+    ) -> AttemptFilePart:
+        """Read a part of a file of an attempt whose output the caller may read."""
 
         def describe(
             data: bytes, size: int, dropped: int, source: Literal["agent", "store"]
@@ -396,7 +402,7 @@ class SandboxRoutes:
             decoder = getincrementaldecoder("utf-8")(errors="replace")
             text = decoder.decode(data, final=end == size and found.location.state != "running")
             return AttemptFilePart(
-                _trim(text, begin if offset is None else 0),
+                _trim(text, begin if wanted.offset is None else 0),
                 dropped + begin,
                 dropped + end - len(decoder.getstate()[0]),
                 dropped + size,

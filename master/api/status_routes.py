@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from master.api.drill_routes import is_owner
 from master.api.router import ApiError, Call, route
 from master.config import MasterConfig
 from master.discovery.catalog import AddressReader, StaleRegistry
@@ -17,6 +18,7 @@ from master.server.admission import Admission
 from master.server.health import MasterHealth
 from master.server.leader_check import LeaderCheck
 from master.views.job_health import summarize_jobs
+from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
@@ -48,6 +50,23 @@ class TargetGroup:
     labels: dict[str, str]
 
 
+@dataclass(frozen=True, slots=True)
+class Permissions:
+    """What the caller may do.
+
+    Attributes:
+        user: The caller's name, or "" if the cluster does not authenticate.
+        all: The permissions that the caller has for everything, such as `operate`.
+        own: The permissions that the caller has only for their own jobs and frameworks.
+        may_kill_leader: Whether the caller may use `/v1/leader/kill`.
+    """
+
+    user: str
+    all: list[Verb]
+    own: list[Verb]
+    may_kill_leader: bool
+
+
 class StatusRoutes:
     """The routes for the status of a master and of its cluster.
 
@@ -70,6 +89,20 @@ class StatusRoutes:
         self._reader = reader
         self._certificates = certificates
         self._admission = admission
+
+    @route("GET", "/v1/permissions", Verb.VIEW, is_local=True)
+    async def show_permissions(self, call: Call) -> Permissions:
+        """Show what the caller may do."""
+        principal = current_principal()
+        granted = [verb for verb in Verb if principal.validate_any_permission(verb) is None]
+        limited = [verb for verb in granted if principal.validate_permission(verb) is not None]
+        is_local_operator = self._config.local_dir is not None and Verb.OPERATE in granted
+        return Permissions(
+            principal.name,
+            [verb for verb in granted if verb not in limited],
+            limited,
+            is_local_operator and is_owner(call.request.transport),
+        )
 
     @route("GET", MASTER_STATUS_PATH, Verb.VIEW, is_local=True)
     async def show_master_status(self, call: Call) -> MasterStatus:

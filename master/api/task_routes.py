@@ -1,18 +1,22 @@
 """The routes for the tasks of all frameworks and jobs."""
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from master.api.pages import Listing
+from master.api.job_routes import without_output
+from master.api.pages import Listing, PageRequest
 from master.api.router import ApiError, Body, Call, Count, has_labels, route
 from master.leader.events import PauseRequested
 from master.registry.jobs.records import JobRecord
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
+from master.views.attempts import AttemptRow, attempt_row, deciding_attempt
 from master.views.events import LAUNCHED, ClusterHistory
-from master.views.rows import TaskRow, finished_task_rows, task_row
+from master.views.finished_tasks import FinishedTask, find_finished_task, seek_tasks
+from master.views.rows import TaskRow, task_row
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
@@ -21,8 +25,7 @@ from trimast.model.task_lifecycle import TaskState
 
 EVENTS_MAX: Final = 200
 
-_Record = TaskRecord | tuple[JobRecord, TaskRow]
-"""A task of the registry, or a finished task that only its job remembers."""
+_Record = TaskRecord | FinishedTask
 
 
 class KillRequest(Body, frozen=True):
@@ -61,12 +64,18 @@ class TaskDetails:
         hostname: The name of its agent, or "".
         command: Its command, or "" if the caller may not read its output.
         events: The latest changes of its state, oldest first.
+        attempt: The record of a finished task of a job, or null.
+        may_read_output: Whether the caller may read its output and files.
+        may_control: Whether the caller may kill and pause it.
     """
 
     task: TaskRow | None
     hostname: str
     command: str
     events: list[TaskEvent]
+    attempt: AttemptRow | None
+    may_read_output: bool
+    may_control: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +99,8 @@ class TaskRoutes:
         """List tasks in the order of their launches.
 
         Args:
-            completed: Include the most recent tasks that have terminated.
+            completed: Include the recorded attempts of listed jobs, and the most recent other
+                tasks that have terminated.
             task_id: Only the launches with exactly this id.
             name: Only the tasks whose id or name contains this string.
             state: Only the tasks in this state. A terminal state implies `completed`.
@@ -103,39 +113,52 @@ class TaskRoutes:
         completed = completed or (state is not None and state.is_terminal)
 
         def matches(record: _Record) -> bool:
-            if isinstance(record, TaskRecord):
-                info = record.info
-                its_id, its_name, where = (
-                    info.task_id,
-                    info.name,
-                    (record.framework_id, record.agent_id),
+            if isinstance(record, FinishedTask):
+                return (
+                    name in record.id
+                    and task_id in ("", record.id)
+                    and state in (None, record.state)
+                    and agent_id in ("", record.attempt.agent_id)
                 )
-                its_state = state and registry.state_of(record).value
-                its_owner = owner and registry.owner_of(record)
-            else:
-                job, row = record
-                info, its_id, its_name, where = (
-                    job.info.template,
-                    row.id,
-                    row.name,
-                    (JOBS, row.agent_id),
-                )
-                its_state, its_owner = row.state, job.owner
+            info = record.info
             return (
-                task_id in ("", its_id)
-                and (name in its_id or name in its_name)
-                and state in (None, its_state)
-                and owner in ("", its_owner)
-                and framework_id in ("", where[0])
-                and agent_id in ("", where[1])
+                task_id in ("", info.task_id)
+                and (name in info.task_id or name in info.name)
+                and (state is None or state is registry.state_of(record))
+                and (not owner or owner == registry.owner_of(record))
+                and framework_id in ("", record.framework_id)
+                and agent_id in ("", record.agent_id)
                 and has_labels(info.labels, label)
             )
 
+        def is_wanted(job: JobRecord) -> bool:
+            return owner in ("", job.owner) and has_labels(job.info.template.labels, label)
+
+        def seek(page: PageRequest) -> Iterator[FinishedTask]:
+            if not completed or framework_id not in ("", JOBS):
+                return
+            cursor = re.match(r"([0-9]{20})(?:#([0-9]{7}))?", page.after)
+            index, number = (int(cursor[1]), int(cursor[2] or 0)) if cursor else (None, None)
+            jobs = sorted(registry.jobs.records.values(), key=lambda job: job.index)
+            for job in reversed(jobs) if page.reverse else jobs:
+                is_past = index is not None and (
+                    job.index > index if page.reverse else job.index < index
+                )
+                current = registry.jobs.find(job.info.name)
+                if not is_past and current and current.index == job.index and is_wanted(current):
+                    first = number if job.index == index else None
+                    yield from seek_tasks(
+                        registry, current, task_id or name, state, first=first, reverse=page.reverse
+                    )
+
         return Listing(
-            _snapshot(registry, TaskId(task_id), completed=completed),
+            seek,
             key=_key_of,
-            row=lambda each: task_row(registry, each) if isinstance(each, TaskRecord) else each[1],
+            row=lambda each: (
+                task_row(registry, each) if isinstance(each, TaskRecord) else each.to_row()
+            ),
             matches=matches,
+            unsorted=_snapshot(registry, TaskId(task_id), completed=completed),
         )
 
     @route("GET", "/v1/tasks/{framework_id}/{task_id}", Verb.VIEW)
@@ -150,25 +173,42 @@ class TaskRoutes:
             fence: The log index of a launch, or 0 for the latest one. Task ids can be used again.
         """
         registry = call.registry
-        task = _find_launch(registry, TaskKey(FrameworkId(framework_id), TaskId(task_id)), fence)
+        key = TaskKey(FrameworkId(framework_id), TaskId(task_id))
+        task = _find_launch(registry, key, fence)
+        is_of_job = task is None and framework_id == JOBS
+        finished = find_finished_task(registry, task_id, fence) if is_of_job else None
+        since = task.fence if task else fence or (finished.job.index if finished else 0)
         events = [
             TaskEvent(event.index, event.at_ms, event.state, event.agent_id)
-            for event in self.history.ring.after((task.fence if task else fence) - 1)
+            for event in self.history.ring.after(since - 1)
             if event.id == task_id and event.framework_id == framework_id
         ]
         events = (_until_next_launch(events, fence) if fence else events)[-EVENTS_MAX:]
-        if task is None:
-            if not events:
-                raise ApiError(404, f"no task {task_id!r} is known; see: trimast tasks --completed")
-            return TaskDetails(None, "", "", events)
-        agent, command = registry.agents.get(task.agent_id), task.info.command
-        # The command may contain secrets, like the output.
-        refusal = current_principal().validate_permission(Verb.LOGS, registry.owner_of(task))
+        principal = current_principal()
+        if task is not None:
+            row, attempt = task_row(registry, task), None
+            command, owner = task.info.command, registry.owner_of(task)
+        elif finished is not None:
+            job, record = finished
+            is_deciding = deciding_attempt(registry, job, record.number) == record
+            [attempt] = without_output(job, [attempt_row(job, record, is_deciding=is_deciding)])
+            row, command, owner = finished.to_row(), job.info.template.command, job.owner
+        elif events:  # Only its agent may still know who owns it.
+            may_read = principal.validate_any_permission(Verb.LOGS) is None
+            return TaskDetails(None, "", "", events, None, may_read, may_control=False)
+        else:
+            raise ApiError(404, f"no task {task_id!r} is known; see: trimast tasks --completed")
+        agent = registry.agents.get(row.agent_id)
+        may_read = principal.validate_permission(Verb.LOGS, owner) is None
         return TaskDetails(
-            task_row(registry, task),
+            row,
             "" if agent is None else agent.info.hostname,
-            "" if refusal else " ".join(command.arguments) or command.value,
+            # The command may contain secrets, like the output.
+            " ".join(command.arguments) or command.value if may_read else "",
             events,
+            attempt,
+            may_read,
+            principal.validate_permission(Verb.CONTROL, owner) is None,
         )
 
     @route("POST", "/v1/tasks/{framework_id}/{task_id}/kill", Verb.CONTROL)
@@ -220,32 +260,21 @@ def _until_next_launch(events: list[TaskEvent], fence: int) -> list[TaskEvent]:
     return [event for event in events if end is None or event.index < end]
 
 
-def _snapshot(registry: RegistryState, task_id: TaskId, *, completed: bool) -> Iterator[_Record]:
-    """Capture the tasks now, and return a lazy iterator over them."""
+def _snapshot(registry: RegistryState, task_id: TaskId, *, completed: bool) -> list[TaskRecord]:
+    """Return the tasks that the registry has now."""
     if task_id:  # Look it up by key, since the registry may hold a million others.
         keys = (TaskKey(owner, task_id) for owner in registry.frameworks_with_tasks())
         tasks = list(filter(None, map(registry.tasks.get, keys)))
     else:
         tasks = list(registry.tasks.values())
-    jobs: list[JobRecord] = []
     if completed:
         tasks += registry.completed_tasks.values()
-        records = registry.jobs.records.items()
-        jobs = [job for name, job in records if not task_id or task_id.startswith(f"{name}.")]
-
-    def iterate() -> Iterator[_Record]:
-        yield from (
-            (job, row) for job in jobs for row in finished_task_rows(registry, job, task_id)
-        )
-        yield from tasks
-
-    return iterate()
+    return tasks
 
 
 def _key_of(record: _Record) -> str:
-    """Return a key that sorts by launch, and then by id, with shorter numbers first."""
-    if isinstance(record, TaskRecord):
-        index, framework_id, task_id = record.fence, record.framework_id, record.info.task_id
-    else:
-        index, framework_id, task_id = record[0].index, JOBS, record[1].id
-    return f"{index:020}{len(task_id):04}{task_id}/{framework_id}"
+    """Return a key that sorts by launch and id. Finished tasks of a job sort by its submission."""
+    if isinstance(record, FinishedTask):
+        return f"{record.job.index:020}#{record.attempt.number:07}.{record.attempt.attempt:010}"
+    task_id = record.info.task_id
+    return f"{record.fence:020}{len(task_id):04}{task_id}/{record.framework_id}"

@@ -1,11 +1,10 @@
 """The rows of agent, framework, task and offer listings."""
 
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 from typing import Final
 
 from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord
 from master.registry.records import (
     AgentRecord,
     AgentState,
@@ -14,12 +13,10 @@ from master.registry.records import (
     TaskRecord,
 )
 from master.registry.state import RegistryState
-from master.views.attempts import deciding_attempt, first_successes
 from master.views.cluster_counts import agent_state
 from trimast.model.attributes import format_attributes
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
-from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
@@ -175,34 +172,6 @@ def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
         return agent_state(agent)
 
     return state_of
-
-
-def finished_task_rows(registry: RegistryState, job: JobRecord, task_id: str) -> Iterator[TaskRow]:
-    """Yield rows for the tasks that decided instances, which are no longer in the registry.
-
-    Args:
-        task_id: The only task to look for. With "", the latest failures and first successes.
-    """
-    number = task_id.removeprefix(f"{job.info.name}.").partition(".")[0]
-    if number.isdecimal() and len(number) < 10:
-        ends = filter(None, [deciding_attempt(registry, job, int(number))])
-    else:
-        ends = filter(None, [*first_successes(registry, job), *job.failures])
-    for end in ends:
-        yield TaskRow(
-            id=task_id_of(job.info.name, end.number, end.attempt),
-            state=(TaskState.FINISHED if end.is_success else TaskState.FAILED).value,
-            name=f"{job.info.name}.{end.number}",
-            framework_id=JOBS,
-            agent_id=end.agent_id,
-            resources=str(job.info.template.resources),
-            fence=0,
-            launched_at_ms=job.submitted_at_ms,
-            exit_code=end.shell_status,
-            message="" if end.is_success else end.message,
-            unacknowledged=0,
-            paused=False,
-        )
 
 
 def offer_row(offer: Offer) -> OfferRow:

@@ -7,6 +7,7 @@ from typing import Any
 
 from master.api.agent_routes import AgentRoutes
 from master.api.framework_routes import FrameworkRoutes
+from master.api.pages import PageRequest
 from master.api.task_routes import TaskRoutes
 from master.leader.state import LeaderState
 from master.registry.state import RegistryState
@@ -38,5 +39,6 @@ def _list(
     registry = source if state is None else state.registry
     call = SimpleNamespace(registry=registry, state=state, leader=SimpleNamespace(state=state))
     listing = asyncio.run(handler(call, **query))
-    records = sorted(filter(listing.matches, listing.records), key=listing.key)
+    found = listing.records(PageRequest()) if callable(listing.records) else listing.records
+    records = sorted(filter(listing.matches, [*found, *listing.unsorted]), key=listing.key)
     return map(listing.row, records)  # As in a response, rows are built after the snapshot.

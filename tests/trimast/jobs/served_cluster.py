@@ -16,6 +16,7 @@ from agent.sandbox.job_files import add_job_files_route
 from agent.sandbox.sandboxes import Sandboxes
 from master.api.agent_routes import AgentRoutes
 from master.api.job_routes import JobRoutes
+from master.api.log_routes import LogRoutes
 from master.api.report_routes import ReportRoutes
 from master.api.router import Router
 from master.api.sandbox_routes import SandboxRoutes
@@ -64,6 +65,7 @@ class ServedCluster:
             AgentRoutes(),
             TaskRoutes(ClusterHistory()),
             sandboxes,
+            LogRoutes(sandboxes),
         ]
         Router(edge.leader_check, self.core.registry, edge).mount(app, routes)
         self.address: Final = self._serve(app)

@@ -1,0 +1,221 @@
+"""The route that shows and searches the output of many instances of a job."""
+
+import asyncio
+import re
+from dataclasses import dataclass
+from itertools import islice
+from time import monotonic
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from master.api.attempt_results import LocatedAttempt, check_may_read, find_instance
+from master.api.job_routes import find_with_attempts, refresh_job
+from master.api.router import ApiError, Call, Count, route
+from master.api.sandbox_routes import SandboxRoutes
+from master.views.attempts import InstanceStates, locate_attempt
+from master.views.failure_groups import hostname_of
+from trimast.model.access import Verb
+from trimast.net.file_range import FileRange
+
+TAIL_BYTES: Final = 4 * 1024
+SEARCHED_BYTES: Final = 1024 * 1024
+SEARCHED_BYTES_OF_ONE: Final = 16 * 1024 * 1024
+LINES_MAX: Final = 20
+LINES_OF_ONE_MAX: Final = 200
+LINE_CHARS_MAX: Final = 500
+BATCH_SIZE: Final = 10
+"""The instances that are read at a time. Without a search, a response has one batch."""
+OUTPUTS_MAX: Final = 30
+"""A search stops after the batch in which it has found this many outputs."""
+SEARCH_S: Final = 3.0
+"""A search starts no further batch after this time."""
+READ_TIMEOUT_S: Final = 6.0
+READS_MAX: Final = 2 * BATCH_SIZE
+_ESCAPE_SEQUENCE: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
+Stream = Literal["stdout", "stderr"]
+
+
+@dataclass(frozen=True, slots=True)
+class LogLine:
+    """A line of output.
+
+    Attributes:
+        offset: Where it begins in its file. It is approximate after bytes that are not UTF-8.
+        text: The line with its ANSI escape sequences. Of a long line, this is 500 characters
+            without them, around the match, with `…` where it was cut.
+    """
+
+    offset: int
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class InstanceOutput:
+    """The last lines, or the last matching lines, of one stream of an attempt.
+
+    Attributes:
+        number: The number of the instance.
+        attempt: The number of the attempt.
+        state: The state of the instance, or cancelled if a later attempt has superseded this one.
+        hostname: The name of the attempt's agent, or its id if the agent was removed.
+        stream: The file.
+        lines: The lines, in their order.
+        omitted_lines: The number of earlier (matching) lines that were read but are left out.
+        unread_bytes: The number of bytes at the start of the file that were not read or searched.
+        error: Why the file could not be read, or "".
+    """
+
+    number: int
+    attempt: int
+    state: str
+    hostname: str
+    stream: Stream
+    lines: list[LogLine]
+    omitted_lines: int
+    unread_bytes: int
+    error: str
+
+
+@dataclass(frozen=True, slots=True)
+class JobLogs:
+    """The output of some instances of a job.
+
+    Attributes:
+        outputs: By instance. A file is left out only if it was read completely and has no
+            (matching) line.
+        examined: The number of instances that this response covers.
+        earlier: The number of selected instances before `start`.
+        remaining: The number of selected instances from `next` on.
+        waiting: The number of instances in the job that are waiting to start.
+        next: The `start` of the next request, or null if no instance remains.
+    """
+
+    outputs: list[InstanceOutput]
+    examined: int
+    earlier: int
+    remaining: int
+    waiting: int
+    next: int | None
+
+
+class LogRoutes:
+    def __init__(self, sandboxes: SandboxRoutes) -> None:
+        self._sandboxes = sandboxes
+        self._reads = asyncio.Semaphore(READS_MAX)
+        self._large_read = asyncio.Semaphore(1)
+
+    @route("GET", "/v1/jobs/{name}/logs", Verb.LOGS, is_local=True)
+    async def read_logs(
+        self,
+        call: Call,
+        name: str,
+        *,
+        search: Annotated[str, msgspec.Meta(max_length=200)] = "",
+        stream: Stream | None = None,
+        state: Literal["running", "done", "failed"] | None = None,
+        start: Count = 0,
+        instance: Count | None = None,
+        attempt: Count | None = None,
+    ) -> JobLogs:
+        """Show the last lines of ten instances, or search as many instances as 3 s allow.
+
+        The attempt of each instance is the deciding one, or else the latest.
+
+        Args:
+            name: The name of the job, or `last`.
+            search: Only lines that contain this string, ignoring case and ANSI colours. The last
+                MiB of each file is searched, or the last 16 MiB with `instance`.
+            stream: Only this file. By default, both.
+            state: Only instances in this state.
+            start: The lowest number of an instance.
+            instance: Only the instance with this number, regardless of `state` and `start`.
+            attempt: The number of an attempt of `instance`.
+        """
+        streams: tuple[Stream, ...] = (stream,) if stream else ("stdout", "stderr")
+        if instance is not None:
+            found = find_instance(call, name, str(instance), attempt)
+            read = [await self._read(call, found, each, search, is_only=True) for each in streams]
+            return JobLogs(list(filter(None, read)), 1, 0, 0, 0, None)
+        if attempt is not None:
+            raise ApiError(400, "attempt: needs `instance`")
+        job = find_with_attempts(call, name)
+        check_may_read(job, f"the output of {job.info.name}")
+        states = InstanceStates(call.registry, job, 0, max(job.info.count, job.next)).letters
+        letters, wanted = states[: job.next], state[0] if state else "dfcwr"
+        numbers = (each.start() for each in re.compile(f"[{wanted}]").finditer(letters, start))
+        outputs, examined, end = list[InstanceOutput](), 0, start
+        deadline_s = monotonic() + SEARCH_S
+        while batch := list(islice(numbers, BATCH_SIZE)):
+            job = refresh_job(call, job)
+            locations = filter(None, (locate_attempt(call.registry, job, n, None) for n in batch))
+            reads = [
+                self._read(call, LocatedAttempt(job, location), each, search, is_only=False)
+                for location in locations
+                if location.has_output or location.state == "running"
+                for each in streams
+            ]
+            outputs += filter(None, await asyncio.gather(*reads))
+            examined, end = examined + len(batch), batch[-1] + 1
+            if not search or len(outputs) >= OUTPUTS_MAX or monotonic() >= deadline_s:
+                break
+            await asyncio.sleep(0)  # A batch may have nothing to read.
+        earlier = sum(letters.count(each, 0, start) for each in wanted)
+        remaining = sum(letters.count(each, end) for each in wanted)
+        following = end if remaining else None
+        return JobLogs(outputs, examined, earlier, remaining, states.count("w"), following)
+
+    async def _read(
+        self, call: Call, found: LocatedAttempt, stream: Stream, search: str, *, is_only: bool
+    ) -> InstanceOutput | None:
+        searched_bytes = SEARCHED_BYTES_OF_ONE if is_only else SEARCHED_BYTES
+        wanted = FileRange(None, searched_bytes if search else TAIL_BYTES)
+        lines, omitted, unread, error = list[LogLine](), 0, 0, ""
+        try:
+            async with (
+                asyncio.timeout(READ_TIMEOUT_S),
+                self._large_read if is_only else self._reads,
+            ):
+                part = await self._sandboxes.read_part(call, found, stream, wanted)
+                limit, unread = LINES_OF_ONE_MAX if is_only else LINES_MAX, part.begin
+                if part.text:
+                    lines, omitted = await asyncio.to_thread(
+                        select_lines, part.text, part.begin, search, limit
+                    )
+        except ApiError as problem:
+            error = str(problem)
+        except TimeoutError:
+            error = f"it could not be read within {READ_TIMEOUT_S:g} s; try again"
+        if not (lines or unread or error):
+            return None
+        at = found.location
+        host = hostname_of(call.registry, at.agent_id) or at.agent_id
+        return InstanceOutput(
+            at.numbers[0], at.attempt or 0, at.state, host, stream, lines, omitted, unread, error
+        )
+
+
+def select_lines(text: str, begin: int, search: str, limit: int) -> tuple[list[LogLine], int]:
+    """Return the last `limit` lines that contain `search`, and the number of earlier matches.
+
+    Args:
+        text: A part of a file, which starts at the offset `begin`.
+    """
+    wanted, lines, matches = search.lower(), list[LogLine](), 0
+    offset = begin + len(text.encode()) + (not text.endswith("\n"))
+    for line in reversed(text.removesuffix("\n").split("\n")):
+        offset -= len(line.encode()) + 1
+        plain = _ESCAPE_SEQUENCE.sub("", line) if "\x1b" in line else line
+        if (at := plain.lower().find(wanted)) < 0:
+            continue
+        matches += 1
+        if matches <= limit:
+            shown = line if len(line) <= LINE_CHARS_MAX else _excerpt(plain, at)
+            lines.append(LogLine(offset, shown))
+    return lines[::-1], matches - len(lines)
+
+
+def _excerpt(line: str, at: int) -> str:
+    begin = max(0, at - LINE_CHARS_MAX // 2)
+    end = begin + LINE_CHARS_MAX
+    return f"{'…' * (begin > 0)}{line[begin:end]}{'…' * (end < len(line))}"

@@ -1,0 +1,86 @@
+"""Searches the recent events, and folds those of one job or framework into one row."""
+
+from collections.abc import Generator, Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+from master.views.events import LAUNCHED, LogEvent, Subject
+from trimast.model.jobs.info import JOBS
+
+EVENTS_PER_STEP: Final = 200
+
+
+@dataclass(slots=True)
+class EventRow:
+    """An event. In a folded listing, it is the latest of its group.
+
+    Attributes:
+        event: The event.
+        position: Its position among the events of its log entry.
+        fence: The log index of its task's launch, or 0 if that is not among the recent events.
+        group: `job/NAME` for a job and its tasks, `framework/ID` for other tasks, or "".
+        count: The number of matching events that this row stands for.
+        tasks: The number of tasks in each state, by the latest of those events of each task.
+        job_state: The state in the latest of those events that is about the job itself, or "".
+    """
+
+    event: LogEvent
+    position: int
+    fence: int
+    group: str
+    count: int = 1
+    tasks: dict[str, int] = field(default_factory=dict)
+    job_state: str = ""
+
+
+def select_events(
+    events: Iterable[LogEvent], *, search: str, subject: Subject | None, group: str, fold: bool
+) -> Generator[None, None, list[EventRow]]:
+    """Return the rows of the matching events, and yield after each small step."""
+    wanted, rows, folded = search.lower(), list[EventRow](), dict[str, EventRow]()
+    fences: dict[tuple[str, str], int] = {}
+    states: dict[tuple[str, str, int], str] = {}
+    index = position = 0
+    for number, event in enumerate(events):
+        if number % EVENTS_PER_STEP == 0:
+            yield
+        index, position = event.index, position + 1 if event.index == index else 0
+        key, its_group = (event.framework_id, event.id), _group_of(event)
+        if event.subject is Subject.TASK and event.state == LAUNCHED:
+            fences[key] = index
+        if subject not in (None, event.subject) or group not in ("", its_group):
+            continue
+        if wanted and wanted not in _describe(event).lower():
+            continue
+        fence = fences.get(key, 0)
+        if not (fold and its_group):
+            rows.append(EventRow(event, position, fence, its_group))
+            continue
+        if row := folded.get(its_group):
+            row.event, row.position, row.fence, row.count = event, position, fence, row.count + 1
+        else:
+            row = folded[its_group] = EventRow(event, position, fence, its_group)
+        if event.subject is Subject.JOB:
+            row.job_state = event.state
+            continue
+        if before := states.get((*key, fence)):
+            row.tasks[before] -= 1
+            if not row.tasks[before]:
+                del row.tasks[before]
+        states[*key, fence] = event.state
+        row.tasks[event.state] = row.tasks.get(event.state, 0) + 1
+    return [*rows, *folded.values()]
+
+
+def _describe(event: LogEvent) -> str:
+    return f"{event.id} {event.state} {event.detail} {event.agent_id}"
+
+
+def _group_of(event: LogEvent) -> str:
+    if event.subject is Subject.JOB:
+        return f"job/{event.id}"
+    if event.subject is not Subject.TASK:
+        return ""
+    if event.framework_id == JOBS:
+        return f"job/{event.id.rsplit('.', 2)[0]}"
+    return f"framework/{event.framework_id}"

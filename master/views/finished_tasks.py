@@ -1,0 +1,111 @@
+"""Finds the finished tasks of jobs, which the registry keeps only as attempt records."""
+
+import re
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from typing import Final, NamedTuple
+
+from master.registry.jobs.attempts import Attempt, EndReason
+from master.registry.jobs.records import JobRecord
+from master.registry.state import RegistryState
+from master.views.attempts import InstanceStates
+from master.views.rows import TaskRow
+from trimast.model.ids import TaskId
+from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
+from trimast.model.task_lifecycle import TaskState
+
+_NUMBERS: Final = re.compile(r"[0-9.]+")
+
+
+class FinishedTask(NamedTuple):
+    job: JobRecord
+    attempt: Attempt
+
+    @property
+    def id(self) -> TaskId:
+        return task_id_of(self.job.info.name, self.attempt.number, self.attempt.attempt)
+
+    @property
+    def state(self) -> TaskState:
+        if self.attempt.is_success:
+            return TaskState.FINISHED
+        if self.attempt.reason is EndReason.LOST:
+            return TaskState.LOST
+        return TaskState.FAILED if self.attempt.is_failure else TaskState.KILLED
+
+    def to_row(self) -> TaskRow:
+        job, attempt = self
+        return TaskRow(
+            id=self.id,
+            state=self.state.value,
+            name=f"{job.info.name}.{attempt.number}",
+            framework_id=JOBS,
+            agent_id=attempt.agent_id,
+            resources=str(job.info.template.resources),
+            fence=0,
+            launched_at_ms=attempt.ended_at_ms - attempt.run_ms,
+            exit_code=attempt.shell_status,
+            message="" if attempt.is_success else attempt.message,
+            unacknowledged=0,
+            paused=False,
+        )
+
+
+def find_finished_task(registry: RegistryState, task_id: str, fence: int) -> FinishedTask | None:
+    """Return the task of a job with this id, unless `fence` names an earlier job's launch."""
+    try:
+        job = registry.jobs.find(InstanceId.parse(TaskId(task_id)).job)
+    except ValueError:
+        return None
+    if job is None or 0 < fence < job.index:
+        return None
+    return next((each for each in seek_tasks(registry, job, task_id) if each.id == task_id), None)
+
+
+def seek_tasks(
+    registry: RegistryState,
+    job: JobRecord,
+    search: str,
+    state: TaskState | None = None,
+    *,
+    first: int | None = None,
+    reverse: bool = False,
+) -> Iterator[FinishedTask]:
+    """Yield the tasks of a job by instance and attempt, and skip most that cannot match.
+
+    Args:
+        search: A string that the id must contain.
+        first: The number of the first instance, in the direction of the iteration.
+    """
+    ranges = _find_candidates(job, search)
+    if not ranges or not (state is None or state.is_terminal):
+        return
+    records = registry.jobs.attempts.of(job.info.name)
+    earlier: dict[int, list[Attempt]] = {}
+    for each in records.earlier:
+        earlier.setdefault(each.number, []).append(each)
+    if first is not None:
+        low, high = (0, first + 1) if reverse else (first, job.next)
+        ranges = [range(max(low, each.start), min(high, each.stop)) for each in ranges]
+    numbers: Iterable[int] = chain(*(map(reversed, ranges[::-1]) if reverse else ranges))
+    if state not in (None, TaskState.FINISHED):
+        letters = InstanceStates(registry, job, 0, job.next).letters
+        numbers = (each for each in numbers if letters[each] != "d" or each in earlier)
+    for number in numbers:
+        attempts = [*earlier.get(number, ()), *filter(None, [records.latest(number)])]
+        for each in sorted(attempts, key=lambda each: each.attempt, reverse=reverse):
+            yield FinishedTask(job, each)
+
+
+def _find_candidates(job: JobRecord, search: str) -> list[range]:
+    """Return ascending ranges with all instances whose `NAME.NUMBER.ATTEMPT` may contain this."""
+    prefix, end = f"{job.info.name}.", job.next
+    if search in prefix or _NUMBERS.fullmatch(search):
+        return [range(end)]
+    # The search must begin with the end of the name, and continue with the start of a number.
+    size = next((n for n in range(len(prefix), 1, -1) if search.startswith(prefix[-n:])), 0)
+    digits, dot, _ = search[size:].partition(".")
+    if not size or not re.fullmatch("[0-9]{1,9}", digits):
+        return []
+    number, scales = int(digits), [1] if dot or not int(digits) else [10**n for n in range(9)]
+    return [range(number * n, min(end, (number + 1) * n)) for n in scales if number * n < end]
