@@ -4,10 +4,36 @@ from collections.abc import Generator, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec.structs import astuple
+
 from master.views.events import LAUNCHED, LogEvent, Subject
 from trimast.model.jobs.info import JOBS
 
 EVENTS_PER_STEP: Final = 200
+
+
+@dataclass(frozen=True, slots=True)
+class ListedEvent:
+    """A change to one agent, framework, job or task, or to the leader.
+
+    Attributes:
+        index: The log index. Several events may share it.
+        at_ms: Its time, in milliseconds since the Unix epoch.
+        subject: The kind of thing that has changed.
+        id: The id or name of that thing.
+        state: Its new state.
+        detail: A message, or "".
+        agent_id, framework_id: Set for tasks, and "" otherwise.
+    """
+
+    index: int
+    at_ms: int
+    subject: Subject
+    id: str
+    state: str
+    detail: str
+    agent_id: str
+    framework_id: str
 
 
 @dataclass(slots=True)
@@ -24,7 +50,7 @@ class EventRow:
         job_state: The state in the latest of those events that is about the job itself, or "".
     """
 
-    event: LogEvent
+    event: ListedEvent
     position: int
     fence: int
     group: str
@@ -52,14 +78,14 @@ def select_events(
             continue
         if wanted and wanted not in _describe(event).lower():
             continue
-        fence = fences.get(key, 0)
+        fence, listed = fences.get(key, 0), ListedEvent(*astuple(event))
         if not (fold and its_group):
-            rows.append(EventRow(event, position, fence, its_group))
+            rows.append(EventRow(listed, position, fence, its_group))
             continue
         if row := folded.get(its_group):
-            row.event, row.position, row.fence, row.count = event, position, fence, row.count + 1
+            row.event, row.position, row.fence, row.count = listed, position, fence, row.count + 1
         else:
-            row = folded[its_group] = EventRow(event, position, fence, its_group)
+            row = folded[its_group] = EventRow(listed, position, fence, its_group)
         if event.subject is Subject.JOB:
             row.job_state = event.state
             continue

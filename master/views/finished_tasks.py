@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final, NamedTuple
 
-from master.registry.jobs.attempts import Attempt, EndReason
+from master.registry.jobs.attempts import Attempt
 from master.registry.jobs.records import JobRecord
 from master.registry.state import RegistryState
 from master.views.attempts import InstanceStates
@@ -29,8 +29,6 @@ class FinishedTask(NamedTuple):
     def state(self) -> TaskState:
         if self.attempt.is_success:
             return TaskState.FINISHED
-        if self.attempt.reason is EndReason.LOST:
-            return TaskState.LOST
         return TaskState.FAILED if self.attempt.is_failure else TaskState.KILLED
 
     def to_row(self) -> TaskRow:

@@ -122,7 +122,7 @@ def test_rotated_output_is_not_taken_for_the_whole(shared_cluster: ClusterFile) 
     job.wait()
     with a_page(shared_cluster.masters[0].http) as page:
         page.goto(f"http://{shared_cluster.masters[0].http}/#/task/{job.name}.0.0?framework=jobs")
-        page.get_by_text("This is only the newest part of stdout").wait_for()
+        page.get_by_text("This is only the newest part of the file").wait_for()
 
 
 def test_a_huge_log_is_read_in_parts(start_cluster: StartCluster) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
@@ -231,3 +232,34 @@ async def test_a_name_in_the_style_of_slurm_leads_to_ours(edge: JobEdge, send: S
     ):
         refused = await send(f"POST /v1/jobs/{name}/cancel")
         assert (refused["status"], refused["error"].endswith(advice)) == (404, True)
+
+
+@served
+async def test_every_finished_task_can_be_found(edge: JobEdge, send: Send) -> None:
+    await send("POST /v1/jobs", {**JOB, "name": "sweep", "count": 112, "cpus": 0.1, "memory": 1})
+    while running := edge.cluster.all_running:
+        for task_id in running:
+            state = TaskState.FAILED if task_id == "sweep.110.0" else TaskState.FINISHED
+            edge.cluster.end(task_id, state=state, wait_ms=0)
+        edge.cluster.wait(30)
+
+    async def find(query: str) -> list[int]:
+        numbers, after = list[int](), ""
+        while after is not None:
+            page = await send(f"GET /v1/tasks?completed=true&limit=40&{query}&after={quote(after)}")
+            numbers += (int(each["id"].split(".")[1]) for each in page["items"])
+            after = page["next"]
+        return numbers
+
+    assert await find("name=sweep") == (await find("reverse=true"))[::-1] == [*range(112)]
+    assert await find("name=eep.11") == [11, 110, 111]
+    assert await find("name=sweep.7.0") == [7]
+    assert await find("name=111") == [111]
+    assert await find("state=failed") == [110]
+    assert await find("name=sweep.x") == await find("owner=eve") == []
+    shown = await send("GET /v1/tasks/jobs/sweep.110.0")
+    assert (shown["task"]["state"], shown["command"]) == ("failed", "true")
+    assert shown["attempt"]["is_deciding"]
+    assert (await send("GET /v1/tasks/jobs/sweep.110.0?fence=1"))["status"] == 404
+    for search, count in (("SWE+failed", 1), ("sweep+running", 0)):
+        assert len((await send(f"GET /v1/jobs?completed=true&search={search}"))["items"]) == count

@@ -235,5 +235,5 @@ def test_tasks_are_filtered_by_name_state_owner_and_label() -> None:
         return [row.id for row in task_rows(cluster.registry, completed=True, **query)]
 
     assert ids(label=("team",)) == ids(label=("team=a",)) == ids(name="eb") == ["web.0.0"]
-    assert ids(state="failed") == ["etl.0.0"]
+    assert ids(state=TaskState.FAILED) == ["etl.0.0"]
     assert ids(label=("team=b",)) == ids(owner="somebody") == []

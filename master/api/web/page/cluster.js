@@ -1,28 +1,36 @@
-// The start page: the last failover, the masters, and how much the cluster has and does.
+// The first page: the work of the cluster, then its masters, the last failover and the newest events.
 
 import { h } from "./dom.js";
 import { eventList } from "./events.js";
 import { failoverPanel } from "./failover.js";
+import { queue } from "./job-list.js";
+import { timeline } from "./timeline.js";
 import { buttons, inCluster, killLeader, TRANSFER } from "./operations.js";
-import { badge, command, count, link, number, panel, RESOURCES, usage } from "./components.js";
+import { badge, can, command, count, link, loaded, number, panel, RESOURCES, usage } from "./components.js";
 import { isRunning, leader, failureTolerance } from "./state.js";
 
 export function cluster(state, actions) {
   const failover = state.failovers[0];
   return [
-    failover ? failoverPanel(failover, state.replay, state.now, { play: actions.replay, more: earlier(state.failovers.slice(1, 6)) }) : noFailover(state),
-    masters(state, actions),
+    panel("Timeline", { wide: true }, loaded(state.responses.timeline, (data) => timeline(data, state.route.query, actions.search))),
+    queue(state),
     resources(state.counts),
     work(state.counts),
-    panel("Events", { aside: link("all events", "events"), wide: true }, eventList(state.events.slice(0, 20), state.events)),
+    masters(state, actions),
+    failover ? failoverPanel(failover, state.replay, state.now, { play: actions.replay, more: earlier(state.failovers.slice(1, 6)) }) : noFailover(state),
+    panel("Events", { aside: link("all events", "events"), wide: true }, eventList(state, actions)),
   ];
 }
 
-function noFailover({ localDir, masters: all }) {
-  const how = localDir ? "kill the leader" : "transfer leadership";
+function noFailover(state) {
+  const how = mayKillLeader(state) ? "kill the leader" : "transfer leadership";
   return panel("Failovers", { key: "failover", wide: true },
     h("p", {}, "No failover has occurred since the masters started. ",
-      Object.keys(all).length > 1 ? `To see one, ${how}: the button is below.` : "A cluster with a single master cannot fail over."));
+      Object.keys(state.masters).length > 1 ? can(state, "operate") && `To see one, ${how}: the button is above.` : "A cluster with a single master cannot fail over."));
+}
+
+function mayKillLeader({ responses }) {
+  return responses.permissions?.data?.may_kill_leader;
 }
 
 function earlier(failovers) {
@@ -40,7 +48,7 @@ function masters(state, actions) {
   return panel("Masters", { aside: badge(spare > 0 ? "active" : spare === 0 ? "waiting" : "lost", safety), wide: true },
     h("div", { class: "cards" }, all.map((each) => card(each, newest, stateOf(state, each, leading), each.id === state.stream))),
     state.localDir && all.some((each) => !each.connected) && h("p", { class: "sum" }, "Start stopped masters again: ", command(inCluster(state, "trimast revive"))),
-    spare >= 0 && leading && all.length > 1 && buttons(state, [TRANSFER, state.localDir && killLeader(leading, spare)], actions));
+    spare >= 0 && leading && all.length > 1 && can(state, "operate") && buttons(state, [TRANSFER, mayKillLeader(state) && killLeader(leading, spare)], actions));
 }
 
 function stateOf(state, master, leading) {
@@ -51,7 +59,7 @@ function stateOf(state, master, leading) {
 
 function card(master, newest, state, is_stream) {
   const behind = newest - (master.applied_index ?? 0);
-  const facts = master.connected
+  const figures = master.connected
     ? [
         ["term", number(master.term)],
         ["epoch", number(master.epoch)],
@@ -65,7 +73,7 @@ function card(master, newest, state, is_stream) {
     h("h3", {}, master.id, badge(state)),
     h("p", { class: "quiet" }, master.http, is_stream && " · serves this page"),
     state === "not reachable" && h("p", {}, "Other masters are connected to it, this browser is not. If masters ask for credentials, open its page once."),
-    h("dl", {}, facts.map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)))));
+    h("dl", {}, figures.map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)))));
 }
 
 function resources(counts) {
@@ -76,12 +84,12 @@ function resources(counts) {
 }
 
 function legend(offered) {
-  return [h("span", { class: "legend" }, "used"), offered && h("span", { class: "legend open" }, "offered"), h("span", { class: "legend free" }, "free")];
+  return [h("span", { class: "legend" }, "requested"), offered && h("span", { class: "legend open" }, "offered"), h("span", { class: "legend free" }, "free")];
 }
 
 function work(counts) {
   const rows = [["agents", counts?.agents], ["frameworks", counts?.frameworks], ["jobs", counts?.jobs], ["tasks", counts?.tasks]];
-  return panel("Work", {}, h("dl", { class: "work" }, rows.map(([name, states]) => {
+  return panel("Totals", {}, h("dl", { class: "work" }, rows.map(([name, states]) => {
     const found = Object.entries(states ?? {}).filter(([, value]) => value > 0);
     return h("div", { key: name }, h("dt", {}, link(name, name)),
       h("dd", {}, found.length === 0 ? "none" : found.map(([state, value]) => badge(state, `${number(value)} ${state}`))));

@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { hashOf } from "./state.js";
 
 const GOOD = new Set(["running", "active", "leading", "following", "subscribed", "done", "finished", "activated", "kept", "healthy"]);
-const BAD = new Set(["failed", "killed", "lost", "gone", "dropped", "error", "unhealthy", "unreachable", "disconnected", "unresponsive", "no connection", "no leader"]);
+const BAD = new Set(["failed", "killed", "lost", "gone", "dropped", "error", "unhealthy", "degraded", "unreachable", "disconnected", "unresponsive", "no connection", "no leader"]);
 const ENDED = new Set(["done", "finished"]);
 const STOPPED = new Set(["cancelled", "removed", "stopped"]);
 
@@ -39,7 +39,7 @@ export function errorMessage(error) {
 
 /** Shows `show(data)` once a response has data, below its error if it has one; else that it is loading. */
 export function loaded(response, show) {
-  const { data, error } = response ?? {};
+  const { data, error } = response || {};
   return [errorMessage(error), data ? show(data) : !error && h("p", { class: "empty" }, "Loading")];
 }
 
@@ -102,12 +102,12 @@ export function bar(parts, total, label) {
     h("rect", { class: "rest", x: 0, y: 0, width: 100, height: 8 }), shown);
 }
 
-/** How much of one resource is used, with a bar. */
+/** How much of one resource is taken, with a bar. */
 export function usage(title, name, { total, used, offered }) {
   const [all, taken, open] = [total[name] ?? 0, used[name] ?? 0, offered?.[name] ?? 0];
   const text = `${amount(name, taken)} of ${amount(name, all)}`;
   return h("div", { class: "resource", key: name }, title && h("span", {}, title),
-    bar([["used", taken], ["offered", open]], all, `${title || name}: ${text} used`), h("span", { class: "number" }, text));
+    bar([["used", taken], ["offered", open]], all, `${title || name}: ${text}`), h("span", { class: "number" }, text));
 }
 
 export function command(text) {
@@ -125,9 +125,19 @@ export function link(text, ...place) {
   return h("a", { href: hashOf(...place) }, text);
 }
 
+/** The address of the same view with a changed query. */
+export function hashWith({ view, id, query }, changes) {
+  return hashOf(view, id, { ...query, ...changes });
+}
+
+/** Whether the user has a permission for everything. The view must request `permissions`. */
+export function can({ responses }, verb) {
+  return responses.permissions?.data?.all.includes(verb) ?? false;
+}
+
 /** Links to the first and the next page of a listing. */
 export function pages({ route }, listing) {
-  const page = (text, after) => h("a", { href: hashOf(route.view, route.id, { ...route.query, after }), key: text }, text);
+  const page = (text, after) => h("a", { href: hashWith(route, { after }), key: text }, text);
   return (route.query.after || listing?.next) && h("nav", { class: "pages", "aria-label": "pages" },
     route.query.after && page("first page", ""), listing?.next && page("next page", listing.next));
 }
@@ -150,6 +160,12 @@ export function amount(name, milli) {
 
 export function number(value) {
   return value.toLocaleString("en", { maximumFractionDigits: value < 100 ? 1 : 0 });
+}
+
+export function size(bytes) {
+  const steps = ["bytes", "KiB", "MiB", "GiB", "TiB"];
+  const step = Math.min(steps.length - 1, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return `${number(bytes / 1024 ** step)} ${steps[step]}`;
 }
 
 export function count(value, one, many = `${one}s`) {

@@ -37,12 +37,12 @@ export class MasterConnections {
     this.receive(message);
   }
 
-  /** Receive the events of this master, and of another one when it fails. */
+  /** Learn of changes from this master, and from another one when it fails. The views request the events themselves. */
   follow(address) {
     const cursor = this.cursor();
-    const begin = cursor === null ? "last=50" : `after=${cursor}`;
+    const begin = cursor === null ? "last=1" : `after=${cursor}`;
     const is_stream = true;
-    new Connection(address, `${begin}&limit=100`, (message) => this.receive({ ...message, is_stream, address }), (id) => {
+    new Connection(address, `${begin}&limit=1`, (message) => this.receive({ ...message, is_stream, address }), (id) => {
       // At once if this master has served until now. If not, others may be down, too.
       setTimeout(() => this.follow(this.best(address)), id ? 0 : RETRY_MS);
     });

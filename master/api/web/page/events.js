@@ -1,47 +1,62 @@
-// The list of events.
+// The list of events, in which those of one job are folded into one line.
 
+import { badge, clock, count, filters, link, loaded, number, pages, panel, searchField, selectField, short } from "./components.js";
 import { h } from "./dom.js";
-import { badge, clock, link, number, panel, short } from "./components.js";
 
-const VIEWS = { agent: "agent", framework: "framework", job: "job" };
+const VIEWS = new Set(["agent", "framework", "job"]);
+const UNFOLDED_MAX = 20;
+
+/** The requests for `eventList`. A search shows each event. */
+export function eventRequests({ text = "", subject = "", group = "", after = "", open }, limit) {
+  const list = (query) => ({ path: "/v1/events", query: { reverse: true, search: text, subject, ...query } });
+  return { events: list({ limit, after, group, fold: !text && !group }), unfolded: open && list({ limit: UNFOLDED_MAX, group: open }) };
+}
 
 export function events(state, actions) {
-  const { text = "", subject = "" } = state.route.query;
-  const wanted = text.toLowerCase();
-  const found = state.events.filter((event) => (!subject || event.subject === subject)
-    && (!wanted || `${event.id} ${event.state} ${event.detail}`.toLowerCase().includes(wanted)));
-  return [panel("Events", { wide: true, aside: `${number(found.length)} of the newest ${number(state.events.length)}` },
-    h("form", { class: "filters", on: { submit: (event) => event.preventDefault() } },
-      h("label", {}, "Search ", h("input", { type: "search", value: text, on: { input: (event) => actions.search({ text: event.target.value }) } })),
-      h("label", {}, "About ", h("select", { value: subject, on: { change: (event) => actions.search({ subject: event.target.value }) } },
-        ["", "leader", "agent", "framework", "job", "task"].map((each) => h("option", { value: each, key: each }, each || "everything"))))),
-    state.gap && h("p", { class: "quiet" }, "Some events are missing here: there were too many at a time. trimast events prints all."),
-    eventList(found.slice(0, 200), state.events))];
+  const { group } = state.route.query;
+  return panel("Events", { wide: true, aside: "the last 10,000, newest first" },
+    filters(
+      searchField("Search", "text", state, actions, { hint: "id, state or message" }),
+      selectField("About", "subject", [["", "everything"], "leader", "agent", "framework", "job", "task"], state, actions),
+      group && h("p", {}, `Only ${group.replace("/", " ")}; `, link("show all", "events"))),
+    eventList(state, actions), pages(state, state.responses.events?.data));
 }
 
-/** `all`: among them are the launches of the tasks in `found`. */
-export function eventList(found, all) {
-  if (found.length === 0) return h("p", { class: "empty" }, "Nothing has happened yet.");
-  return h("ol", { class: "events" }, found.map((event) => h("li", { class: event.subject === "leader" ? "heading" : "", key: keyOf(event) },
-    h("time", {}, clock(event.at_ms)),
-    h("span", { class: "index", title: "index in the log" }, number(event.index)),
-    badge(event.state),
-    h("span", { class: "quiet" }, event.subject),
-    subjectOf(event, all),
-    h("span", { class: "detail" }, event.detail))));
+export function eventList(state, actions) {
+  const { text, subject, group } = state.route.query;
+  return loaded(state.responses.events, ({ items }) => {
+    if (items.length > 0) return h("ol", { class: "events" }, items.map((row) => (row.count > 1 ? foldedLine(row, state, actions) : line(row))));
+    return h("p", { class: "empty" }, text || subject || group ? "None of the events that the masters keep matches." : "Nothing has happened yet.");
+  });
 }
 
-function keyOf(event) {
-  return `${event.index} ${event.subject} ${event.framework_id} ${event.id} ${event.state}`;
+function line(row) {
+  const { event, position } = row;
+  return h("li", { class: event.subject === "leader" ? "event heading" : "event", key: `${event.index} ${position}` },
+    h("time", { title: `log index ${number(event.index)}` }, clock(event.at_ms)),
+    h("span", { class: "subject" }, h("span", { class: "quiet" }, event.subject), " ", subjectLink(row)),
+    h("span", { class: "detail" }, badge(event.state), event.detail && h("span", {}, event.detail)));
 }
 
-function subjectOf(event, all) {
-  if (event.subject === "task") return link(event.id, "task", event.id, { framework: event.framework_id, agent: event.agent_id, fence: fenceOf(event, all) });
-  return VIEWS[event.subject] ? link(short(event.id), VIEWS[event.subject], event.id) : h("span", {}, short(event.id));
+function foldedLine({ event, group, count: total, tasks, job_state }, { route, responses }, actions) {
+  const [kind, id] = [group.split("/")[0], group.slice(group.indexOf("/") + 1)];
+  const is_open = route.query.open === group;
+  const toggle = () => actions.search({ open: is_open ? "" : group });
+  return h("li", { key: group },
+    h("div", { class: "event" },
+      h("time", {}, clock(event.at_ms)),
+      h("span", { class: "subject" }, h("span", { class: "quiet" }, kind), " ", link(short(id), kind, id)),
+      h("span", { class: "detail" },
+        job_state && h("span", {}, { cancel: "cancelled", hold: "held", release: "released", retry: "retried", restart: "restarted", forget: "forgotten" }[job_state] ?? job_state),
+        Object.entries(tasks).map(([name, value]) => badge(name, `${number(value)} ${name}`)),
+        h("button", { class: "small fold", "aria-expanded": String(is_open), on: { click: toggle } }, count(total, "event")))),
+    is_open && h("div", { class: "unfolded" }, loaded(responses.unfolded?.query.group === group && responses.unfolded, ({ items, next }) => [
+      h("ol", {}, items.map(line)),
+      next && h("p", { class: "sum" }, link(`All ${count(total, "event")}`, "events", "", { group })),
+    ])));
 }
 
-/** Ids of tasks are used again. The index of a launch in the log, its fence, tells which one it is. "": not among these events. */
-function fenceOf({ id, framework_id, index }, newestFirst) {
-  const isLaunch = (event) => event.state === "staging" && event.id === id && event.framework_id === framework_id;
-  return newestFirst.find((event) => event.index <= index && isLaunch(event))?.index ?? "";
+function subjectLink({ event: { subject, id, framework_id, agent_id }, fence }) {
+  if (subject === "task") return link(id, "task", id, { framework: framework_id, agent: agent_id, fence });
+  return VIEWS.has(subject) ? link(short(id), subject, id) : short(id);
 }

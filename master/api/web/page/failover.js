@@ -127,6 +127,7 @@ export function failoverPanel(failover, replay, now, { play, more }) {
         h("button", { on: { click: () => play(is_playing ? null : failover.epoch) } },
           is_playing ? "Stop" : `Replay, ${SLOWER} times slower`))),
     h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "failover timeline" }, strip(failover, is_playing ? replay.ms : null)),
+    h("ol", { class: "moments" }, moments(failover).map(([ms, text]) => h("li", { class: is_playing && ms > replay.ms && "quiet" }, h("strong", {}, `${number(ms)} ms`), text))),
     verdict(failover),
     more);
 }

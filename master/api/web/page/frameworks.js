@@ -1,19 +1,18 @@
 // The list of frameworks, and one framework: its share, its offers, and why it gets no more.
 
 import { h } from "./dom.js";
-import { badge, errorMessage, link, number, pages, panel, placeholder, short, table } from "./components.js";
+import { badge, errorMessage, facts, link, loaded, number, pages, panel, placeholder, short, table } from "./components.js";
 
 export function frameworks(state) {
-  const { data, error } = state.responses.frameworks ?? {};
-  return panel("Frameworks", { wide: true }, errorMessage(error),
+  return panel("Frameworks", { wide: true }, loaded(state.responses.frameworks, (data) => [
     table([
       ["Framework", (row) => link(row.name || row.id, "framework", row.id)],
       ["Id", (row) => row.id],
       ["State", (row) => badge(row.state)],
       ["User", (row) => row.user],
       ["Tasks", (row) => link(number(row.tasks), "tasks", "", { framework: row.id }), true],
-      ["Uses", (row) => row.used],
-    ], data?.items ?? [], { key: (row) => row.id, empty: data ? "No framework has subscribed. Jobs need none." : "Loading" }), pages(state, data));
+      ["Requested", (row) => row.used],
+    ], data.items, { key: (row) => row.id, label: "frameworks", empty: "No framework has subscribed. Jobs need none." }), pages(state, data)]));
 }
 
 export function framework(state) {
@@ -21,17 +20,17 @@ export function framework(state) {
   if (!data) return placeholder(state.route.id || "Framework", state.responses.framework, "frameworks");
   const { framework: row, roles, share_milli, offers, offers_count, filters, filters_count } = data;
   const explanation = state.responses.explanation?.data?.lines ?? [];
-  const facts = [
+  const entries = [
     ["id", row.id],
     ["user", row.user],
     ["roles", roles.join(", ")],
     ["share of the cluster", `${number(share_milli / 10)} %`],
     ["tasks", link(number(row.tasks), "tasks", "", { framework: row.id })],
-    ["tasks use", row.used],
+    ["requested by its tasks", row.used],
   ];
   return [
     panel(row.name || row.id, { wide: true, aside: badge(row.state) }, errorMessage(error),
-      h("dl", { class: "facts" }, facts.filter(([, value]) => value).map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)))),
+      facts(entries),
       h("h3", {}, "Offers to it"),
       h("ul", { class: "explanation" }, explanation.map((line) => h("li", { key: line }, line)))),
     panel("Outstanding offers", { aside: number(offers_count) },

@@ -2,23 +2,7 @@
 
 import { h } from "./dom.js";
 import { buttons, jobOperations } from "./operations.js";
-import { ago, badge, bar, command, count, errorMessage, link, number, pages, panel, placeholder, short, table } from "./components.js";
-
-export function jobs(state) {
-  const { data, error } = state.responses.jobs ?? {};
-  const rows = data?.items ?? [];
-  return panel("Jobs", { wide: true, aside: data && !data.next && !state.route.query.after && count(rows.length, "job") }, errorMessage(error),
-    table([
-      ["Job", (job) => link(job.name, "job", job.name)],
-      ["State", (job) => badge(job.is_held ? "held" : job.state)],
-      ["Progress", progress],
-      ["Running", (job) => away(job, `${number(job.running)}`), true],
-      ["Waiting", (job) => number(job.waiting), true],
-      ["Done", (job) => number(job.done), true],
-      ["Failed", (job) => number(job.failed), true],
-      ["Submitted", (job) => ago(job.submitted_at_ms, state.now)],
-    ], rows, { key: (job) => job.name, empty: data ? ["No jobs yet. ", command("trimast submit -- sleep 60")] : "Loading" }), pages(state, data));
-}
+import { badge, bar, count, errorMessage, link, number, panel, placeholder, short, table } from "./components.js";
 
 export function job(state, actions) {
   const { data, error } = state.responses.job ?? {};

@@ -9,7 +9,7 @@ const CLIENT_ERRORS = new Set([400, 401, 403, 404, 409]);
 /**
  * A request is sent at once when any of its fields changes, so `version` can force that. `interval_ms` says when it is
  * repeated: `Infinity` never; by default once a second, but only if the cluster has changed. Failed requests are retried,
- * and a request is never sent while the same one is in flight.
+ * and a request is never sent while the same one is in flight. A changed request waits for `delay_ms`, in case it changes again.
  */
 export class Poller {
   constructor(send, receive) {
@@ -27,7 +27,8 @@ export class Poller {
       if (!request) continue;
       const key = JSON.stringify(request);
       const entry = this.entries.get(name);
-      if (entry?.key !== key || isDue(entry, request, cursor)) this.start(name, request, { key, cursor, due_ms: Infinity });
+      if (entry?.key !== key && request.delay_ms) this.entries.set(name, { key, due_ms: performance.now() + request.delay_ms });
+      else if (entry?.key !== key || isDue(entry, request, cursor)) this.start(name, request, { key, cursor, due_ms: Infinity });
     }
   }
 
@@ -41,7 +42,7 @@ export class Poller {
     const finish = (delay_ms, result) => {
       if (this.entries.get(name) !== entry) return;
       Object.assign(entry, { due_ms: performance.now() + delay_ms, has_failed: "error" in result });
-      this.receive(name, result);
+      this.receive(name, { ...result, query: request.query });
     };
     this.send(request).then(
       (data) => finish(request.interval_ms ?? DEFAULT_INTERVAL_MS, { data }),

@@ -1,6 +1,5 @@
 // The state of the page. Pure: the same state and message always give the same next state.
 
-export const EVENTS_MAX = 500;
 export const SAMPLES_MAX = 120;
 /** A file is shown in parts of this size. */
 export const PART_BYTES = 64 * 1024;
@@ -13,12 +12,10 @@ export const START = {
   address: "", // its host and port, as this browser sees them
   cursor: null, // log index behind the newest event
   counts: null,
-  events: [], // newest first
   failovers: [], // newest first
   replay: null, // { epoch, ms }: how far the replay of a failover is
-  gap: false, // events are missing in the list
   route: { view: "cluster", id: "", query: {} },
-  responses: {}, // { data, error, status } by the name of the request, for the current view
+  responses: {}, // { data, error, status, query } by the name of the request, for the current view
   samples: [], // what the task of this view uses, oldest first
   pending: null, // title of the operation that waits for a confirmation
   notice: "",
@@ -49,24 +46,23 @@ const CHANGES = {
     return { stream, masters: { ...state.masters, [id]: { ...state.masters[id], connected: false } } };
   },
   counts: (_state, { type, ...counts }) => ({ counts }),
-  events: (state, { events, newest, left_out }) => ({
-    cursor: newest,
-    gap: state.gap || left_out > 0,
-    events: [...events.toReversed(), ...state.events].slice(0, EVENTS_MAX),
-  }),
-  skipped: () => ({ gap: true }),
-  resync: (_state, { after }) => ({ gap: true, cursor: after }),
+  events: (_state, { newest }) => ({ cursor: newest }),
+  resync: (_state, { after }) => ({ cursor: after }),
   failover: (state, { failover }) => ({ failovers: withFailover(state.failovers, failover) }),
   replayed: (_state, { epoch, ms }) => ({ replay: epoch === null ? null : { epoch, ms } }),
   navigated: (state, { route }) => {
     const fresh = isSameView(route, state.route) ? {} : { responses: {}, samples: [], focus: "main" };
     return { route, pending: null, notice: "", ...fresh };
   },
-  responded: (state, { name, data, error, status }) => ({
-    // The last response outlasts an error, unless its subject is gone or forbidden.
-    responses: { ...state.responses, [name]: error ? { ...(![403, 404].includes(status) && state.responses[name]), error, status } : { data } },
-    samples: name === "usage" && data ? withSample(state.samples, data) : state.samples,
-  }),
+  responded: (state, { name, data, error, status, query }) => {
+    // The last response outlasts an error, unless its subject is gone or forbidden, or the query has changed.
+    const before = state.responses[name];
+    const is_kept = error && ![403, 404].includes(status) && JSON.stringify(before?.query) === JSON.stringify(query);
+    return {
+      responses: { ...state.responses, [name]: { data: is_kept ? before?.data : data, error, status, query } },
+      samples: name === "usage" && data ? withSample(state.samples, data) : state.samples,
+    };
+  },
   confirming: (_state, { operation }) => ({ pending: operation, notice: "", focus: operation ? ".confirm button" : ".operations button" }),
   notified: (_state, { text }) => ({ notice: text, pending: null, focus: ".operations button" }),
   ticked: (_state, { now }) => ({ now }),
@@ -102,16 +98,6 @@ export function failureTolerance(state) {
   const masters = Object.values(state.masters);
   const running = masters.filter((each) => isRunning(state, each)).length;
   return running - (Math.floor(masters.length / 2) + 1);
-}
-
-/** The agent of the task that the address names. The registry forgets ended tasks of jobs, events keep them longer. */
-export function agentOf({ route, responses }) {
-  const { task, events = [] } = responses.task?.data ?? {};
-  return task?.agent_id || route.query.agent || events.findLast((event) => event.agent_id)?.agent_id || "";
-}
-
-export function fileOf({ query }) {
-  return query.file || "stdout";
 }
 
 /** Whether two routes show the same subject, so that the responses of one are valid for the other. */

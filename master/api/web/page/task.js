@@ -1,38 +1,100 @@
 // One task: its life so far, what it uses, its output and its files.
 
+import { ago, amount, amountsIn, badge, clock, errorMessage, facts, link, number, panel, placeholder, short, size } from "./components.js";
 import { h } from "./dom.js";
-import { files, output } from "./files.js";
+import { files } from "./files.js";
+import { logRequests, logViewer } from "./logs.js";
 import { buttons, taskOperations } from "./operations.js";
-import { ago, badge, clock, errorMessage, link, number, panel, short } from "./components.js";
-import { agentOf } from "./state.js";
+import { api } from "./requests.js";
 import { taskUsage } from "./usage.js";
 
-const ENDS = new Set(["finished", "failed", "killed", "lost", "gone", "dropped", "error", "gone_by_operator"]);
+const TERMINAL_STATES = new Set(["finished", "failed", "killed", "lost", "gone", "dropped", "error", "gone_by_operator"]);
+const LIVE_MS = 2000;
+const USAGE_MS = 1000;
 
-export function task(state, actions) {
-  const { id } = state.route;
-  const { data, error } = state.responses.task ?? {};
-  const row = data?.task;
-  const is_over = !row || ENDS.has(row.state);
-  const now_in = row ? (row.paused ? "paused" : row.state) : data?.events.at(-1).state;
-  return [
-    panel(id, { wide: true, aside: now_in && badge(now_in) }, errorMessage(error), data && lifeline(data, state.now), row && [facts(data), buttons(state, taskOperations({ ...row, is_over }), actions)], launches(state)),
-    row && !is_over && taskUsage(state.samples),
-    output(state),
-    files(state),
-  ];
+export function taskRequests(state) {
+  const { id, query } = state.route;
+  const task = { path: api`/v1/tasks/${frameworkOf(state)}/${id}`, query: { fence: query.fence ?? "" } };
+  const source = sourceOf(state);
+  if (!source) return { task };
+  const onAgent = (name, interval_ms, filters) => ({ path: `${source.sandbox}/${name}`, query: filters, is_local: true, interval_ms });
+  const usage = source.is_live && onAgent("usage", USAGE_MS);
+  if (!mayRead(state)) return { task, usage };
+  const interval_ms = source.is_live ? LIVE_MS : Infinity;
+  return {
+    task, usage, ...logRequests(state, source),
+    directory: onAgent("directory", interval_ms, { fence: source.fence, path: query.directory ?? "" }),
+    launches: onAgent("launches", interval_ms),
+  };
 }
 
-function facts({ task: row, hostname, command }) {
-  return h("dl", { class: "facts" }, [
-    command && ["command", h("code", {}, command)],
-    ["agent", link(hostname || short(row.agent_id), "agent", row.agent_id)],
-    ["framework", row.framework_id],
-    ["resources", row.resources],
-    row.gpus && ["GPUs", row.gpus],
-    row.exit_code !== null && ["exit code", row.exit_code],
-    row.message && ["message", row.message],
-  ].filter(Boolean).map(([name, value]) => h("div", { key: name, class: name === "command" && "wide" }, h("dt", {}, name), h("dd", {}, value))));
+export function task(state, actions) {
+  const { route: { id }, responses } = state;
+  const { data, error, status } = responses.task ?? {};
+  const source = sourceOf(state);
+  // An agent keeps a sandbox for a while after the masters have forgotten its task.
+  if (!data && !(source && responses.directory?.data)) return placeholder(id || "Task", responses.task, "tasks");
+  const row = data?.task;
+  const current = row ? (row.paused ? "paused" : row.state) : data?.events.at(-1).state;
+  const is_rotated = !source?.job && responses.directory?.data?.entries.some(({ name }) => name === `${state.route.query.file || "stdout"}.rotated.1`);
+  return [
+    panel(id, { wide: true, aside: current && badge(current) }, status !== 404 && errorMessage(error),
+      data?.events.length > 0 && lifeline(data.events, state.now),
+      row ? describe(data, state) : h("p", { class: "sum" }, "The masters have forgotten the details of this task."),
+      data?.may_control && buttons(state, taskOperations({ ...row, is_over: TERMINAL_STATES.has(row.state) }), actions),
+      launches(state)),
+    source?.is_live && taskUsage(state.samples),
+    source && (mayRead(state) ? [
+      panel("Output", { wide: true },
+        is_rotated && h("p", { class: "quiet note" }, "This is only the newest part of the file. trimast task logs prints the older parts, too."),
+        logViewer(state, actions, source)),
+      files(state, source),
+    ] : panel("Output", { wide: true }, h("p", { class: "empty" }, "You do not have the permission to read the output and files of this task."))),
+  ].flat();
+}
+
+function frameworkOf({ route }) {
+  return route.query.framework || "jobs";
+}
+
+function mayRead({ responses }) {
+  return responses.task.data?.may_read_output ?? true;
+}
+
+/** The source for the log viewer, or null while the task's agent is unknown. */
+function sourceOf(state) {
+  const { route: { id, query }, responses } = state;
+  const { task: row, attempt: record, events = [] } = responses.task?.data ?? {};
+  const agent = row?.agent_id || query.agent || events.findLast((event) => event.agent_id)?.agent_id;
+  if (!agent || !responses.task) return null;
+  const [, job, instance, attempt] = (row?.framework_id === "jobs" && id.match(/^(.*)\.(\d+)\.(\d+)$/)) || [];
+  return {
+    sandbox: api`/v1/agents/${agent}/tasks/${frameworkOf(state)}/${id}`, fence: query.fence ?? "", agent, job, instance, attempt,
+    is_live: Boolean(row) && !TERMINAL_STATES.has(row.state),
+    default_file: record?.last_error_line && "stderr",
+  };
+}
+
+function describe({ task: row, hostname, command: line, attempt }, state) {
+  const { job } = sourceOf(state);
+  const requested = amountsIn(row.resources);
+  const beside = (name, used) => `${used}${requested[name] ? ` of ${amount(name, requested[name])} requested` : ""}`;
+  const run_ms = attempt && attempt.ended_at_ms - attempt.started_at_ms;
+  return facts([
+    ["command", line && h("code", {}, line), true],
+    job ? ["job", link(job, "job", job)] : ["framework", link(short(row.framework_id), "framework", row.framework_id)],
+    ["agent", link(hostname ? `${hostname} (${short(row.agent_id)})` : short(row.agent_id), "agent", row.agent_id)],
+    ["started", `${clock(row.launched_at_ms)}, ${ago(row.launched_at_ms, state.now)}`],
+    attempt && ["ran for", duration(run_ms)],
+    ["exit code", row.exit_code],
+    ["requested", row.resources],
+    ["GPUs", row.gpus],
+    attempt?.peak_memory_bytes && ["peak memory", beside("mem", size(attempt.peak_memory_bytes))],
+    attempt?.cpu_ms && run_ms && ["mean cores", beside("cpus", amount("cpus", (1000 * attempt.cpu_ms) / run_ms))],
+    attempt && attempt.reason !== "exited" && ["end reason", attempt.reason.replaceAll("_", " ")],
+    ["message", row.message],
+    attempt?.last_error_line && ["last line of stderr", h("code", {}, attempt.last_error_line), true],
+  ]);
 }
 
 /** Ids are used again: says which launch is shown if the agent has the files of several. */
@@ -41,17 +103,15 @@ function launches(state) {
   const fences = responses.launches?.data?.fences ?? [];
   const shown = Number(route.query.fence ?? fences[0]);
   return fences.length > 1 && h("p", { class: "sum" }, `This is the launch at log ${number(shown)}${shown === fences[0] ? ", the newest" : ""}. Others with this id: `,
-    fences.filter((fence) => fence !== shown).map((fence) => [link(`log ${number(fence)}`, "task", route.id, { framework: route.query.framework ?? "", agent: agentOf(state), fence }), " "]));
+    fences.filter((fence) => fence !== shown).map((fence) => [link(`log ${number(fence)}`, "task", route.id, { framework: frameworkOf(state), agent: sourceOf(state).agent, fence }), " "]));
 }
 
-/** The states of the task, each with its time and the index of the log entry that says so. */
-function lifeline({ task: row, events }, now) {
-  const steps = events.length > 0 ? events : [{ state: row.state, at_ms: row.launched_at_ms, index: row.fence }];
-  return h("ol", { class: "lifeline", "aria-label": "states of this task" }, steps.map((step, place) => {
-    const since = place > 0 ? `+${duration(step.at_ms - steps[place - 1].at_ms)}` : clock(step.at_ms);
-    return h("li", { key: `${step.index} ${step.state} ${place}` },
-      badge(step.state), h("span", {}, since), h("span", { class: "quiet" }, `log ${number(step.index)}`));
-  }), h("li", { class: "quiet", key: "now" }, ago(steps.at(-1).at_ms, now)));
+/** The states of the task, each with its time. */
+function lifeline(steps, now) {
+  return h("ol", { class: "lifeline", "aria-label": "states of this task" }, steps.map((step, place) =>
+    h("li", { key: `${step.index} ${step.state} ${place}`, title: `log index ${number(step.index)}` },
+      badge(step.state), h("span", {}, place > 0 ? `+${duration(step.at_ms - steps[place - 1].at_ms)}` : clock(step.at_ms)))),
+  h("li", { class: "quiet", key: "now" }, ago(steps.at(-1).at_ms, now)));
 }
 
 function duration(ms) {

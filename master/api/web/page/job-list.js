@@ -1,0 +1,79 @@
+// The search for jobs, and the queue on the first page.
+
+import { ago, badge, bar, can, command, count, filters, link, loaded, number, pages, panel, searchField, selectField, table } from "./components.js";
+import { h } from "./dom.js";
+import { inCluster } from "./operations.js";
+
+const STATES = ["", "waiting", "running", "done", "failed", "cancelled"];
+const QUEUE_MAX = 12;
+const EXPLAINED_MAX = 6;
+const EXPLANATION_INTERVAL_MS = 5000;
+
+export function jobs(state, actions) {
+  const { route: { query }, responses: { jobs: response } } = state;
+  const is_complete = response?.data && !response.data.next && !query.after;
+  return panel("Jobs", { wide: true, aside: is_complete && count(response.data.items.length, "job") },
+    filters(searchField("Search", "text", state, actions, { hint: "name, owner or state" }), selectField("State", "state", STATES, state, actions)),
+    loaded(response, ({ items }) => table([
+      ["Job", jobName],
+      ["State", jobState],
+      ["Progress", progress],
+      items.some((job) => job.owner) && ["Owner", (job) => job.owner],
+      ["Submitted", (job) => ago(job.submitted_at_ms, state.now)],
+    ], items, { key: (job) => job.name, label: "jobs", empty: query.text || query.state ? "No job matches." : ["No jobs yet. ", example(state)] })),
+    pages(state, response?.data));
+}
+
+/** Only the leader knows why jobs wait, and it looks at all agents for each, so few are explained. */
+export function queueRequests({ responses }) {
+  const waiting = (responses.queue?.data?.items ?? []).filter(isWaiting).slice(0, EXPLAINED_MAX);
+  const explain = ({ name }) =>
+    [`explanation ${name}`, { path: `/v1/jobs/${encodeURIComponent(name)}/explanation`, needs_leader: true, interval_ms: EXPLANATION_INTERVAL_MS }];
+  return { queue: { path: "/v1/jobs", query: { reverse: true, limit: QUEUE_MAX } }, ...Object.fromEntries(waiting.map(explain)) };
+}
+
+export function queue(state) {
+  const { responses, counts } = state;
+  const aside = [["running", "waiting"].map((name) => counts?.jobs[name] > 0 && badge(name, `${number(counts.jobs[name])} ${name}`)), link("all jobs", "jobs")];
+  return panel("Queue", { wide: true, aside }, loaded(responses.queue, ({ items, next }) => {
+    const reasons = (job) => {
+      const lines = isWaiting(job) ? responses[`explanation ${job.name}`]?.data?.lines.slice(1, 4) : !job.is_cron && job.reason && [job.reason];
+      return lines ? h("ul", { class: "reasons" }, lines.map((line) => h("li", {}, line.trim()))) : isWaiting(job) && link("show the reason", "job", job.name);
+    };
+    return [
+      table([["Job", jobName], ["State", jobState], ["Progress", progress], items.some(reasons) && ["Why it waits", reasons]], items,
+        { key: (job) => job.name, label: "queue", empty: ["No job is running or waiting. ", example(state)] }),
+      next && h("p", { class: "sum" }, `These are the newest ${QUEUE_MAX}. Show all `, link("running", "jobs", "", { state: "running" }), " or ", link("waiting", "jobs", "", { state: "waiting" }), " jobs."),
+    ];
+  }));
+}
+
+function isWaiting(job) {
+  return job.waiting > 0 && !job.is_cron;
+}
+
+function example(state) {
+  return can(state, "run") && command(inCluster(state, "trimast submit").concat(" -- sleep 60"));
+}
+
+function jobName({ name, is_service, is_cron }) {
+  return [link(name, "job", name), (is_service || is_cron) && [" ", h("span", { class: "kind" }, is_cron ? "cron" : "service")]];
+}
+
+function jobState(job) {
+  const is_open = job.ended_at_ms === null && job.state !== "cancelled";
+  if (job.is_held) return badge("held");
+  if (is_open && job.is_cron) return badge("active", "scheduled");
+  if (is_open && job.is_service && job.running > 0) return badge(job.outdated > 0 ? "updating" : job.healthy >= job.count ? "healthy" : "degraded");
+  return badge(job.state);
+}
+
+function progress(job) {
+  if (job.is_cron) return job.reason;
+  const is_serving = job.is_service && job.state !== "cancelled";
+  const others = ["failed", !is_serving && "running", "unreachable", "waiting", "cancelled"].filter((name) => job[name] > 0).map((name) => `${number(job[name])} ${name}`);
+  const head = is_serving ? `${number(job.healthy)} of ${number(job.count)} healthy` : !job.is_service && `${number(job.done)} of ${number(job.count)} done`;
+  const text = [head, ...others].filter(Boolean).join(", ");
+  const parts = is_serving ? [["done", job.healthy], ["used", Math.max(0, job.running - job.healthy)]] : [["done", job.done], ["failed", job.failed], ["used", job.running]];
+  return h("div", { class: "job-progress" }, bar([...parts, ["away", job.unreachable]], job.count, text), h("span", { "aria-hidden": "true" }, text));
+}
