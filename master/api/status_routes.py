@@ -51,7 +51,7 @@ class TargetGroup:
 
 
 @dataclass(frozen=True, slots=True)
-class Permissions:
+class CallerPermissions:
     """What the caller may do.
 
     Attributes:
@@ -91,13 +91,13 @@ class StatusRoutes:
         self._admission = admission
 
     @route("GET", "/v1/permissions", Verb.VIEW, is_local=True)
-    async def show_permissions(self, call: Call) -> Permissions:
+    async def show_permissions(self, call: Call) -> CallerPermissions:
         """Show what the caller may do."""
         principal = current_principal()
         granted = [verb for verb in Verb if principal.validate_any_permission(verb) is None]
         limited = [verb for verb in granted if principal.validate_permission(verb) is not None]
         is_local_operator = self._config.local_dir is not None and Verb.OPERATE in granted
-        return Permissions(
+        return CallerPermissions(
             principal.name,
             [verb for verb in granted if verb not in limited],
             limited,

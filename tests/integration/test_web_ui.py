@@ -41,7 +41,7 @@ def test_the_page_shows_the_new_leader_when_the_one_that_served_it_is_killed(
     run_tasks(cluster, TASKS)
     leader = asyncio.run(leader_of(cluster, 20))
     with a_page(leader.http) as page:
-        page.get_by_text(f"{TASKS} running").wait_for()
+        page.get_by_text(f"{TASKS} running").first.wait_for()
         page.get_by_text(f"{leader.id} leads").wait_for()
         page.evaluate("window.isSamePage = true")
         kill_member(cluster, leader.id)
@@ -132,7 +132,7 @@ def test_every_view_is_accessible(start_cluster: StartCluster) -> None:
     views = ["cluster", "jobs", "job/long", "agents", "tasks", "frameworks", "roles", "events"]
     views.append(f"agent/{cluster.agents[0].agent_id}")
     with a_framework(cluster), a_page(cluster.masters[0].http) as page:
-        page.get_by_text("4 running").wait_for()
+        page.get_by_text("4 running").first.wait_for()
         open_view(page, "Frameworks")
         page.get_by_role("link", name="keep-running").click()
         page.get_by_text("suppressed offers").wait_for()

@@ -118,11 +118,11 @@ def test_each_run_of_a_task_has_its_own_page(shared_cluster: ClusterFile) -> Non
 @pytest.mark.long
 def test_rotated_output_is_not_taken_for_the_whole(shared_cluster: ClusterFile) -> None:
     masters = shared_cluster.master_addresses
-    job = submit("touch stdout.rotated.1", clean=True, masters=masters)
+    job = submit("echo older > stdout.rotated.1; echo newer", clean=True, masters=masters)
     job.wait()
     with a_page(shared_cluster.masters[0].http) as page:
         page.goto(f"http://{shared_cluster.masters[0].http}/#/task/{job.name}.0.0?framework=jobs")
-        page.get_by_text("This is only the newest part of the file").wait_for()
+        page.locator("pre", has_text="older newer").wait_for()
 
 
 def test_a_huge_log_is_read_in_parts(start_cluster: StartCluster) -> None:

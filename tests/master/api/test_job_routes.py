@@ -244,7 +244,8 @@ async def test_every_finished_task_can_be_found(edge: JobEdge, send: Send) -> No
         edge.cluster.wait(30)
 
     async def find(query: str) -> list[int]:
-        numbers, after = list[int](), ""
+        numbers = list[int]()
+        after: str | None = ""
         while after is not None:
             page = await send(f"GET /v1/tasks?completed=true&limit=40&{query}&after={quote(after)}")
             numbers += (int(each["id"].split(".")[1]) for each in page["items"])

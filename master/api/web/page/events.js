@@ -48,7 +48,8 @@ function foldedLine({ event, group, count: total, tasks, job_state }, { route, r
       h("span", { class: "subject" }, h("span", { class: "quiet" }, kind), " ", link(short(id), kind, id)),
       h("span", { class: "detail" },
         job_state && h("span", {}, { cancel: "cancelled", hold: "held", release: "released", retry: "retried", restart: "restarted", forget: "forgotten" }[job_state] ?? job_state),
-        Object.entries(tasks).map(([name, value]) => badge(name, `${number(value)} ${name}`)),
+        // A job drops the prefetched tasks that it revokes, which is no failure.
+        Object.entries(tasks).filter(([name]) => kind !== "job" || name !== "dropped").map(([name, value]) => badge(name, `${number(value)} ${name}`)),
         h("button", { class: "small fold", "aria-expanded": String(is_open), on: { click: toggle } }, count(total, "event")))),
     is_open && h("div", { class: "unfolded" }, loaded(responses.unfolded?.query.group === group && responses.unfolded, ({ items, next }) => [
       h("ol", {}, items.map(line)),
