@@ -208,6 +208,7 @@ bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.memory
 	$(BIN)/python -m tests.bench.snapshots
 	$(BIN)/python -m tests.bench.lost_machine
+	$(BIN)/python -m tests.bench.web_ui
 	$(BIN)/python -m tests.bench.beside_nomad
 	$(BIN)/python -m tests.bench.replication
 	$(BIN)/python -m tests.bench.scale

@@ -1,4 +1,4 @@
-"""Takes the pictures of the README from a real failover: `make pictures`."""
+"""Takes the pictures of the README from a real job and a real failover: `make pictures`."""
 
 import asyncio
 import io
@@ -13,7 +13,7 @@ from playwright.async_api import Browser, Locator, Page, async_playwright
 from trimast.jobs.connections import connect
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
-from trimast.local.lifecycle import bring_down, bring_up, kill_member
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member, revive
 
 DIRECTORY: Final = Path(__file__).parent.parent / "docs" / "pictures"
 WIDTH: Final = 900
@@ -22,25 +22,76 @@ FRAME_S: Final = 0.1
 LAST_FRAME_MS: Final = 3_000
 JOB: Final = "simulate"
 TASKS: Final = 214
+SIMULATE: Final = """\
+#!/bin/sh
+seed=$2
+case $(( seed * seed % 211 % 32 )) in
+  7|20) sleep 0.7; echo "OSError: [Errno 28] No space left on device" >&2; exit 1;;
+  11) sleep 0.4; echo "ValueError: the solver diverged at step 1$seed" >&2; exit 2;;
+esac
+test $seed = 123 && sleep 5 && dd if=/dev/zero of=/dev/null bs=410M count=1
+sleep 1.$(( seed * 37 % 47 + seed * 11 % 43 + 10 ))
+echo converged
+"""
+"""A program that fails for some seeds, for two causes, and is slow for one."""
 
 
 async def take_pictures() -> None:
     directory = Path(tempfile.mkdtemp(prefix="trimast-pictures-"))
     try:
         cluster = await bring_up(
-            directory, masters=3, agents=3, resources="cpus:8;mem:8192;disk:1024"
+            directory, masters=3, agents=3, resources="cpus:8;mem:16384;disk:1024"
         )
-        await _fail_over(cluster)
         async with async_playwright() as playwright:
             browser = await playwright.chromium.launch(
                 executable_path=shutil.which("chromium"), args=["--no-sandbox"]
             )
+            await _run_sweep(cluster)
+            await _take_job(browser, cluster)
+            await asyncio.to_thread(connect(cluster.master_addresses).cancel, "sweep")
+            await revive(directory)
+            await _fail_over(cluster_in(directory))
             for colours in ("light", "dark"):
                 await _take(browser, cluster, colours)
             await browser.close()
     finally:
         await asyncio.to_thread(bring_down, directory)
         shutil.rmtree(directory, ignore_errors=True)
+
+
+async def _run_sweep(cluster: ClusterFile) -> None:
+    """Start a job, kill the leader meanwhile, and return when most of the job is done."""
+    client = connect(cluster.master_addresses)
+    program = cluster.directory / "simulate"
+    program.write_text(SIMULATE)
+    program.chmod(0o755)
+    fields = {"name": "sweep", "command": "./simulate --seed {}", "cwd": str(cluster.directory)}
+    await asyncio.to_thread(client.submit, {**fields, "count": 400, "cpus": 1, "memory": "2G"})
+
+    async def wait_for(done: int) -> None:
+        while (await asyncio.to_thread(client.show, "sweep"))["job"]["done"] < done:  # noqa: ASYNC110
+            await asyncio.sleep(0.2)
+
+    await wait_for(170)
+    kill_member(cluster, (await leader_of(cluster, 10)).id)
+    await wait_for(240)
+
+
+async def _take_job(browser: Browser, cluster: ClusterFile) -> None:
+    page = await browser.new_page(viewport={"width": 1240, "height": 1100})
+    await page.goto(f"http://{await _living_master(cluster)}/#/job/sweep")
+    await page.locator("timeline-chart canvas").wait_for()
+    await page.locator("duration-histogram canvas").wait_for()
+    for colours in ("light", "dark"):
+        await page.emulate_media(color_scheme="dark" if colours == "dark" else "light")
+        last = await page.locator(".panel", has=page.locator("duration-histogram")).bounding_box()
+        assert last is not None
+        await page.screenshot(
+            path=DIRECTORY / f"job-{colours}.png",
+            clip={"x": 0, "y": 0, "width": 1240, "height": last["y"] + last["height"] + 12},
+            full_page=True,
+        )
+    await page.close()
 
 
 async def _fail_over(cluster: ClusterFile) -> None:

@@ -36,6 +36,7 @@ from master.views.job_rows import (
     InstanceRow,
     JobDetails,
     JobRow,
+    brief_details,
     explanation,
     instance_row,
     item_of,
@@ -266,13 +267,18 @@ class JobRoutes:
         return JobStates(rows)
 
     @route("GET", "/v1/jobs/{name}", Verb.VIEW)
-    async def show_job(self, call: Call, name: str, *, instance: Count | None = None) -> JobDetails:
+    async def show_job(
+        self, call: Call, name: str, *, instance: Count | None = None, brief: bool = False
+    ) -> JobDetails:
         """Show a job with its unfinished instances and its latest results.
 
         Args:
             name: The name of the job, or `last` for the caller's newest job.
             instance: Leave out all instances but the one with this number.
+            brief: Leave out all instances, attempts and addresses, which makes the request cheap.
         """
+        if brief:
+            return brief_details(call.leader.state, find_job(call, name))
         name = find_job(call, name).info.name
         addresses = await read_addresses(call.registry, name)
         job = find_job(call, name)

@@ -8,6 +8,7 @@ from master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentState
 from master.registry.state import RegistryState
+from master.views.failure_groups import hostname_of
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.info import task_id_of
 
@@ -40,6 +41,8 @@ class AttemptRow:
         last_error_line: The last line of its stderr, unless it has succeeded. It is "" for users
             who may not read the job's output.
         is_stored: Whether its results are in the job's result store.
+        hostname: The name of its agent, or "" if that was removed.
+        is_failure: Whether it neither succeeded nor was stopped on purpose, as by a drain.
     """
 
     number: int
@@ -57,6 +60,8 @@ class AttemptRow:
     message: str
     last_error_line: str
     is_stored: bool
+    hostname: str
+    is_failure: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,13 +132,17 @@ def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Ite
     states = InstanceStates(registry, job, min(ends), max(ends) + 1)
     earlier: dict[int, list[AttemptRow]] = {}
     for each in records.earlier:
-        earlier.setdefault(each.number, []).append(attempt_row(job, each, is_deciding=False))
+        earlier.setdefault(each.number, []).append(
+            attempt_row(registry, job, each, is_deciding=False)
+        )
 
     def iterate() -> Iterator[AttemptRow]:
         for number in numbers:
             rows, latest = earlier.get(number, []), records.latest(number)
             if latest is not None:
-                rows.append(attempt_row(job, latest, is_deciding=states.is_decided(number)))
+                rows.append(
+                    attempt_row(registry, job, latest, is_deciding=states.is_decided(number))
+                )
             yield from sorted(rows, key=lambda row: row.attempt * numbers.step)
 
     return iterate()
@@ -157,7 +166,9 @@ def first_successes(registry: RegistryState, job: JobRecord) -> list[Attempt]:
     return [each for each in found if each is not None]
 
 
-def attempt_row(job: JobRecord, each: Attempt, *, is_deciding: bool) -> AttemptRow:
+def attempt_row(
+    registry: RegistryState, job: JobRecord, each: Attempt, *, is_deciding: bool
+) -> AttemptRow:
     return AttemptRow(
         each.number,
         each.attempt,
@@ -174,6 +185,8 @@ def attempt_row(job: JobRecord, each: Attempt, *, is_deciding: bool) -> AttemptR
         each.message,
         each.last_error_line,
         each.is_stored,
+        hostname_of(registry, each.agent_id),
+        each.is_failure,
     )
 
 

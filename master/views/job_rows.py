@@ -1,5 +1,6 @@
 """Views of jobs: the rows of listings, details, explanations and warnings."""
 
+import dataclasses
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -393,20 +394,32 @@ def job_details(
         failures = tuple(each for each in decided if not each.is_success)
         successes = [each for each in decided if each.is_success]
     number = 0 if job.info.count == 1 and only is None else only
+    attempts = [] if number is None else attempt_rows(registry, job, range(number, number + 1))
+    return dataclasses.replace(
+        brief_details(state, job),
+        instances=open_instances(registry, job, only),
+        failures=[_decided_row(registry, job, each) for each in failures],
+        successes=[_decided_row(registry, job, each) for each in successes],
+        attempts=list(attempts),
+        addresses=[each.first for each in addresses if only in (None, each.number)],
+    )
+
+
+def brief_details(state: LeaderState, job: JobRecord) -> JobDetails:
+    """Return the details of a job without its instances, attempts and addresses."""
+    rollout = Rollout(job.is_updating, job.newest_version, job.update_error)
     return JobDetails(
-        job_row(registry, job),
-        open_instances(registry, job, only),
-        [_decided_row(registry, job, each) for each in failures],
-        [_decided_row(registry, job, each) for each in successes],
-        [] if number is None else list(attempt_rows(registry, job, range(number, number + 1))),
-        [each.first for each in addresses if only in (None, each.number)],
-        dict(job.info.template.labels),
-        job.request_id,
-        count_calls(state, job),
-        _describe_schedule(state, job),
-        Rollout(job.is_updating, job.newest_version, job.update_error)
-        if job.info.is_service
-        else None,
+        job_row(state.registry, job),
+        instances=[],
+        failures=[],
+        successes=[],
+        attempts=[],
+        addresses=[],
+        labels=dict(job.info.template.labels),
+        request_id=job.request_id,
+        calls=count_calls(state, job),
+        schedule=_describe_schedule(state, job),
+        rollout=rollout if job.info.is_service else None,
     )
 
 

@@ -27,6 +27,7 @@ from typing import Final
 from unittest.mock import patch
 
 from master.registry.snapshot import capture
+from master.registry.state import RegistryState
 from master.registry.summary import count
 from master.server.registry_log import CapturedRegistry
 from replication.config import PeerAddress
@@ -161,9 +162,15 @@ def write_crowded(
     tasks_an_agent: int = TASKS_AN_AGENT,
     frameworks: int = FRAMEWORKS,
 ) -> None:
-    state = capture(crowded_registry(tasks, tasks_an_agent, frameworks))
+    registry = crowded_registry(tasks, tasks_an_agent, frameworks)
+    write_registry(path, registry, cluster_id, index=tasks + 10)
+
+
+def write_registry(path: Path, registry: RegistryState, cluster_id: str, *, index: int) -> None:
+    """Write a backup of a registry, as of this log index."""
+    state = capture(registry)
     nobody = Configuration(1, {"m1": Member("disk", PeerAddress("127.0.0.1", 1))})
-    header = BackupHeader(cluster_id, nobody, tasks + 10, 1, 0, "m1", count(state).as_fields())
+    header = BackupHeader(cluster_id, nobody, index, 1, 0, "m1", count(state).as_fields())
     parts = backup_parts(header, CapturedRegistry(state).chunks())
     write_backup(path, parts, overwrite=False, on_progress=lambda size_bytes: None)
 

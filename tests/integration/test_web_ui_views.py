@@ -95,8 +95,8 @@ def test_the_files_of_an_ended_job_are_found_on_its_page(shared_cluster: Cluster
     with a_page(shared_cluster.masters[0].http) as page:
         open_view(page, "Jobs")
         page.get_by_role("link", name=job.name).click()
-        page.get_by_role("heading", name="Done").wait_for()
-        page.get_by_role("link", name=f"{job.name}.0.0").click()
+        page.get_by_role("link", name="instances", exact=True).click()
+        page.get_by_role("link", name=f"{job.name}.0").click()
         page.locator("pre", has_text="orbit").wait_for()
         page.get_by_role("link", name="orbit.npy", exact=True).wait_for()
 

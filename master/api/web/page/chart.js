@@ -15,9 +15,9 @@ export class Chart extends HTMLElement {
     return this.#value;
   }
 
-  /** The chart is drawn again only if `value.data` is another object. */
+  /** The chart is drawn again only if `value.data` is another object, or `value.version` has changed. */
   set value(value) {
-    const isChanged = value.data !== this.#value?.data;
+    const isChanged = value.data !== this.#value?.data || value.version !== this.#value.version;
     this.#value = value;
     if (isChanged) queueMicrotask(this.#update);
   }

@@ -1,19 +1,20 @@
 // The whole page as a description: header, and the view that the address names.
 
+import { attempt } from "./attempt.js";
 import { cluster, leaderLine } from "./cluster.js";
 import { link, panel } from "./components.js";
 import { h } from "./dom.js";
 import { events } from "./events.js";
 import { framework, frameworks } from "./frameworks.js";
 import { jobs } from "./job-list.js";
-import { job } from "./jobs.js";
+import { job } from "./job.js";
 import { agent, agents } from "./agents.js";
 import { roles } from "./roles.js";
 import { hashOf } from "./state.js";
 import { task } from "./task.js";
 import { tasks } from "./tasks.js";
 
-const VIEWS = { cluster, jobs, job, agents, agent, tasks, task, frameworks, framework, roles, events };
+const VIEWS = { cluster, jobs, job, attempt, agents, agent, tasks, task, frameworks, framework, roles, events };
 const TABS = ["cluster", "jobs", "agents", "tasks", "frameworks", "roles", "events"];
 
 export function page(state, actions) {
@@ -23,7 +24,7 @@ export function page(state, actions) {
     h("header", { class: "top", key: "top" },
       h("h1", {}, h("a", { class: "brand", href: hashOf("cluster") }, h("strong", {}, "Trimast"), ` ${state.cluster}`)),
       h("nav", { "aria-label": "views" }, TABS.map((tab) => h("a", {
-        key: tab, href: hashOf(tab), "aria-current": (tab === view || tab === `${view}s`) && "page",
+        key: tab, href: hashOf(tab), "aria-current": (tab === view || tab === `${view === "attempt" ? "job" : view}s`) && "page",
       }, tab))),
       h("div", { class: "status", role: "status" }, leaderLine(state))),
     h("main", { key: `${view} ${state.route.id}`, tabindex: -1 },

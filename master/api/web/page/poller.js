@@ -8,7 +8,7 @@ const CLIENT_ERRORS = new Set([400, 401, 403, 404, 409]);
 
 /**
  * A request is sent at once when any of its fields changes, so `version` can force that. `interval_ms` says when it is
- * repeated: `Infinity` never; by default once a second, but only if the cluster has changed. Failed requests are retried,
+ * repeated: `Infinity` never; by default once a second, but only if the cluster has changed, as with `if_changed`. Failed requests are retried,
  * and a request is never sent while the same one is in flight. A changed request waits for `delay_ms`, in case it changes again.
  */
 export class Poller {
@@ -51,5 +51,5 @@ export class Poller {
 }
 
 function isDue(entry, request, cursor) {
-  return performance.now() >= entry.due_ms && (entry.has_failed || request.interval_ms !== undefined || entry.cursor !== cursor);
+  return performance.now() >= entry.due_ms && (entry.has_failed || (request.interval_ms !== undefined && !request.if_changed) || entry.cursor !== cursor);
 }

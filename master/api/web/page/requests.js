@@ -1,7 +1,9 @@
 // The requests to the HTTP API that each view needs. See docs/http-api.md.
 
+import { attemptRequests } from "./attempt.js";
 import { eventRequests } from "./events.js";
 import { queueRequests } from "./job-list.js";
+import { jobRequests } from "./job-requests.js";
 import { taskRequests } from "./task.js";
 import { timelineQuery } from "./timeline.js";
 
@@ -32,7 +34,9 @@ export function requests(state) {
     case "jobs":
       return { jobs: newest("/v1/jobs", { search: query.text ?? "", state: query.state ?? "" }), permissions };
     case "job":
-      return { job: { path: api`/v1/jobs/${id}`, needs_leader: true }, explanation: { path: api`/v1/jobs/${id}/explanation`, needs_leader: true } };
+      return jobRequests(state);
+    case "attempt":
+      return attemptRequests(state);
     case "agents":
       return { agents: { path: "/v1/agents", query: { limit: AGENTS_MAX, after } } };
     case "agent":

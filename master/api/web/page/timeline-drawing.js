@@ -8,7 +8,7 @@ const MARKER_ROW = 18;
 const LOAD_HEIGHT = 44;
 /** The height that all slots share, unless each would get less than two pixels. */
 const SLOTS_HEIGHT = 300;
-const COLOURS = { done: "leading", running: "running", failed: "bad", stopped: "following" };
+const COLOURS = { done: "leading", running: "running", slow: "electing", failed: "bad", stopped: "following" };
 
 /** Returns the height of a slot and of the whole, and the `top` and `height` of each lane. */
 export function layOut({ lanes, markers }) {
@@ -23,13 +23,17 @@ export function layOut({ lanes, markers }) {
   return { slot, rows, height: Math.max(60, y) };
 }
 
+export function kindOf(bar, slow) {
+  return slow.includes(bar.task_id) ? "slow" : bar.result;
+}
+
 export function describeMarker({ kind, id }, { lanes }) {
   if (kind === "failover" || kind === "handover") return `${kind} to ${id}`;
   return `${agentName(lanes.find((lane) => lane.agent_id === id) ?? { agent_id: id })} ${kind}`;
 }
 
 export function drawTimeline(chart) {
-  const { plot, layout, value: { data } } = chart;
+  const { plot, layout, value: { data, slow } } = chart;
   const { ctx, bbox } = plot;
   const width = bbox.width / devicePixelRatio;
   const x = (ms) => plot.valToPos(ms, "x");
@@ -45,24 +49,24 @@ export function drawTimeline(chart) {
   const peak = Math.max(0.001, ...data.lanes.flatMap((lane) => lane.load));
   for (const row of layout.rows) {
     if (row.lane.load.length > 0) drawLoad(pen, row, data, peak);
-    else drawBars(pen, row, layout.slot);
+    else drawBars(pen, row, layout.slot, slow);
   }
   drawMarkers(pen, data, layout, chart.colour("text"));
   for (const { lane, top } of layout.rows) {
-    const load = lane.load.length > 0 ? `, up to ${Math.max(...lane.load)} at a time` : "";
+    const load = lane.load.length > 0 ? `, load up to ${Math.max(...lane.load)}` : "";
     drawLabel(pen, agentName(lane) + load, 0, top - 6, chart.colour("quiet"));
   }
   ctx.restore();
 }
 
 /** Failed bars are hatched and running ones are pointed, so that colour is not the only signal. */
-function drawBars({ ctx, x, width, colours, panel }, { lane, top }, slot) {
+function drawBars({ ctx, x, width, colours, panel }, { lane, top }, slot, slow) {
   const height = slot > 4 ? slot - 2 : Math.max(1, slot - 0.5);
   for (const bar of lane.bars) {
     const [left, right] = [Math.max(-9, x(bar.from_ms)), Math.min(width + 9, x(bar.to_ms))];
     if (right < 0 || left > width) continue;
     const [y, length] = [top + bar.slot * slot, Math.max(1, right - left - (right - left > 3 ? 1 : 0))];
-    ctx.fillStyle = colours[bar.result];
+    ctx.fillStyle = colours[kindOf(bar, slow)];
     ctx.beginPath();
     if (bar.result === "stopped") ctx.rect(left, y + height / 4, length, height / 2);
     else ctx.roundRect(left, y, length, height, bar.result === "running" ? [2, height, height, 2] : Math.min(2, length / 4));

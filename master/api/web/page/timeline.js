@@ -3,7 +3,7 @@
 import { agentName } from "./chart.js";
 import { h } from "./dom.js";
 import { clock, count, link, number, table } from "./components.js";
-import { describeMarker } from "./timeline-drawing.js";
+import { describeMarker, kindOf } from "./timeline-drawing.js";
 import "./timeline-chart.js";
 
 const BUTTONS = [["+", "+", "Zoom in"], ["−", "-", "Zoom out"], ["←", "ArrowLeft", "Earlier"], ["→", "ArrowRight", "Later"]];
@@ -17,14 +17,15 @@ export function timelineQuery({ from, to }) {
 /**
  * `data` is the response of a timeline route, and `query` that of the address. `setQuery` gets the
  * new `from` and `to`. The range stays within `first_ms` and `last_ms`, which defaults to the present.
+ * `slow` has the task ids of stragglers.
  */
-export function timeline(data, query, setQuery, { first_ms = 0, last_ms = null } = {}) {
+export function timeline(data, query, setQuery, { first_ms = 0, last_ms = null, slow = [] } = {}) {
   const isZoomed = "from_ms" in timelineQuery(query);
   if (data.count === 0 && !isZoomed) return h("p", { class: "empty" }, "Nothing has run in this time.");
   const press = (key) => (event) => event.target.closest(".timeline").querySelector("timeline-chart").press(key);
   const isLoad = data.lanes.some((lane) => lane.load.length > 0);
-  const results = new Set(data.lanes.flatMap((lane) => lane.bars.map((each) => each.result)));
-  const legend = isLoad ? [["done", "running attempts"], ["failed", "failures"]] : ["done", "running", "failed", "stopped"].filter((each) => results.has(each)).map((each) => [each, each]);
+  const results = new Set(data.lanes.flatMap((lane) => lane.bars.map((each) => kindOf(each, slow))));
+  const legend = isLoad ? [["done", "running attempts"], ["failed", "failures"]] : ["done", "running", "slow", "failed", "stopped"].filter((each) => results.has(each)).map((each) => [each, each]);
   const summary = `${count(data.count, "attempt")} on ${count(data.agent_count, "agent")}`;
   return h("div", { class: "timeline", key: "timeline" },
     h("div", { class: "toolbar" },
@@ -33,7 +34,7 @@ export function timeline(data, query, setQuery, { first_ms = 0, last_ms = null }
         BUTTONS.map(([text, key, title]) => h("button", { title, "aria-label": title, on: { click: press(key) } }, text)),
         h("button", { on: { click: press("0") } }, "Reset"))),
     h("timeline-chart", {
-      value: { data, setQuery, first_ms, last_ms }, tabindex: 0, role: "img",
+      value: { data, setQuery, first_ms, last_ms, slow, version: slow.join() }, tabindex: 0, role: "img",
       "aria-label": `Timeline of ${summary}. Plus and minus zoom, the arrow keys pan, and 0 resets.`,
     }),
     h("details", {},

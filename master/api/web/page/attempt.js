@@ -1,0 +1,99 @@
+// The page of one attempt of a job's instance. Its record outlasts the task and the agent.
+
+import { agentName, duration } from "./chart.js";
+import { badge, clock, errorMessage, facts, link, panel, placeholder, table } from "./components.js";
+import { h } from "./dom.js";
+import { files } from "./files.js";
+import { comparison, describeCause } from "./job-report.js";
+import { logRequests, logViewer } from "./logs.js";
+import { api } from "./requests.js";
+import { taskUsage } from "./usage.js";
+
+const LIVE_MS = 2000;
+
+export function attemptRequests(state) {
+  const found = attemptOf(state);
+  if (!found) return {};
+  const { route, responses } = state;
+  const path = api`/v1/jobs/${found.name}`;
+  const instance = responses.instance?.data;
+  const once = { interval_ms: Infinity, needs_leader: true };
+  const source = found.agent_id && sourceOf(found);
+  const onAgent = (name, query) => ({ path: `${source.sandbox}/${name}`, query, is_local: true, interval_ms: source.is_live ? LIVE_MS : Infinity });
+  return {
+    instance: { path: `${path}/instances/${found.number}`, needs_leader: true, interval_ms: LIVE_MS, if_changed: true },
+    attempts: { path: `${path}/attempts`, query: { instance: found.number }, ...once, version: [instance?.task_id, instance?.state] },
+    definition: { path: `${path}/definition`, ...once },
+    usage: found.running && onAgent("usage"),
+    ...(source && responses.definition?.data?.may_read_output && { ...logRequests(state, source), directory: onAgent("directory", { path: route.query.directory ?? "" }) }),
+  };
+}
+
+/** Returns the attempt that the address names as `JOB.NUMBER.ATTEMPT` or `JOB.NUMBER.latest`, or null. */
+function attemptOf({ route, responses }) {
+  const [, name, number, which] = /^(.+)\.(\d+)\.(\d+|latest)$/.exec(route.id) ?? [];
+  if (!name) return null;
+  const instance = responses.instance?.data;
+  const task_id = which === "latest" ? instance?.task_id : route.id;
+  const record = responses.attempts?.data?.items.find((each) => each.task_id === task_id);
+  const running = !record && instance?.agent_id && !instance.ended_at_ms && instance.task_id === task_id ? instance : null;
+  return { name, number, task_id, record, running, agent_id: (record ?? running)?.agent_id };
+}
+
+/** Returns the source for the log viewer. */
+function sourceOf({ name, number, task_id, record, agent_id }) {
+  return {
+    sandbox: api`/v1/agents/${agent_id}/tasks/jobs/${task_id}`, job: name, instance: number, attempt: task_id.split(".").at(-1),
+    is_live: !record, default_file: record?.last_error_line && "stderr",
+  };
+}
+
+export function attempt(state, actions) {
+  const { route, responses } = state;
+  const found = attemptOf(state);
+  if (!found) return placeholder(route.id || "Attempt", { error: "The address of an attempt ends with JOB.NUMBER.ATTEMPT.", status: 404 }, "jobs");
+  const missing = ["instance", "attempts"].find((name) => !responses[name]?.data);
+  if (missing) return placeholder(route.id, responses[missing], "jobs");
+  const { name, number, task_id, record, running, agent_id } = found;
+  const [instance, records] = [responses.instance.data, responses.attempts.data.items];
+  const { fields, may_read_output, may_control } = responses.definition?.data ?? {};
+  const started_ms = (record ?? running)?.started_at_ms;
+  const [cause, detail] = record ? describeCause(record) : [];
+  const is_latest = task_id === instance.task_id;
+  const status = record ? badge(resultOf(record)) : is_latest ? badge(instance.state) : badge("error", "not found");
+  const others = [...records, ...(instance.agent_id && !records.some((each) => each.task_id === instance.task_id) ? [instance] : [])];
+  return [
+    panel(task_id || `${name}.${number}`, { wide: true, key: "attempt", aside: status }, errorMessage(responses.instance.error),
+      !agent_id && h("p", {}, is_latest ? `This instance is ${instance.state}, and has no record of an attempt.` : "There is no record of this attempt. The masters keep the latest attempt of each instance, and the last 250 before those."),
+      record && resultOf(record) !== "done" && h("p", { class: "cause" }, h("strong", {}, cause), " ", detail && h("code", {}, detail)),
+      facts([
+        ["job", link(name, "job", name)],
+        ["instance", instance.item ? `${number} (${instance.item})` : number],
+        ["agent", agent_id && link(agentName({ agent_id, hostname: (record ?? running).hostname }), "agent", agent_id)],
+        ["started", started_ms && new Date(started_ms).toLocaleString("en-GB")],
+        [record ? "took" : "has run", started_ms && duration(Math.max(0, (record?.ended_at_ms ?? state.now) - started_ms))],
+        ["exit code", record?.exit_code],
+        ["address", running?.address],
+        ["message", running?.message],
+        ["results", record?.is_stored && "in the result store"],
+        ["task", running && link(may_control ? "pause or kill" : "its states", "task", task_id, { framework: "jobs" })],
+      ])),
+    agent_id && may_read_output && [panel("Output", { wide: true }, logViewer(state, actions, sourceOf(found))), files(state, sourceOf(found))],
+    agent_id && may_read_output === false && panel("Output", { wide: true }, h("p", { class: "empty" }, "You may not read the output of this job.")),
+    running && taskUsage(state.samples),
+    record && fields && (record.peak_memory_bytes || record.cpu_ms) && panel("Used and requested", { wide: true }, comparison({
+      cpus: fields.cpus ?? 0, cpus_used: record.cpu_ms === null ? null : record.cpu_ms / Math.max(1, record.ended_at_ms - record.started_at_ms),
+      memory_bytes: (fields.memory ?? 0) * 2 ** 20, peak_memory_bytes: record.peak_memory_bytes,
+    })),
+    others.some((each) => each.task_id !== task_id) && panel("Attempts of this instance", { wide: true }, table([
+      ["Attempt", (each) => (each.task_id === task_id ? each.task_id : link(each.task_id, "attempt", each.task_id))],
+      ["Result", (each) => (each.reason ? badge(resultOf(each), describeCause(each)[0]) : badge(each.state))],
+      ["Agent", (each) => link(agentName(each), "agent", each.agent_id)],
+      ["Started", (each) => each.started_at_ms && clock(each.started_at_ms)],
+    ], others.toReversed(), { key: (each) => each.task_id, label: "attempts" })),
+  ].flat();
+}
+
+function resultOf({ is_failure, reason }) {
+  return is_failure ? "failed" : reason === "exited" ? "done" : "stopped";
+}

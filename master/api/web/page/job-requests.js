@@ -1,0 +1,54 @@
+// The requests of a job's page. Only the visible tab is loaded, and that of a finished job only once.
+
+import { logRequests } from "./logs.js";
+import { timelineQuery } from "./timeline.js";
+
+const INTERVAL_MS = 2000;
+const SLOW_INTERVAL_MS = 6000;
+/** A timeline with more attempts than this is large, or slow to compute. */
+const FEW_ATTEMPTS = 500;
+const ROWS = 50;
+
+export function tabsOf(row, definition) {
+  if (row.is_cron) return ["overview", "definition"];
+  return ["overview", !row.is_service && "instances", definition?.may_read_output !== false && "logs", "definition"].filter(Boolean);
+}
+
+export function tabOf({ route, responses }) {
+  const tabs = tabsOf(responses.job.data.job, responses.definition?.data);
+  return tabs.includes(route.query.tab) ? route.query.tab : "overview";
+}
+
+/** Returns whether the page explains why instances wait. While others run, that takes a click. */
+export function isExplained(row, query) {
+  return row.ended_at_ms === null && !row.is_cron && (row.unreachable > 0 || (row.waiting > 0 && (row.running === 0 || row.is_service || Boolean(query.why))));
+}
+
+export function logSource(row) {
+  return { job: row.name, is_live: row.ended_at_ms === null };
+}
+
+export function jobRequests(state) {
+  const { id, query } = state.route;
+  const { job: row, calls } = state.responses.job?.data ?? {};
+  const path = `/v1/jobs/${encodeURIComponent(id)}`;
+  const is_finished = Boolean(row?.ended_at_ms);
+  // A follower may not have the end of the job yet, and the request would not be repeated.
+  const pace = (interval_ms) => (is_finished ? { interval_ms: Infinity, needs_leader: true, version: [row.index, row.ended_at_ms] } : { interval_ms });
+  // A finished job may be retried or forgotten, but only if the cluster changes.
+  const job = { path, query: { brief: true }, needs_leader: true, interval_ms: is_finished ? SLOW_INTERVAL_MS : INTERVAL_MS, if_changed: is_finished };
+  if (!row) return { job };
+  const tab = tabOf(state);
+  const filters = row.is_service ? {} : { state: query.state ?? "", item: query.item ?? "", like: query.like ?? "", agent_id: query.agent ?? "", start: query.start ?? "" };
+  const is_large = state.responses.timeline?.data?.count > FEW_ATTEMPTS;
+  return {
+    job,
+    definition: { path: `${path}/definition`, interval_ms: Infinity, needs_leader: true, version: [row.index, row.version, row.count] },
+    explanation: isExplained(row, query) && { path: `${path}/explanation`, interval_ms: SLOW_INTERVAL_MS, needs_leader: true },
+    report: !row.is_cron && { path: `${path}/report`, needs_leader: Boolean(calls), ...pace(INTERVAL_MS) },
+    timeline: tab === "overview" && { path: `${path}/timeline`, query: timelineQuery(query), ...pace(is_large ? SLOW_INTERVAL_MS : INTERVAL_MS) },
+    instances: (row.is_service ? tab === "overview" : tab === "instances")
+      && { path: `${path}/instances`, query: { ...filters, limit: ROWS, after: query.after ?? "" }, ...pace(INTERVAL_MS) },
+    ...(tab === "logs" && state.responses.definition?.data && logRequests(state, logSource(row))),
+  };
+}

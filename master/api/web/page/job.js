@@ -1,0 +1,126 @@
+// The page of a job: its summary, and the tabs below it.
+
+import { duration } from "./chart.js";
+import { ago, badge, bar, clock, count, errorMessage, facts, link, loaded, number, panel, placeholder, quoted } from "./components.js";
+import { cronFigures, runs } from "./cron.js";
+import { h } from "./dom.js";
+import { grid, instances } from "./job-instances.js";
+import { durations, failures, sizing } from "./job-report.js";
+import { isExplained, logSource, tabOf, tabsOf } from "./job-requests.js";
+import { logViewer } from "./logs.js";
+import { buttons, jobOperations } from "./operations.js";
+import { replicas, rollout, serviceBadge, serviceFigures } from "./service.js";
+import { hashOf } from "./state.js";
+import { timeline } from "./timeline.js";
+
+export function job(state, actions) {
+  const details = state.responses.job?.data;
+  if (!details) return placeholder(state.route.id || "Job", state.responses.job, "jobs");
+  const [row, tab] = [details.job, tabOf(state)];
+  const show = { overview, instances, logs, definition }[tab];
+  return [
+    summary(state, actions, details),
+    h("nav", { class: "job-tabs", key: "tabs", "aria-label": "parts of the job" }, tabsOf(row, state.responses.definition?.data).map((name) =>
+      h("a", { key: name, href: hashOf("job", state.route.id, { tab: name === "overview" ? "" : name }), "aria-current": name === tab && "page" }, name))),
+    show(state, actions, details),
+  ].flat();
+}
+
+function summary(state, actions, details) {
+  const { route, responses, now } = state;
+  const { job: row, calls } = details;
+  const { fields, may_control } = responses.definition?.data ?? {};
+  const kind = row.is_service ? "service" : row.is_cron ? "cron job" : "job";
+  const status = row.is_held ? badge("held") : row.ended_at_ms !== null ? badge(row.state) : row.is_service ? serviceBadge(row) : badge(row.is_cron ? "active" : row.state);
+  const figures = row.is_cron ? cronFigures(details, now) : row.is_service ? serviceFigures(row, responses.report?.data, now) : batchFigures(state, details);
+  const lines = isExplained(row, route.query) ? responses.explanation?.data?.lines ?? [] : [];
+  const about = h("span", {}, `${kind}${row.owner && ` of ${row.owner}`}, submitted ${ago(row.submitted_at_ms, now)}`);
+  return panel(row.name, { wide: true, key: "summary", aside: [status, about] }, h("div", { class: "job-summary" },
+    errorMessage(responses.job.error),
+    fields?.command && !calls && h("code", { class: "job-command" }, commandLine(fields.command)),
+    h("dl", { class: "figures" }, figures.filter(Boolean).map(([name, value, note, tone]) =>
+      h("div", { key: name, class: tone }, h("dt", {}, name), h("dd", {}, h("strong", {}, value), note && h("span", {}, note))))),
+    !row.is_service && !row.is_cron && progress(details),
+    row.is_service && rollout(details),
+    row.reason && h("p", { class: "sum" }, row.is_cron && row.state !== "cancelled" && !row.is_held ? h("code", {}, row.reason) : `${row.is_held ? "held" : row.state}: ${row.reason}`),
+    // The first line begins with the counts, which are shown already.
+    lines.length > 1 && h("ul", { class: "explanation", "aria-label": "why instances wait" }, [...lines.slice(1), lines[0].replace(/^.*?; /, "")].map((line) => h("li", {}, line.trim()))),
+    row.results && h("p", { class: "sum" }, "Results are in ", h("code", {}, row.results)),
+    may_control && buttons(state, jobOperations(row), actions)));
+}
+
+/** Returns `[name, value, note, tone]` for each figure. A job with calls counts those. */
+function batchFigures({ route, responses }, { job: row, calls }) {
+  const { timing, at_ms } = responses.report?.data ?? {};
+  const { done, failed, count: total } = calls ?? row;
+  const is_open = row.ended_at_ms === null;
+  const why = row.running > 0 && row.waiting > 0 && link(route.query.why ? "hide why" : "why?", "job", route.id, { ...route.query, why: route.query.why ? "" : 1 });
+  const left_ms = timing?.left_ms ?? null;
+  return [
+    [calls ? "Calls done" : "Done", number(done), `of ${calls ? count(total, "call") : number(total)}`],
+    // The calls of cancelled instances are not counted, so a zero would prove nothing.
+    !(calls && failed === 0 && row.cancelled > 0) && [calls ? "Calls failed" : "Failed", number(failed), calls && row.failed > 0 && `${count(row.failed, "instance")} failed`, failed > 0 && "bad"],
+    is_open && ["Running", number(row.running), row.unreachable > 0 ? `${number(row.unreachable)} more unreachable` : calls && "instances"],
+    is_open && ["Waiting", number(row.waiting), why],
+    row.cancelled > 0 && ["Cancelled", number(row.cancelled), calls && "instances"],
+    ["Elapsed", timing ? duration(timing.elapsed_ms) : "–", timing && `${duration(timing.queued_ms)} queued`],
+    total > 1 && ["Rate", ...(timing?.per_second ? rate(timing.per_second) : ["–"])],
+    is_open ? ["Time left", ...(left_ms === null ? ["–", "no estimate"] : [`≈ ${duration(Math.max(1000, left_ms))}`, `until ${clock(at_ms + left_ms)}`])]
+      : ["Finished", clock(row.ended_at_ms), new Date(row.ended_at_ms).toLocaleDateString("en-GB", { dateStyle: "medium" })],
+  ];
+}
+
+function rate(per_second) {
+  if (per_second >= 1) return [number(per_second), "a second"];
+  return per_second >= 1 / 60 ? [number(per_second * 60), "a minute"] : [number(per_second * 3600), "an hour"];
+}
+
+function progress({ job: row, calls }) {
+  const { done, failed, running = 0, unreachable = 0, count: total } = calls ?? row;
+  return bar([["done", done], ["failed", failed], ["used", running], ["away", unreachable]], total, `${done} done and ${failed} failed of ${total}`);
+}
+
+function overview(state, actions, details) {
+  const { route, responses } = state;
+  const row = details.job;
+  const report = responses.report?.data;
+  const is_array = report && !row.is_service && row.count > 1;
+  const slow = report?.durations?.stragglers.map((each) => `${row.name}.${each.number}.${each.attempt}`);
+  const options = { first_ms: row.submitted_at_ms, last_ms: row.ended_at_ms, slow };
+  return [
+    responses.report?.error && !responses.job.error && panel("Report", { wide: true }, errorMessage(responses.report.error)),
+    row.is_service && replicas(state, row),
+    row.is_cron && runs(details.schedule, state.now),
+    report && failures(state, actions, row, report),
+    panel("Timeline", { wide: true }, loaded(responses.timeline, (data) => timeline(data, route.query, actions.search, options))),
+    is_array && durations(row, report),
+    report && sizing(report, !(is_array && report.durations)),
+    is_array && panel("Instances", { wide: true, aside: link("Show as a table", "job", route.id, { tab: "instances" }) }, grid(row, report.grid)),
+  ];
+}
+
+function logs(state, actions, { job: row }) {
+  return panel("Logs", { wide: true }, loaded(state.responses.definition, () => logViewer(state, actions, logSource(row))));
+}
+
+function definition({ responses }, _actions, { job: row }) {
+  const show = (name, value) => {
+    if (name === "command") return h("pre", {}, commandLine(value));
+    if (name === "after") return value.map((each) => [link(each, "job", each.replace(/:any$/, "")), " "]);
+    if (name === "memory" || name === "memory_limit") return `${number(value)} MiB`;
+    if (Array.isArray(value)) return value.join(", ") + (name === "items" && value.length < row.count ? ", …" : "");
+    return typeof value === "object" ? Object.entries(value).map((pair) => pair.join(": ")).join(", ") : value === true ? "yes" : value;
+  };
+  return panel("Definition", { wide: true }, loaded(responses.definition, ({ fields, may_read_output }) => [
+    facts([
+      ...Object.entries(fields).filter(([name]) => name !== "env").map(([name, value]) => [name, show(name, value), name === "command" || name === "items"]),
+      ["owner", row.owner], ["version", row.version], ["submitted", new Date(row.submitted_at_ms).toLocaleString("en-GB")],
+    ]),
+    fields.env && h("details", { class: "cause" }, h("summary", {}, count(fields.env.length, "environment variable")), h("code", {}, fields.env.join(", "))),
+    !may_read_output && h("p", { class: "quiet" }, "The command is shown only to users who may read the output of this job."),
+  ]));
+}
+
+function commandLine(command) {
+  return Array.isArray(command) ? command.map(quoted).join(" ") : command;
+}

@@ -1,0 +1,194 @@
+"""The pages of jobs, services, cron jobs and attempts in a real browser."""
+
+import asyncio
+import re
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+import pytest
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import Locator, Page, expect
+
+from tests.integration.browser import a_page, needs_browser
+from tests.integration.conftest import StartCluster
+from trimast.jobs.connections import connect
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, revive
+
+TWO_CAUSES = (
+    "case {} in 0|2) echo no file in-{}.csv >&2; exit 1;; 3) echo diverged >&2; exit 2;; esac; "
+    "echo result {}"
+)
+SERVICE = {"service": True, "count": 2, "ports": 1, "update": {"min_healthy_time": "1h"}}
+
+pytestmark = needs_browser
+expect.set_options(timeout=20_000)
+
+
+@contextmanager
+def a_job(cluster: ClusterFile, name: str, command: str, **fields: Any) -> Iterator[None]:
+    client = connect(cluster.master_addresses)
+    client.submit({"name": name, "command": command, "cpus": 0.1, "memory": 32, **fields})
+    try:
+        yield
+    finally:
+        client.cancel(name)
+        client.wait([name])
+
+
+def go(page: Page, view: str) -> None:
+    page.goto(f"{page.url.partition('#')[0]}#/{view}")
+
+
+def figure(page: Page, name: str) -> Locator:
+    term = page.get_by_role("term").get_by_text(name, exact=True)
+    return page.locator(".figures > div", has=term).locator("strong")
+
+
+def test_failures_are_explained_listed_and_retried_by_cause(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    command = f"test -e {tmp_path}/repaired && exit; {TWO_CAUSES}"
+    with (
+        a_job(shared_cluster, "causes", command, count=5),
+        a_page(shared_cluster.masters[0].http) as page,
+    ):
+        connect(shared_cluster.master_addresses).wait(["causes"])
+        go(page, "job/causes")
+        groups = page.locator(".failure-groups > li")
+        expect(groups).to_contain_text(["exit 1 no file in-0.csv", "exit 2 diverged"])
+        page.get_by_role("link", name="stderr of causes.3").click()
+        expect(page.locator("pre")).to_have_text("diverged")
+        page.go_back()
+        page.get_by_role("link", name="List all 2").click()
+        expect(page.locator("tbody td:first-child")).to_have_text(["causes.0", "causes.2"])
+        page.go_back()
+        (tmp_path / "repaired").touch()
+        page.get_by_role("button", name="Retry 2").click()
+        expect(figure(page, "Failed")).to_have_text("1")
+        for view, message in {
+            "job/unknown": "There is no job unknown",
+            "attempt/causes.9.0": "causes has no instance 9",
+            "attempt/causes.1.7": "There is no record of this attempt",
+            "attempt/causes": "JOB.NUMBER.ATTEMPT",
+        }.items():
+            go(page, view)
+            expect(page.locator("main")).to_contain_text(message)
+
+
+def test_a_service_shows_its_health_addresses_and_update(shared_cluster: ClusterFile) -> None:
+    with (
+        a_job(shared_cluster, "site", "sleep 600", **SERVICE),
+        a_page(shared_cluster.masters[0].http) as page,
+    ):
+        go(page, "job/site")
+        expect(page.get_by_role("cell", name=re.compile(r"^127\.0\.0\.1:\d+$"))).to_have_count(2)
+        with a_job(shared_cluster, "site", "sleep 601", **SERVICE):
+            page.get_by_text("Rolling update to version 2: 1 of 2 instances replaced").wait_for()
+            assert "done" not in page.locator("main").inner_text().lower()
+
+
+@pytest.mark.long
+def test_the_timeline_zooms_and_opens_attempts(shared_cluster: ClusterFile) -> None:
+    with (
+        a_job(shared_cluster, "zoomed", "echo here; sleep 2"),
+        a_page(shared_cluster.masters[0].http) as page,
+    ):
+        connect(shared_cluster.master_addresses).wait(["zoomed"])
+        go(page, "job/zoomed")
+        chart, area = page.locator("timeline-chart"), page.locator("timeline-chart .u-over")
+
+        def range_after(key: str) -> list[int]:
+            before = page.url
+            chart.press(key)
+            expect(page).not_to_have_url(before)
+            return list(map(int, re.findall(r"(?:from|to)=(\d+)", page.url)))
+
+        area.wait_for()
+        begin, end = range_after("+")
+        later = range_after("ArrowRight")
+        assert later[0] > begin
+        assert later[1] - later[0] == end - begin
+        assert range_after("0") == []
+        area.drag_to(area, source_position={"x": 500, "y": 30}, target_position={"x": 700, "y": 30})
+        expect(page).to_have_url(re.compile("from="))
+        page.reload()
+        area.hover(position={"x": 300, "y": 30})
+        expect(page.locator(".tooltip")).to_contain_text("zoomed.0.0: done")
+        area.click(position={"x": 300, "y": 30})
+        expect(page.locator("pre")).to_have_text("here")
+
+
+@pytest.mark.long
+def test_the_page_of_a_job_outlives_the_leader_on_each_master(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(masters=3, agents=1)
+    for master in cluster.masters:
+        name, gate = f"on-{master.id}", tmp_path / master.id
+        command = f"until test -e {gate}; do sleep 0.1; done; {TWO_CAUSES}"
+        with a_job(cluster, name, command, count=5), a_page(master.http) as page:
+            go(page, f"job/{name}")
+            expect(figure(page, "Running")).to_have_text("5")
+            with_leader = cluster_in(cluster.directory)
+            # Playwright occupies this thread's event loop.
+            with ThreadPoolExecutor(1) as thread:
+                leader = thread.submit(asyncio.run, leader_of(with_leader, 20)).result()
+            kill_member(with_leader, leader.id)
+            expect(page.locator(".timeline details")).to_contain_text("failover to")
+            gate.touch()
+            expect(figure(page, "Failed")).to_have_text("3")
+            page.get_by_role("link", name=f"stderr of {name}.3").click()
+            expect(page.locator("pre")).to_have_text("diverged")
+        asyncio.run(revive(cluster.directory))
+
+
+@pytest.mark.long
+def test_the_record_of_an_attempt_outlasts_its_agent(start_cluster: StartCluster) -> None:
+    cluster = start_cluster(masters=1, agents=1)
+    with a_job(cluster, "past", TWO_CAUSES, count=2), a_page(cluster.masters[0].http) as page:
+        connect(cluster.master_addresses).wait(["past"])
+        kill_member(cluster, cluster.agents[0].id)
+        go(page, "attempt/past.0.latest")
+        expect(page.locator(".cause")).to_have_text("exit 1 no file in-0.csv")
+        expect(page.locator("main")).not_to_contain_text("Loading")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(180)
+def test_the_pages_of_jobs_are_accessible_and_fit_a_phone(shared_cluster: ClusterFile) -> None:
+    views = {
+        "job/batch": "duration-histogram canvas",
+        "job/batch?tab=instances": "tbody",
+        "job/batch?tab=logs": "pre",
+        "job/batch?tab=definition": "pre",
+        "job/api": "tbody",
+        "job/nightly": "text=No run has started yet",
+        "job/huge": ".explanation",
+        "job/mapped": "text=of 2,000 calls",
+        "attempt/batch.0.0": "pre",
+    }
+    with (
+        a_job(shared_cluster, "batch", TWO_CAUSES, count=5),
+        a_job(shared_cluster, "api", "sleep 600", **SERVICE),
+        a_job(shared_cluster, "nightly", "true", cron="0 0 29 2 *"),
+        a_job(shared_cluster, "huge", "true", cpus=999),
+        a_job(shared_cluster, "mapped", "sleep 600", calls=2_000),
+        a_page(shared_cluster.masters[0].http) as page,
+    ):
+        connect(shared_cluster.master_addresses).wait(["batch"])
+        for view, content in views.items():
+            go(page, view)
+            page.locator(content).first.wait_for()
+            for width, is_dark in product((1400, 390), (False, True)):
+                page.set_viewport_size({"width": width, "height": 900})
+                page.emulate_media(color_scheme="dark" if is_dark else "light")
+                violations = Axe().run(page).response["violations"]
+                found = [(each["help"], each["nodes"][0]["html"]) for each in violations]
+                assert found == [], (view, width)
+                assert page.evaluate("document.documentElement.scrollWidth") <= width, view
