@@ -191,7 +191,8 @@ class TaskRoutes:
         elif finished is not None:
             job, record = finished
             is_deciding = deciding_attempt(registry, job, record.number) == record
-            [attempt] = without_output(job, [attempt_row(job, record, is_deciding=is_deciding)])
+            recorded = attempt_row(registry, job, record, is_deciding=is_deciding)
+            [attempt] = without_output(job, [recorded])
             row, command, owner = finished.to_row(), job.info.template.command, job.owner
         elif events:  # Only its agent may still know who owns it.
             may_read = principal.validate_any_permission(Verb.LOGS) is None
