@@ -198,7 +198,7 @@ class JobRoutes:
         return Listing(
             list(registry.jobs.records.values()),
             key=lambda job: f"{job.index:016d}-{job.info.name}",
-            row=lambda job: job_row(registry, job),
+            row=lambda job: job_row(registry, job, call.state),
             matches=lambda job: (
                 (completed or job.ended_at_ms is None)
                 and owner in ("", job.owner)
@@ -260,7 +260,7 @@ class JobRoutes:
         rows, part = list[JobRow | None](), Slice()
         for name in names:
             job = call.registry.jobs.find(name)
-            rows.append(None if job is None else job_row(call.registry, job))
+            rows.append(None if job is None else job_row(call.registry, job, call.state))
             if part.is_over:
                 await rest()
                 part = Slice()
@@ -334,7 +334,9 @@ class JobRoutes:
         locations = locate_outputs(call.registry, job, start, end)
         following = end if end < numbers.stop else None
         refusal = current_principal().validate_permission(Verb.LOGS, job.owner) or ""
-        return OutputLocations(job_row(call.registry, job), locations, following, end, refusal)
+        return OutputLocations(
+            job_row(call.registry, job, call.state), locations, following, end, refusal
+        )
 
     @route("GET", "/v1/jobs/{name}/explanation", Verb.VIEW)
     async def explain_job(self, call: Call, name: str) -> Explanation:

@@ -110,7 +110,7 @@ class ReportRoutes:
 
         def steps() -> Generator[None, None, JobReport]:
             current = refresh_job(call, job)
-            counted = call.state and count_calls(call.state, current)
+            counted = count_calls(call.state, current)
             calls = CallCounts(counted.done, counted.failed) if counted else None
             return report_job(call.registry, current, calls, self._now_ms())
 

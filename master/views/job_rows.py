@@ -59,6 +59,23 @@ from trimast.model.task import TaskInfo
 
 
 @dataclass(frozen=True, slots=True)
+class Calls:
+    """The calls of a job with `calls`. Running instances report theirs every few seconds.
+
+    Only the leader has those reports, so a follower counts the calls of finished instances.
+
+    Attributes:
+        count: The number of calls in the job.
+        done: The number of calls that have succeeded.
+        failed: The number of calls that have failed.
+    """
+
+    count: int
+    done: int
+    failed: int
+
+
+@dataclass(frozen=True, slots=True)
 class JobRow:
     """One job in a listing.
 
@@ -86,6 +103,7 @@ class JobRow:
         results: The URL of the job's directory in its result store, or "" if it has none.
         is_cron: Whether the job starts runs on a schedule, each of which is a job.
         healthy: For a service, the number of instances that run and pass their check; else null.
+        calls: The counts of its calls, or null if the job has no `calls`.
     """
 
     name: JobName
@@ -111,6 +129,7 @@ class JobRow:
     results: str
     is_cron: bool
     healthy: int | None
+    calls: Calls | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +190,8 @@ def job_rows(registry: RegistryState, *, completed: bool) -> Iterator[JobRow]:
             yield job_row(registry, job)
 
 
-def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
+def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None = None) -> JobRow:
+    """Return the row of a job. The leader's `state` adds the calls of running instances."""
     jobs, info = registry.jobs, job.info
     unreachable = registry.number_unreachable(info.name)
     idle = job.unstarted + jobs.number_idle(info.name)
@@ -200,6 +220,7 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
         results=f"{info.store}/{job.store_prefix}" if info.store else "",
         is_cron=job.schedule is not None,
         healthy=_number_healthy(registry, job) if info.is_service else None,
+        calls=count_calls(state, job),
     )
 
 
@@ -278,25 +299,11 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
     )
 
 
-@dataclass(frozen=True, slots=True)
-class Calls:
-    """The calls of a job with `calls`. Running instances report theirs every few seconds.
-
-    Attributes:
-        count: The number of calls in the job.
-        done: The number of calls that have succeeded.
-        failed: The number of calls that have failed.
-    """
-
-    count: int
-    done: int
-    failed: int
-
-
-def count_calls(state: LeaderState, job: JobRecord) -> Calls | None:
+def count_calls(state: LeaderState | None, job: JobRecord) -> Calls | None:
     if not job.info.calls:
         return None
-    counts = [job.calls, *(each.calls for each in samples_of(state, job.info.name))]
+    samples = () if state is None else samples_of(state, job.info.name)
+    counts = [job.calls, *(each.calls for each in samples)]
     return Calls(job.info.calls, sum(e.done for e in counts), sum(e.failed for e in counts))
 
 
@@ -323,7 +330,7 @@ def _describe_schedule(state: LeaderState, job: JobRecord) -> Schedule | None:
     runs = filter(None, map(state.registry.jobs.find, reversed(job.schedule.runs)))
     return Schedule(
         None if job.held or job.cancelled else state.jobs.next_run_ms.get(job.info.name) or None,
-        [job_row(state.registry, run) for run in runs],
+        [job_row(state.registry, run, state) for run in runs],
         job.schedule.skip_reason,
         job.schedule.skipped_ms or None,
     )
@@ -357,7 +364,6 @@ class JobDetails:
         addresses: The `host:port` of each running, healthy instance.
         labels: The labels of the job.
         request_id: The `request_id` of the latest submission that took effect, or "".
-        calls: The counts of its calls, or null if the job has no `calls`.
         schedule: The runs of a cron job, or null.
         rollout: The rolling update of a service, or null.
     """
@@ -370,7 +376,6 @@ class JobDetails:
     addresses: list[str]
     labels: dict[str, str]
     request_id: str
-    calls: Calls | None
     schedule: Schedule | None
     rollout: Rollout | None
 
@@ -409,7 +414,7 @@ def brief_details(state: LeaderState, job: JobRecord) -> JobDetails:
     """Return the details of a job without its instances, attempts and addresses."""
     rollout = Rollout(job.is_updating, job.newest_version, job.update_error)
     return JobDetails(
-        job_row(state.registry, job),
+        job_row(state.registry, job, state),
         instances=[],
         failures=[],
         successes=[],
@@ -417,7 +422,6 @@ def brief_details(state: LeaderState, job: JobRecord) -> JobDetails:
         addresses=[],
         labels=dict(job.info.template.labels),
         request_id=job.request_id,
-        calls=count_calls(state, job),
         schedule=_describe_schedule(state, job),
         rollout=rollout if job.info.is_service else None,
     )

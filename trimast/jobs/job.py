@@ -139,7 +139,7 @@ class Job:
     @property
     def calls(self) -> Calls | None:
         """The counts of the calls of a `map`, or None if the job has no `calls`."""
-        counts = self._show()["calls"]
+        counts = self._show()["job"]["calls"]
         return None if counts is None else Calls(*(counts[name] for name in Calls.__slots__))
 
     @property
@@ -157,7 +157,7 @@ class Job:
         """Return the table that a notebook shows."""
         try:
             shown = self._show()
-            row, calls = shown["job"], shown["calls"]
+            row, calls = shown["job"], shown["job"]["calls"]
             lines = [("state", ": ".join(filter(None, (row["state"], row["reason"]))))]
             lines.append(("progress", describe_instances(row)))
             if calls:

@@ -201,12 +201,12 @@ class JobRecord(Value):
 
     @property
     def calls(self) -> CallCounts:
-        """The calls of all instances that are done or have failed."""
+        """The calls of all instances that are done, have failed or were cancelled."""
         sums = map(sum, zip(*_CALLS.iter_unpack(self.call_counts), strict=True))
         return CallCounts(*(min(each, self.info.calls) for each in sums))
 
     def counting_calls(self, number: int, calls: CallCounts) -> "JobRecord":
-        """Return the job with the counts of an instance's deciding attempt."""
+        """Return the job with the counts of an instance's last attempt."""
         if not self.info.calls:
             return self
         before, begin = self.call_counts, number * _CALLS.size

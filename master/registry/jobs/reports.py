@@ -151,9 +151,9 @@ def _finish_attempt(
         job = job.counting_calls(number, calls)
         job = fail(job, record, is_invalid=finished.outcome is AttemptOutcome.INVALID)
     elif instance.stopping is StopReason.WITHDRAWN:
-        job = job.withdrawing(number)
+        job = job.counting_calls(number, calls).withdrawing(number)
     elif job.cancelled or number >= job.info.count or step is Result.FAILED:
-        job = job.without_result(number)
+        job = job.counting_calls(number, calls).without_result(number)
     elif job.info.is_service and step.failures > instance.failures:
         step = replace(step, last_failure=record.message)
     is_wanted = not (job.cancelled or job.withdrawn >> number & 1) and number < job.info.count

@@ -265,11 +265,11 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
                 job = reset_gang(jobs, job)
             if not job.info.is_at_most_once:
                 job = replace(job, again=job.again | job.failed, failed=0, failures=())
+            job = replace(job, again=job.again | job.withdrawn & ((1 << job.next) - 1))
             return replace(
                 job.without_repeated_calls(),
                 cancelled="",
                 is_cancelled_by_dependency=False,
-                again=job.again | job.withdrawn & ((1 << job.next) - 1),
                 withdrawn=0,
                 first_attempt=job.highest_attempt + 1,
             )

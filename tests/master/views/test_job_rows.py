@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from master.registry.jobs.submission import JobAction
-from master.views.job_rows import Calls, explanation, holder_of, job_details, job_rows
+from master.views.job_rows import Calls, explanation, holder_of, job_details, job_row, job_rows
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import FRAMEWORK_INFO, a_task
 from tests.master.views.test_service_addresses import a_service, report
@@ -131,11 +131,12 @@ def test_calls_are_counted_once_whether_running_decided_or_retried() -> None:
         cluster.report_from(agent_id, replace(update, summary=RunSummary(calls=calls)))
 
     def counted() -> Calls | None:
-        return job_details(cluster.leader.state, cluster.job()).calls
+        return job_details(cluster.leader.state, cluster.job()).job.calls
 
     samples = tuple(TaskSample(TaskId(f"job.{n}.0"), CallCounts(2, 1)) for n in range(3))
     cluster.feed(Pong(cluster.leader.state.agents.link_of[agent_id].link_id, samples))
     assert counted() == Calls(30, 6, 3)
+    assert job_row(cluster.registry, cluster.job()).calls == Calls(30, 0, 0)
     finish("job.2.0", TaskState.FINISHED, CallCounts(10, 0))
     finish("job.0.0", TaskState.FAILED, CallCounts(7, 3))
     assert counted() == Calls(30, 19, 4)
@@ -143,3 +144,15 @@ def test_calls_are_counted_once_whether_running_decided_or_retried() -> None:
     assert cluster.job().result.calls == CallCounts(27, 3)
     cluster.order(name, JobAction.RETRY)
     assert counted() == Calls(30, 20, 0)
+
+
+def test_the_calls_of_a_cancelled_job_count_until_it_is_retried() -> None:
+    cluster = JobCluster()
+    agent_id = cluster.connect("a1", an_agent(cpus=1))
+    name = cluster.submit(count=2, calls=20)
+    cluster.order(name, JobAction.CANCEL)
+    update = cluster.ended(TaskId("job.0.0"), TaskState.KILLED, agent_id)
+    cluster.report_from(agent_id, replace(update, summary=RunSummary(calls=CallCounts(4, 1))))
+    assert job_row(cluster.registry, cluster.job()).calls == Calls(20, 4, 1)
+    cluster.order(name, JobAction.RETRY)
+    assert job_row(cluster.registry, cluster.job()).calls == Calls(20, 0, 0)

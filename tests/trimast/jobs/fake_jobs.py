@@ -10,7 +10,8 @@ def a_job(name: str = "web", state: str = "running", **fields: Any) -> dict[str,
         key: 0 if kind in (int, bool) else "" for key, kind in JobRow.__annotations__.items()
     }
     ended_at_ms = None if state in ("waiting", "running") else 1
-    return row | {"name": name, "state": state, "count": 1, "ended_at_ms": ended_at_ms} | fields
+    row |= {"name": name, "state": state, "count": 1, "ended_at_ms": ended_at_ms, "calls": None}
+    return row | fields
 
 
 def an_instance(**fields: Any) -> dict[str, Any]:
@@ -22,7 +23,7 @@ def details(job: dict[str, Any], **fields: Any) -> dict[str, Any]:
     return {
         "job": job,
         "request_id": "",
-        **dict.fromkeys(("calls", "schedule", "rollout")),
+        **dict.fromkeys(("schedule", "rollout")),
         **lists,
         **fields,
     }

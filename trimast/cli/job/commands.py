@@ -239,7 +239,7 @@ def _print(shown: Row) -> None:
             print(f"  {run['name']}  {run['state']}")
     else:
         print(f"  {describe_instances(row)}")
-    if calls := shown["calls"]:
+    if calls := shown["job"]["calls"]:
         print(f"  {calls['count']} calls: {calls['done']} done, {calls['failed']} failed")
     if row["results"]:
         print(printable(f"  results in {row['results']}"))

@@ -103,7 +103,7 @@ class JobWatch:
         job = shown["job"]
         if job["count"] > 1 or job["is_service"]:
             if not self._is_quiet:
-                self._show_counts(job, shown["calls"])
+                self._show_counts(job, job["calls"])
             for reason in (row["restart_reason"] for row in shown["instances"]):
                 if reason and not job["is_service"] and len(self._printed) < FAILURES_SHOWN:
                     self._print_once(f"restarting an instance of {self._name}: {reason}")

@@ -195,12 +195,12 @@ def results(
     cluster = connect(masters)
     shown = cluster.show(name)
     row = shown["job"]
-    if shown["calls"] is None:
+    if row["calls"] is None:
         raise ValueError(f"{row['name']} is not a map; use Job({row['name']!r}).outputs()")
     if return_exceptions is None:
         return_exceptions = RETURNS_EXCEPTIONS in shown["labels"]
     job = Job(row["name"], as_addresses(masters), row["index"])
-    receiver = Receiver(cluster, job, shown["calls"]["count"], row["count"])
+    receiver = Receiver(cluster, job, row["calls"]["count"], row["count"])
     outcomes = [outcome for batch in receiver.batches() for outcome in batch]
     found: list[Any] = [None] * len(outcomes)
     # Cancelled calls come last, so that the failure for which `map` cancelled them is raised.

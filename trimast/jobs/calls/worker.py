@@ -108,8 +108,9 @@ class Writer:
 
     def write(self) -> None:
         if self._pending:
-            self._replace(f"{RESULTS}{self._files}", pickle.dumps(self._pending))
+            # The counts come first, since `map` cancels the job as soon as it reads a failure.
             self._replace("call-counts", b"%d %d\n" % (self._done, self.failed))
+            self._replace(f"{RESULTS}{self._files}", pickle.dumps(self._pending))
             self._pending, self._files, self._written_s = [], self._files + 1, time.monotonic()
 
     def _replace(self, name: str, data: bytes) -> None:

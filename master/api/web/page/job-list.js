@@ -3,11 +3,13 @@
 import { ago, badge, bar, can, command, count, filters, link, loaded, number, pages, panel, searchField, selectField, table } from "./components.js";
 import { h } from "./dom.js";
 import { inCluster } from "./operations.js";
+import { leader } from "./state.js";
 
 const STATES = ["", "waiting", "running", "done", "failed", "cancelled"];
 const QUEUE_MAX = 12;
 const EXPLAINED_MAX = 6;
 const EXPLANATION_INTERVAL_MS = 5000;
+const CALLS_INTERVAL_MS = 2000;
 
 export function jobs(state, actions) {
   const { route: { query }, responses: { jobs: response } } = state;
@@ -24,12 +26,19 @@ export function jobs(state, actions) {
     pages(state, response?.data));
 }
 
+/** Returns the options for a listing of jobs. Only the leader knows the calls of running instances, and they cause no events. */
+export function callPolling(state, response) {
+  const is_counting = response?.data?.items.some((job) => job.calls && job.running > 0);
+  return is_counting && leader(state) && { needs_leader: true, interval_ms: CALLS_INTERVAL_MS };
+}
+
 /** Only the leader knows why jobs wait, and it looks at all agents for each, so few are explained. */
-export function queueRequests({ responses }) {
+export function queueRequests(state) {
+  const { responses } = state;
   const waiting = (responses.queue?.data?.items ?? []).filter(isWaiting).slice(0, EXPLAINED_MAX);
   const explain = ({ name }) =>
     [`explanation ${name}`, { path: `/v1/jobs/${encodeURIComponent(name)}/explanation`, needs_leader: true, interval_ms: EXPLANATION_INTERVAL_MS }];
-  return { queue: { path: "/v1/jobs", query: { reverse: true, limit: QUEUE_MAX } }, ...Object.fromEntries(waiting.map(explain)) };
+  return { queue: { path: "/v1/jobs", query: { reverse: true, limit: QUEUE_MAX }, ...callPolling(state, responses.queue) }, ...Object.fromEntries(waiting.map(explain)) };
 }
 
 export function queue(state) {
@@ -70,10 +79,20 @@ function jobState(job) {
 
 function progress(job) {
   if (job.is_cron) return job.reason;
+  if (job.calls) return callProgress(job.calls);
   const is_serving = job.is_service && job.state !== "cancelled";
   const others = ["failed", !is_serving && "running", "unreachable", "waiting", "cancelled"].filter((name) => job[name] > 0).map((name) => `${number(job[name])} ${name}`);
   const head = is_serving ? `${number(job.healthy)} of ${number(job.count)} healthy` : !job.is_service && `${number(job.done)} of ${number(job.count)} done`;
   const text = [head, ...others].filter(Boolean).join(", ");
   const parts = is_serving ? [["done", job.healthy], ["used", Math.max(0, job.running - job.healthy)]] : [["done", job.done], ["failed", job.failed], ["used", job.running]];
-  return h("div", { class: "job-progress" }, bar([...parts, ["away", job.unreachable]], job.count, text), h("span", { "aria-hidden": "true" }, text));
+  return labelledBar([...parts, ["away", job.unreachable]], job.count, text);
+}
+
+function callProgress({ count: total, done, failed }) {
+  const text = `${number(done)} of ${count(total, "call")} done${failed > 0 ? `, ${number(failed)} failed` : ""}`;
+  return labelledBar([["done", done], ["failed", failed]], total, text);
+}
+
+function labelledBar(parts, total, text) {
+  return h("div", { class: "job-progress" }, bar(parts, total, text), h("span", { "aria-hidden": "true" }, text));
 }

@@ -30,7 +30,7 @@ export function logSource(row) {
 
 export function jobRequests(state) {
   const { id, query } = state.route;
-  const { job: row, calls } = state.responses.job?.data ?? {};
+  const row = state.responses.job?.data?.job;
   const path = `/v1/jobs/${encodeURIComponent(id)}`;
   const is_finished = Boolean(row?.ended_at_ms);
   // A follower may not have the end of the job yet, and the request would not be repeated.
@@ -45,7 +45,7 @@ export function jobRequests(state) {
     job,
     definition: { path: `${path}/definition`, interval_ms: Infinity, needs_leader: true, version: [row.index, row.version, row.count] },
     explanation: isExplained(row, query) && { path: `${path}/explanation`, interval_ms: SLOW_INTERVAL_MS, needs_leader: true },
-    report: !row.is_cron && { path: `${path}/report`, needs_leader: Boolean(calls), ...pace(INTERVAL_MS) },
+    report: !row.is_cron && { path: `${path}/report`, needs_leader: Boolean(row.calls), ...pace(INTERVAL_MS) },
     timeline: tab === "overview" && { path: `${path}/timeline`, query: timelineQuery(query), ...pace(is_large ? SLOW_INTERVAL_MS : INTERVAL_MS) },
     instances: (row.is_service ? tab === "overview" : tab === "instances")
       && { path: `${path}/instances`, query: { ...filters, limit: ROWS, after: query.after ?? "" }, ...pace(INTERVAL_MS) },

@@ -28,7 +28,7 @@ export function job(state, actions) {
 
 function summary(state, actions, details) {
   const { route, responses, now } = state;
-  const { job: row, calls } = details;
+  const row = details.job;
   const { fields, may_control } = responses.definition?.data ?? {};
   const kind = row.is_service ? "service" : row.is_cron ? "cron job" : "job";
   const status = row.is_held ? badge("held") : row.ended_at_ms !== null ? badge(row.state) : row.is_service ? serviceBadge(row) : badge(row.is_cron ? "active" : row.state);
@@ -37,7 +37,7 @@ function summary(state, actions, details) {
   const about = h("span", {}, `${kind}${row.owner && ` of ${row.owner}`}, submitted ${ago(row.submitted_at_ms, now)}`);
   return panel(row.name, { wide: true, key: "summary", aside: [status, about] }, h("div", { class: "job-summary" },
     errorMessage(responses.job.error),
-    fields?.command && !calls && h("code", { class: "job-command" }, commandLine(fields.command)),
+    fields?.command && !row.calls && h("code", { class: "job-command" }, commandLine(fields.command)),
     h("dl", { class: "figures" }, figures.filter(Boolean).map(([name, value, note, tone]) =>
       h("div", { key: name, class: tone }, h("dt", {}, name), h("dd", {}, h("strong", {}, value), note && h("span", {}, note))))),
     !row.is_service && !row.is_cron && progress(details),
@@ -50,7 +50,8 @@ function summary(state, actions, details) {
 }
 
 /** Returns `[name, value, note, tone]` for each figure. A job with calls counts those. */
-function batchFigures({ route, responses }, { job: row, calls }) {
+function batchFigures({ route, responses }, { job: row }) {
+  const { calls } = row;
   const { timing, at_ms } = responses.report?.data ?? {};
   const { done, failed, count: total } = calls ?? row;
   const is_open = row.ended_at_ms === null;
@@ -58,8 +59,7 @@ function batchFigures({ route, responses }, { job: row, calls }) {
   const left_ms = timing?.left_ms ?? null;
   return [
     [calls ? "Calls done" : "Done", number(done), `of ${calls ? count(total, "call") : number(total)}`],
-    // The calls of cancelled instances are not counted, so a zero would prove nothing.
-    !(calls && failed === 0 && row.cancelled > 0) && [calls ? "Calls failed" : "Failed", number(failed), calls && row.failed > 0 && `${count(row.failed, "instance")} failed`, failed > 0 && "bad"],
+    [calls ? "Calls failed" : "Failed", number(failed), calls && row.failed > 0 && `${count(row.failed, "instance")} failed`, failed > 0 && "bad"],
     is_open && ["Running", number(row.running), row.unreachable > 0 ? `${number(row.unreachable)} more unreachable` : calls && "instances"],
     is_open && ["Waiting", number(row.waiting), why],
     row.cancelled > 0 && ["Cancelled", number(row.cancelled), calls && "instances"],
@@ -75,8 +75,8 @@ function rate(per_second) {
   return per_second >= 1 / 60 ? [number(per_second * 60), "a minute"] : [number(per_second * 3600), "an hour"];
 }
 
-function progress({ job: row, calls }) {
-  const { done, failed, running = 0, unreachable = 0, count: total } = calls ?? row;
+function progress({ job: row }) {
+  const { done, failed, running = 0, unreachable = 0, count: total } = row.calls ?? row;
   return bar([["done", done], ["failed", failed], ["used", running], ["away", unreachable]], total, `${done} done and ${failed} failed of ${total}`);
 }
 

@@ -2,7 +2,7 @@
 
 import { attemptRequests } from "./attempt.js";
 import { eventRequests } from "./events.js";
-import { queueRequests } from "./job-list.js";
+import { callPolling, queueRequests } from "./job-list.js";
 import { jobRequests } from "./job-requests.js";
 import { taskRequests } from "./task.js";
 import { timelineQuery } from "./timeline.js";
@@ -32,7 +32,7 @@ export function requests(state) {
     case "events":
       return eventRequests(query, ROWS);
     case "jobs":
-      return { jobs: newest("/v1/jobs", { search: query.text ?? "", state: query.state ?? "" }), permissions };
+      return { jobs: { ...newest("/v1/jobs", { search: query.text ?? "", state: query.state ?? "" }), ...callPolling(state, state.responses.jobs) }, permissions };
     case "job":
       return jobRequests(state);
     case "attempt":
