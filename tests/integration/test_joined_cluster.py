@@ -345,8 +345,21 @@ def test_programs_without_certificates_use_the_proxy(cluster: JoinedCluster, pro
     # The page reaches the masters at addresses of the proxy only.
     master = f"{cluster.address(cluster.machines[0])}:5050"
     with urllib.request.urlopen(proxy) as page:
-        assert master not in page.headers["Content-Security-Policy"]
+        policy = page.headers["Content-Security-Policy"]
+    assert master not in policy
     assert master not in asyncio.run(first_news(proxy))
+    # It reads from the port of each master, which no other origin may do.
+    ports = re.findall(r"http://127\.0\.0\.1:\d+", policy)
+    assert len(ports) == 3
+    for url in ports:
+        request = urllib.request.Request(f"{url}/v1/jobs", headers={"Origin": proxy})
+        with urllib.request.urlopen(request) as response:
+            assert response.headers["Access-Control-Allow-Origin"] == proxy
+        request.add_header("Origin", "http://127.0.0.1:1")
+        with pytest.raises(urllib.error.HTTPError, match="403") as refused:
+            urllib.request.urlopen(request)
+        assert "Access-Control-Allow-Origin" not in refused.value.headers
+        refused.value.close()
 
 
 @pytest.mark.long

@@ -25,7 +25,7 @@ from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_h
 from trimast.net.errors import CannotListen
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, json_error, new_application
-from trimast.net.origin_checks import CrossSiteGuard, HostNames
+from trimast.net.origin_checks import CrossSiteGuard, HostNames, allow_cross_origin
 from trimast.net.relay import run_until_first_done, whole_chunks
 from trimast.process.logs import set_up_logs
 
@@ -174,6 +174,7 @@ def _server(
         return request.headers.get("Origin", "").removeprefix("http://") in local_addresses.values()
 
     CrossSiteGuard(HostNames(host), is_trusted=is_from_own_page).mount(app)
+    allow_cross_origin(app, is_from_own_page)
     DriverApi(forwarder.masters).mount(app)
     V1Api(forwarder.masters, forwarder.handle).mount(app)
     app.router.add_route("*", "/{path:.*}", forwarder.handle)
@@ -244,7 +245,9 @@ class Forwarder:
     def _rewrite_addresses(self, text: str) -> str:
         for address, local in self._local_of.items():
             if address:
-                text = text.replace(f"wss://{address}", f"ws://{local}").replace(address, local)
+                for scheme in ("http", "ws"):
+                    text = text.replace(f"{scheme}s://{address}", f"{scheme}://{local}")
+                text = text.replace(address, local)
         return text
 
     async def _forward(

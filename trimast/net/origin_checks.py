@@ -139,3 +139,23 @@ def is_cross_site(method: str, headers: Mapping[str, str]) -> bool:
         return False
     # Links from other pages are allowed.
     return not (method == "GET" and headers.get("Sec-Fetch-Mode") == "navigate")
+
+
+def allow_cross_origin(app: web.Application, is_trusted: Callable[[web.Request], bool]) -> None:
+    """Let the pages of trusted origins read responses. Source: Fetch, "CORS protocol"."""
+
+    @web.middleware
+    async def answer_preflight(request: web.Request, handler: _Handler) -> web.StreamResponse:
+        if request.method == "OPTIONS" and is_trusted(request):
+            return web.Response(status=204, headers={"Access-Control-Allow-Methods": "DELETE"})
+        return await handler(request)
+
+    async def add_headers(request: web.Request, response: web.StreamResponse) -> None:
+        if is_trusted(request):
+            response.headers["Access-Control-Allow-Origin"] = request.headers["Origin"]
+            response.headers["Access-Control-Allow-Credentials"] = "true"
+            response.headers["Vary"] = "Origin"
+
+    # A browser sends no credentials with a preflight request, so this precedes all guards.
+    app.middlewares.insert(0, answer_preflight)
+    app.on_response_prepare.append(add_headers)

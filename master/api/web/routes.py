@@ -6,10 +6,10 @@ from importlib.resources import files
 from typing import Final
 
 from aiohttp import web
-from aiohttp.typedefs import Handler
 
 from master.server.peers import PeerDirectory
 from trimast.model.addresses import host_in, is_loopback
+from trimast.net.origin_checks import allow_cross_origin
 
 CONTENT_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript"}
 INDEX_FILE: Final = "index.html"
@@ -42,22 +42,7 @@ class WebUi:
     def mount(self, app: web.Application) -> None:
         app.router.add_get("/", self._index)
         app.router.add_get("/page/{file}", self._file)
-        # A browser sends no credentials with a preflight request, so this precedes the guard.
-        app.middlewares.insert(0, self._answer_preflight)
-        app.on_response_prepare.append(self._allow_origin)
-
-    @web.middleware
-    async def _answer_preflight(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        if request.method == "OPTIONS" and is_from_web_ui(request, self._directory):
-            return web.Response(status=204, headers={"Access-Control-Allow-Methods": "DELETE"})
-        return await handler(request)
-
-    async def _allow_origin(self, request: web.Request, response: web.StreamResponse) -> None:
-        """Let the web UI of another master read the response. Source: Fetch, "CORS protocol"."""
-        if is_from_web_ui(request, self._directory):
-            response.headers["Access-Control-Allow-Origin"] = request.headers["Origin"]
-            response.headers["Access-Control-Allow-Credentials"] = "true"
-            response.headers["Vary"] = "Origin"
+        allow_cross_origin(app, lambda request: is_from_web_ui(request, self._directory))
 
     async def _index(self, request: web.Request) -> web.Response:
         nonce = secrets.token_urlsafe(16)
