@@ -29,7 +29,7 @@ case $(( seed * seed % 211 % 32 )) in
   7|20) sleep 0.7; echo "OSError: [Errno 28] No space left on device" >&2; exit 1;;
   11) sleep 0.4; echo "ValueError: the solver diverged at step 1$seed" >&2; exit 2;;
 esac
-test $seed = 123 && sleep 5 && dd if=/dev/zero of=/dev/null bs=410M count=1
+test $seed = 124 && sleep 5 && dd if=/dev/zero of=/dev/null bs=410M count=1
 sleep 1.$(( seed * 37 % 47 + seed * 11 % 43 + 10 ))
 echo converged
 """
