@@ -20,7 +20,7 @@ from master.views.rows import TaskRow, task_row
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.task_lifecycle import TaskState
 
 EVENTS_MAX: Final = 200
@@ -194,9 +194,14 @@ class TaskRoutes:
             recorded = attempt_row(registry, job, record, is_deciding=is_deciding)
             [attempt] = without_output(job, [recorded])
             row, command, owner = finished.to_row(), job.info.template.command, job.owner
-        elif events:  # Only its agent may still know who owns it.
-            may_read = principal.validate_any_permission(Verb.LOGS) is None
-            return TaskDetails(None, "", "", events, None, may_read, may_control=False)
+        elif events:
+            # A revoked attempt has no record. Without its job, only the agent knows the owner.
+            listed = registry.jobs.find(InstanceId.parse(key.task_id).job) if is_of_job else None
+            if listed is not None and listed.index <= events[-1].index:
+                refusal = principal.validate_permission(Verb.LOGS, listed.owner)
+            else:
+                refusal = principal.validate_any_permission(Verb.LOGS)
+            return TaskDetails(None, "", "", events, None, refusal is None, may_control=False)
         else:
             raise ApiError(404, f"no task {task_id!r} is known; see: trimast tasks --completed")
         agent = registry.agents.get(row.agent_id)

@@ -12,6 +12,7 @@ from master.api.task_routes import TaskDetails, TaskRoutes
 from master.leader.events import ReportAcknowledged
 from master.registry.state import RegistryState
 from master.views.events import ClusterHistory, LogEvent, Subject
+from tests.master.job_cluster import JobCluster
 from tests.master.led_cluster import (
     FRAMEWORK,
     STREAM,
@@ -71,3 +72,18 @@ def test_the_command_of_a_task_is_only_for_those_who_may_read_its_output() -> No
 
     assert shown_to("ann", Level.DEVELOPER) == shown_to("olga", Level.OPERATOR) == "true"
     assert shown_to("bob", Level.DEVELOPER) == shown_to("eve", Level.VIEWER) == ""
+
+
+@pytest.mark.parametrize(("user", "may_read"), [("ann", True), ("bob", False)])
+def test_an_attempt_without_a_record_belongs_to_the_owner_of_its_job(
+    user: str, may_read: bool
+) -> None:
+    cluster, history = JobCluster(), ClusterHistory()
+    name = cluster.submit()
+    job = cluster.registry.jobs.records[name] = replace(cluster.job(), owner="ann")
+    event = LogEvent(job.index + 1, 0, Subject.TASK, "job.0.0", "dropped", framework_id="jobs")
+    history.ring.add(event.index, [event])
+    call: Any = SimpleNamespace(registry=cluster.registry)
+    with acting_for(Principal(IdentityKind.USER, user, Grant(Level.DEVELOPER))):
+        details = asyncio.run(TaskRoutes(history).show_task(call, "jobs", "job.0.0"))
+    assert (details.task, details.may_read_output) == (None, may_read)
