@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -15,6 +16,7 @@ from playwright.sync_api import Locator, Page, expect
 
 from tests.integration.browser import a_page, needs_browser
 from tests.integration.conftest import StartCluster
+from trimast import jobs
 from trimast.jobs.connections import connect
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
@@ -91,6 +93,20 @@ def test_a_service_shows_its_health_addresses_and_update(shared_cluster: Cluster
         with a_job(shared_cluster, "site", "sleep 601", **SERVICE):
             page.get_by_text("Rolling update to version 2: 1 of 2 instances replaced").wait_for()
             assert "done" not in page.locator("main").inner_text().lower()
+
+
+@pytest.mark.long
+def test_a_map_that_was_cancelled_for_a_call_shows_why(shared_cluster: ClusterFile) -> None:
+    masters = shared_cluster.master_addresses
+    with pytest.raises(ValueError, match="non-negative"):
+        jobs.map(time.sleep, [0, -1, 600], name="naps", chunk=3, cpus=0.1, masters=masters)
+    connect(masters).wait(["naps"])
+    with a_page(shared_cluster.masters[0].http) as page:
+        go(page, "jobs")
+        expect(page.get_by_role("row", name="naps")).to_contain_text("1 of 3 calls done, 1 failed")
+        page.get_by_role("link", name="naps").click()
+        expect(figure(page, "Calls failed")).to_have_text("1")
+        expect(page.locator("pre")).to_contain_text("[1] ValueError")
 
 
 @pytest.mark.long

@@ -28,6 +28,13 @@ export function logSource(row) {
   return { job: row.name, is_live: row.ended_at_ms === null };
 }
 
+/** A `map` that is cancelled for a failed call has no failed instance, so only its stderr has the cause. */
+export function failedCallsSource({ responses }) {
+  const { job: row } = responses.job.data;
+  const is_needed = row.calls?.failed > 0 && row.failed === 0 && row.ended_at_ms !== null;
+  return is_needed && responses.definition?.data?.may_read_output && { ...logSource(row), stream: "stderr" };
+}
+
 export function jobRequests(state) {
   const { id, query } = state.route;
   const row = state.responses.job?.data?.job;
@@ -40,6 +47,7 @@ export function jobRequests(state) {
   if (!row) return { job };
   const tab = tabOf(state);
   const filters = row.is_service ? {} : { state: query.state ?? "", item: query.item ?? "", like: query.like ?? "", agent_id: query.agent ?? "", start: query.start ?? "" };
+  const logs = tab === "logs" ? state.responses.definition?.data && logSource(row) : tab === "overview" && failedCallsSource(state);
   const is_large = state.responses.timeline?.data?.count > FEW_ATTEMPTS;
   return {
     job,
@@ -49,6 +57,6 @@ export function jobRequests(state) {
     timeline: tab === "overview" && { path: `${path}/timeline`, query: timelineQuery(query), ...pace(is_large ? SLOW_INTERVAL_MS : INTERVAL_MS) },
     instances: (row.is_service ? tab === "overview" : tab === "instances")
       && { path: `${path}/instances`, query: { ...filters, limit: ROWS, after: query.after ?? "" }, ...pace(INTERVAL_MS) },
-    ...(tab === "logs" && state.responses.definition?.data && logRequests(state, logSource(row))),
+    ...(logs && logRequests(state, logs)),
   };
 }

@@ -6,7 +6,7 @@ import { cronFigures, runs } from "./cron.js";
 import { h } from "./dom.js";
 import { grid, instances } from "./job-instances.js";
 import { durations, failures, sizing } from "./job-report.js";
-import { isExplained, logSource, tabOf, tabsOf } from "./job-requests.js";
+import { failedCallsSource, isExplained, logSource, tabOf, tabsOf } from "./job-requests.js";
 import { logViewer } from "./logs.js";
 import { buttons, jobOperations } from "./operations.js";
 import { replicas, rollout, serviceBadge, serviceFigures } from "./service.js";
@@ -86,12 +86,14 @@ function overview(state, actions, details) {
   const report = responses.report?.data;
   const is_array = report && !row.is_service && row.count > 1;
   const slow = report?.durations?.stragglers.map((each) => `${row.name}.${each.number}.${each.attempt}`);
+  const calls = failedCallsSource(state);
   const options = { first_ms: row.submitted_at_ms, last_ms: row.ended_at_ms, slow };
   return [
     responses.report?.error && !responses.job.error && panel("Report", { wide: true }, errorMessage(responses.report.error)),
     row.is_service && replicas(state, row),
     row.is_cron && runs(details.schedule, state.now),
     report && failures(state, actions, row, report),
+    calls && panel("Failed calls", { wide: true, aside: "stderr, with the index of the item on each line" }, logViewer(state, actions, calls)),
     panel("Timeline", { wide: true }, loaded(responses.timeline, (data) => timeline(data, route.query, actions.search, options))),
     is_array && durations(row, report),
     report && sizing(report, !(is_array && report.durations)),

@@ -1,7 +1,7 @@
 // The log viewer: the live output of one task or attempt, or of all instances of a job, with a search.
 //
 // A `source` is one of these, with `is_live` while it may still write:
-//   { job }                      all instances of a job
+//   { job, stream }              all instances of a job; with `stream`, only that one is offered
 //   { job, instance, attempt }   one attempt
 //   { sandbox, fence }           a task by the path of its sandbox; for that of a job, also the three fields above
 // `default_file` replaces stdout as the first file. The address holds `file`, `find`, `at` (an offset), and for all instances `log_state` and `log_start`.
@@ -46,7 +46,7 @@ export function logViewer(state, actions, source) {
   const show = name === "file" ? filePart : isWholeJob(source) ? jobOutputs : matches;
   return h("div", { class: "logs", key: "logs" },
     filters(
-      h("nav", { class: "tabs", "aria-label": "files" }, names.map(tab)),
+      !source.stream && h("nav", { class: "tabs", "aria-label": "files" }, names.map(tab)),
       searchField("Search", "find", state, actions, { hint: isWholeJob(source) ? "text in all instances" : "text", reset: RESET }),
       isWholeJob(source) && selectField("Instances", "log_state", ["", "running", "failed", "done"], state, actions, { reset: RESET }),
       request.interval_ms !== Infinity && badge("running", "live")),
@@ -65,7 +65,7 @@ function isWholeJob({ sandbox, instance }) {
 }
 
 function fileOf({ file }, source) {
-  if (isWholeJob(source)) return STREAMS.includes(file) ? file : "";
+  if (isWholeJob(source)) return source.stream ?? (STREAMS.includes(file) ? file : "");
   return file || source.default_file || "stdout";
 }
 
