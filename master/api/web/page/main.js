@@ -27,9 +27,11 @@ function dispatch(message) {
 function draw() {
   is_drawing = false;
   document.title = `${state.route.id || state.route.view} · Trimast ${state.cluster}`;
+  const operations = document.activeElement?.closest(".operations");
   render(document.getElementById("page"), page(state, actions));
   // Keep the keyboard's place when the focused control is replaced, as by a confirmation.
   if (state.focus && document.activeElement === document.body) document.querySelector(state.focus)?.focus({ preventScroll: true });
+  if (document.activeElement === document.body) operations?.querySelector("button")?.focus({ preventScroll: true });
   state = { ...state, focus: "" };
   poll();
 }
