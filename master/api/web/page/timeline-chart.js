@@ -48,7 +48,7 @@ customElements.define("timeline-chart", class extends Chart {
     return {
       ms: 1, padding: [0, 0, 0, 0], series: [{}, { paths: () => null, points: { show: false } }],
       scales: { x: { range: () => this.range } },
-      axes: [this.axis({ size: AXIS_HEIGHT, space: 90, values, filter: (plot, splits) => splits.map((ms) => (isInside(plot, ms) ? ms : null)) }), { show: false }],
+      axes: [this.axis({ size: AXIS_HEIGHT, space: tickSpace, values, filter: (plot, splits) => splits.map((ms) => (isInside(plot, ms) ? ms : null)) }), { show: false }],
       hooks: { draw: [() => drawTimeline(this)] },
     };
   }
@@ -170,4 +170,9 @@ function formatTick(ms, step_ms) {
   if (ms === null) return "";
   if (step_ms >= 86_400_000) return new Date(ms).toLocaleDateString("en-GB", { day: "numeric", month: "short" });
   return step_ms >= 60_000 ? clock(ms).slice(0, 5) : clock(ms) + (step_ms < 1000 ? ((ms % 1000) / 1000).toFixed(step_ms < 100 ? 3 : 1).slice(1) : "");
+}
+
+/** Labels without seconds need less room. Otherwise a phone gets no label for a range of a few minutes. */
+function tickSpace(_plot, _axis, from_ms, to_ms, width) {
+  return width < 600 && (55 * (to_ms - from_ms)) / width > 30000 && to_ms - from_ms < 3600000 ? 55 : 90;
 }
