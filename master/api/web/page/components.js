@@ -149,6 +149,11 @@ export function amountsIn(resources) {
   return amounts;
 }
 
+/** The scalars of resources, such as "cores: 2, memory: 128 MiB". */
+export function describeAmounts(resources) {
+  return Object.entries(amountsIn(resources)).map(([name, milli]) => `${RESOURCES[name] ?? name}: ${amount(name, milli)}`).join(", ");
+}
+
 /** Amounts are in thousandths. Memory and disk are in MiB. */
 export function amount(name, milli) {
   const value = milli / 1000;

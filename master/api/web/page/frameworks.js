@@ -1,7 +1,7 @@
 // The list of frameworks, and one framework: its share, its offers, and why it gets no more.
 
 import { h } from "./dom.js";
-import { badge, errorMessage, facts, link, loaded, number, pages, panel, placeholder, short, table } from "./components.js";
+import { badge, describeAmounts, errorMessage, facts, link, loaded, number, pages, panel, placeholder, short, table } from "./components.js";
 
 export function frameworks(state) {
   return panel("Frameworks", { wide: true }, loaded(state.responses.frameworks, (data) => [
@@ -9,9 +9,9 @@ export function frameworks(state) {
       ["Framework", (row) => link(row.name || row.id, "framework", row.id)],
       ["Id", (row) => row.id],
       ["State", (row) => badge(row.state)],
-      ["User", (row) => row.user],
+      data.items.some((row) => row.user) && ["User", (row) => row.user],
       ["Tasks", (row) => link(number(row.tasks), "tasks", "", { framework: row.id }), true],
-      ["Requested", (row) => row.used],
+      ["Requested", (row) => describeAmounts(row.used)],
     ], data.items, { key: (row) => row.id, label: "frameworks", empty: "No framework has subscribed. Jobs need none." }), pages(state, data)]));
 }
 
@@ -26,7 +26,7 @@ export function framework(state) {
     ["roles", roles.join(", ")],
     ["share of the cluster", `${number(share_milli / 10)} %`],
     ["tasks", link(number(row.tasks), "tasks", "", { framework: row.id })],
-    ["requested by its tasks", row.used],
+    ["requested by its tasks", describeAmounts(row.used)],
   ];
   return [
     panel(row.name || row.id, { wide: true, aside: badge(row.state) }, errorMessage(error),
