@@ -354,7 +354,7 @@ def _describe_sizing(job: JobRecord, totals: _Totals, groups: Sequence[FailureGr
 
 
 def _format_mib(mib: float) -> str:
-    return f"{mib / 1024:.1f} GiB".replace(".0", "") if mib >= 1024 else f"{math.ceil(mib)} MiB"
+    return f"{mib / 1024:.1f} GiB".replace(".0", "") if mib >= 1024 else f"{max(1, round(mib))} MiB"
 
 
 def _round_up_mib(mib: float) -> str:
