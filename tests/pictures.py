@@ -72,9 +72,9 @@ async def _run_sweep(cluster: ClusterFile) -> None:
         while (await asyncio.to_thread(client.show, "sweep"))["job"]["done"] < done:  # noqa: ASYNC110
             await asyncio.sleep(0.2)
 
-    await wait_for(170)
+    await wait_for(140)
     kill_member(cluster, (await leader_of(cluster, 10)).id)
-    await wait_for(240)
+    await wait_for(190)
 
 
 async def _take_job(browser: Browser, cluster: ClusterFile) -> None:
@@ -82,6 +82,8 @@ async def _take_job(browser: Browser, cluster: ClusterFile) -> None:
     await page.goto(f"http://{await _living_master(cluster)}/#/job/sweep")
     await page.locator("timeline-chart canvas").wait_for()
     await page.locator("duration-histogram canvas").wait_for()
+    # A hidden page requests nothing, so both pictures show the same moment.
+    await page.evaluate("void Object.defineProperty(document, 'hidden', { value: true })")
     for colours in ("light", "dark"):
         await page.emulate_media(color_scheme="dark" if colours == "dark" else "light")
         last = await page.locator(".panel", has=page.locator("duration-histogram")).bounding_box()
