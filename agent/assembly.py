@@ -3,7 +3,6 @@
 import asyncio
 import signal
 from collections.abc import Callable
-from itertools import islice
 from random import Random
 from typing import Final
 
@@ -27,7 +26,6 @@ from agent.runtime.launcher_containerizer import LauncherContainerizer
 from agent.runtime.launcher_link import LauncherUnusable
 from agent.runtime.podman.settings import podman_rules
 from agent.runtime.prober import Prober
-from agent.sandbox.call_counts import read_call_counts
 from agent.sandbox.collector.collector import Collector
 from agent.sandbox.collector.policy import Limits
 from agent.sandbox.contents import Size
@@ -48,10 +46,10 @@ from agent.server.master_link import LinkEvent, MasterLink
 from agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
 from agent.server.routes import add_routes
 from agent.server.startup import RealStamps, ReconfigurationRefused, restore
+from agent.server.task_sampler import TaskSampler
 from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.addresses import join_host_port, local_host
-from trimast.model.agent_link import TaskSample
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
 from trimast.net.http_server import HttpServer, add_recent_log_route, new_application
@@ -71,7 +69,6 @@ from trimast.process.readiness import SystemdNotify, write_ready_file
 log = structlog.get_logger()
 
 LOOP_WATCH_S: Final = 0.5
-SAMPLES_MAX: Final = 1_000
 CANNOT_START: Final = 1
 KILLED_TWICE: Final = 130
 
@@ -144,7 +141,7 @@ class RunningAgent:
             identity=self._access.identity,
         )
         self._link = MasterLink(
-            finder, random=random, submit=self._on_link_event, sample=self._sample_tasks
+            finder, random=random, submit=self._on_link_event, sample=lambda: self._sampler.sample()
         )
         self._disk_space = DiskSpaceMonitor(
             work_dir.path,
@@ -159,6 +156,7 @@ class RunningAgent:
             owner_of=self._access.owner_of_launch,
             host_of=lambda key, fence: host_of_task(self._state, key, fence),
         )
+        self._sampler: TaskSampler = TaskSampler(self._state, self._sandboxes)
         self._logs = LogRotation(
             self._sandboxes,
             bytes_max=config.log_bytes_max,
@@ -205,7 +203,7 @@ class RunningAgent:
         registry.register(LauncherMetrics(self._containerizer.link))
         self._loop_watch = LoopWatch(registry, period_s=LOOP_WATCH_S)
         self._systemd = SystemdNotify()
-        self._usage = UsageMetrics(lambda: not self._containerizer.no_isolation_reason)
+        self._usage = UsageMetrics(self._has_cgroups)
         registry.register(self._usage)
         self._executors = ExecutorStreams()
         exec_processes, metrics = self._containerizer.exec_processes, self._metrics
@@ -314,6 +312,9 @@ class RunningAgent:
             start_critical_task(self._collector.keep_collecting(held)),
             start_critical_task(self._logs.keep_rotating()),
             start_critical_task(self._usage.keep_sampling(self._containerizer.usage)),
+            start_critical_task(
+                self._sampler.keep_measuring(self._containerizer.usage, self._has_cgroups)
+            ),
         ]
         if self._access.identity is not None:
             from trimast.auth.renewal import keep_renewed  # See `agent/auth/guard.py`.
@@ -378,6 +379,9 @@ class RunningAgent:
             await self._for_executors.stop()
         self._work_dir.close()
 
+    def _has_cgroups(self) -> bool:
+        return not self._containerizer.no_isolation_reason
+
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:
         may_start_again = self._failures.add(tasks_of(event, self._state))
         is_stopping = isinstance(event, ev.StopRequested) or self._state.stopping is not None
@@ -399,14 +403,6 @@ class RunningAgent:
                 self.submit(replace(event, order=part))
         else:
             self.submit(event)
-
-    def _sample_tasks(self) -> tuple[TaskSample, ...]:
-        counting = (task for task in self._state.tasks.values() if task.metadata.counts_calls)
-        return tuple(
-            TaskSample(task.key.task_id, read_call_counts(sandbox))
-            for task in islice(counting, SAMPLES_MAX)
-            if task.is_live and (sandbox := self._sandboxes.find(task.key, task.fence))
-        )
 
     def _on_disk_space_changed(self, event: ev.DiskSpaceChanged) -> None:
         self._collector.wake()

@@ -16,7 +16,14 @@ from typing import Any, Final, get_origin
 
 from trimast.cli.job import option_table
 from trimast.cli.job.options import JobOption
-from trimast.model.jobs.spec import ClientJobSpec, CronSpec, HealthSpec, UpdateSpec, UriSpec
+from trimast.model.jobs.spec import (
+    ClientJobSpec,
+    CronSpec,
+    HealthSpec,
+    ScaleSpec,
+    UpdateSpec,
+    UriSpec,
+)
 from trimast.model.specs import Field, Spec, fields_of
 
 PAGE: Final = Path(__file__).parent.parent / "docs" / "jobs.md"
@@ -26,6 +33,7 @@ _SPECS: Final[dict[str, type[Spec]]] = {
     "health": HealthSpec,
     "cron": CronSpec,
     "update": UpdateSpec,
+    "scale": ScaleSpec,
     "uris": UriSpec,
 }
 _HEADER: Final = '''"""The options of `trimast submit` and `trimast run`.

@@ -133,7 +133,10 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
         case Pong():
             samples = (
                 pb.TaskSample(
-                    task_id=e.task_id, calls_done=e.calls.done, calls_failed=e.calls.failed
+                    task_id=e.task_id,
+                    calls_done=e.calls.done,
+                    calls_failed=e.calls.failed,
+                    cpu_milli=e.cpu_milli,
                 )
                 for e in message.samples
             )

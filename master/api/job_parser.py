@@ -47,7 +47,9 @@ def check_launchable(job: JobInfo) -> None:
 
 def _largest_task(job: JobInfo) -> TaskInfo:
     """Return the task of the instance with the longest item, with everything that masters add."""
-    number = max(range(len(job.items)), key=lambda n: len(job.items[n]), default=job.count - 1)
+    number = max(
+        range(len(job.items)), key=lambda n: len(job.items[n]), default=max(0, job.count - 1)
+    )
     ports = tuple(range(PORT_MAX - job.ports + 1, PORT_MAX + 1))
     task = task_of(job, number, ATTEMPT_MAX, AgentId("x" * ID_CHARS_MAX), ports)
     return run_info(job, number, ATTEMPT_MAX, task)

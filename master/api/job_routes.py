@@ -20,7 +20,7 @@ from master.discovery.catalog import read_addresses
 from master.leader.jobs.replacements import can_move
 from master.registry.jobs.records import JobRecord, JobState, StopReason
 from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from master.registry.ownership import bind_stored_files
 from master.views.attempts import (
     LOCATED_MAX,
@@ -51,7 +51,9 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
 from trimast.model.jobs.spec import JobSpec
+from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.refusal import Refused
+from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Slice, read_input, rest, run_in_slices
 
 log = structlog.get_logger()
@@ -69,12 +71,14 @@ class Submission:
     Attributes:
         name: The name of the job.
         index: The job's `index`, which tells it from a later job of the same name.
+        version: The version that the job has after this submission.
         is_changed: False if an identical job was already waiting or running.
         warnings: Why no agent can ever run the job. It is empty if one can.
     """
 
     name: str
     index: int
+    version: int
     is_changed: bool
     warnings: list[str]
 
@@ -101,6 +105,16 @@ class RetryRequest(JobActionRequest, frozen=True):
 
     like: Count | None = None
     lost: Annotated[tuple[tuple[Count, Count], ...], msgspec.Meta(max_length=LOST_MAX)] = ()
+
+
+class ScaleRequest(Body, frozen=True):
+    """The new size of a service.
+
+    Attributes:
+        count: The number of instances. With 0, the service keeps its name and definition.
+    """
+
+    count: Annotated[int, msgspec.Meta(ge=0, le=SERVICE_COUNT_MAX)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,8 +252,14 @@ class JobRoutes:
         response = await call.commit(SubmitJob(job, request_id))
         log.info("job_submitted", job=job.name, instances=job.count)
         is_changed = not isinstance(response.outcome, Refused)
-        index = find_job(call, job.name).index
-        return Submission(job.name, index, is_changed, warnings_about(state, job.name))
+        stored = find_job(call, job.name)
+        return Submission(
+            job.name,
+            stored.index,
+            stored.newest_version,
+            is_changed,
+            warnings_about(state, job.name),
+        )
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
     async def get_job_states(
@@ -278,12 +298,12 @@ class JobRoutes:
             brief: Leave out all instances, attempts and addresses, which makes the request cheap.
         """
         if brief:
-            return brief_details(call.leader.state, find_job(call, name))
+            return brief_details(call.leader.state, find_job(call, name), wall_ms())
         name = find_job(call, name).info.name
         addresses = await read_addresses(call.registry, name)
         job = find_job(call, name)
         number = None if instance is None else parse_number(job, str(instance))
-        shown = job_details(call.leader.state, job, number, addresses)
+        shown = job_details(call.leader.state, job, number, addresses, wall_ms())
         failures, attempts = (
             without_output(job, shown.failures),
             without_output(job, shown.attempts),
@@ -391,6 +411,21 @@ class JobRoutes:
             name: The name of the job, or `last`.
         """
         return await _control(call, name, JobAction.RESTART, body)
+
+    @route("POST", "/v1/jobs/{name}/scale", Verb.CONTROL)
+    async def scale_job(self, call: Call, name: str, body: ScaleRequest) -> Submission:
+        """Change the number of instances of a service. The others keep running.
+
+        Args:
+            name: The name of the job, or `last`.
+        """
+        job, state = find_job(call, name), call.leader.state
+        name = job.info.name
+        response = await call.commit(ScaleJob(name, body.count))
+        is_changed = not isinstance(response.outcome, Refused)
+        return Submission(
+            name, job.index, job.newest_version, is_changed, warnings_about(state, name)
+        )
 
     @route("POST", "/v1/jobs/{name}/forget", Verb.CONTROL)
     async def forget_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:

@@ -27,9 +27,9 @@ from master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
 from master.leader.jobs.queue_updates import update_jobs
 from master.leader.jobs.replacements import keep_room_for_replacements
 from master.leader.jobs.reports import on_instance_reports_decided
-from master.leader.jobs.rolling_updates import on_job_submitted
+from master.leader.jobs.rolling_updates import on_job_changed
 from master.leader.jobs.starts import on_instances_started
-from master.leader.jobs.stops import on_instances_stopped, on_job_action_decided
+from master.leader.jobs.stops import kill_tasks, on_instances_stopped, on_job_action_decided
 from master.leader.operator_commands import on_operators_conversion_decided
 from master.leader.restore_hold import on_hold_released
 from master.leader.roles import apply_role_changes, validate_role_limits
@@ -47,7 +47,8 @@ from master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTa
 from master.registry.jobs.cron import RunCronJob
 from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from master.registry.jobs.starts import PrefetchInstances, StartInstances
-from master.registry.jobs.submission import ControlJob, FinishUpdate, SubmitJob
+from master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
+from master.registry.jobs.surges import SurgeInstances
 from master.registry.reservations import (
     AcknowledgeOperation,
     ConvertResources,
@@ -139,8 +140,8 @@ def on_command_decided(
             return _respond_to_operator(event) + on_agent_trusted(state, command, outcome, now_ms)
         case RemoveAgent() as command:
             return on_agent_removal_decided(state, command, event, now_ms)
-        case SubmitJob() as command:
-            return _respond_to_operator(event) + on_job_submitted(state, command, event, now_ms)
+        case SubmitJob() | ScaleJob() as command:
+            return _respond_to_operator(event) + on_job_changed(state, command, event, now_ms)
         case StartInstances() as command:
             effects = on_instances_started(state, command, event, now_ms)
             started = () if isinstance(outcome, Refused) else outcome.tasks
@@ -149,7 +150,7 @@ def on_command_decided(
             return on_instances_prefetched(state, command, event, now_ms)
         case UpdateInstanceStatuses() as command:
             return on_instance_reports_decided(state, command, event, now_ms)
-        case StopInstances() as command:
+        case StopInstances() | SurgeInstances() as command:
             return _respond_to_operator(event) + on_instances_stopped(state, command, event, now_ms)
         case ControlJob() as command:
             return _respond_to_operator(event) + on_job_action_decided(
@@ -158,7 +159,7 @@ def on_command_decided(
         case FinishUpdate() as command:
             update_jobs(state, (command.job,), now_ms)
             keep_room_for_replacements(state, command.job, now_ms)
-            return []
+            return kill_tasks(state, () if isinstance(outcome, Refused) else outcome.tasks)
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)
         case ReleaseHold() as command:

@@ -38,3 +38,5 @@ class PeriodicTask(IntEnum):
     REVOKE_PREFETCHES = auto()
     RESUME_ACCEPTS = auto()
     RESOLVE_DIFFERENCES = auto()
+    ADVANCE_SURGES = auto()
+    SCALE_SERVICES = auto()

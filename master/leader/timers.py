@@ -14,6 +14,7 @@ from master.leader.frameworks.offers import expire_filters, rescind_expired
 from master.leader.frameworks.operation_feedback import repeat_operation_updates
 from master.leader.frameworks.status_updates import retry_deliveries
 from master.leader.frameworks.subscription import retire_tasks_of_removed
+from master.leader.jobs.autoscaling import scale_services
 from master.leader.jobs.cron import run_cron_jobs
 from master.leader.jobs.offer_reclaim import reclaim_offers
 from master.leader.jobs.preemption import preempt_instances
@@ -22,6 +23,7 @@ from master.leader.jobs.queue_updates import requeue_jobs, retry_instances
 from master.leader.jobs.reservations import maintain_reservations
 from master.leader.jobs.rolling_updates import advance_rolling_updates
 from master.leader.jobs.stops import replace_lost_instances, stop_instances
+from master.leader.jobs.surges import advance_surges
 from master.leader.periodic import PeriodicTask
 from master.leader.presence import LinkStage
 from master.leader.restore_hold import resolve_differences
@@ -135,6 +137,8 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.REQUEUE_JOBS: requeue_jobs,
     PeriodicTask.RECLAIM_OFFERS: reclaim_offers,
     PeriodicTask.ADVANCE_ROLLING_UPDATES: advance_rolling_updates,
+    PeriodicTask.ADVANCE_SURGES: advance_surges,
+    PeriodicTask.SCALE_SERVICES: scale_services,
     PeriodicTask.RUN_CRON_JOBS: run_cron_jobs,
     PeriodicTask.MAINTAIN_RESERVATIONS: maintain_reservations,
     PeriodicTask.PREEMPT_INSTANCES: preempt_instances,

@@ -16,14 +16,11 @@ from master.registry import (
     versions,
 )
 from master.registry.command import Command
-from master.registry.jobs import cron, reports, starts, submission
+from master.registry.jobs import cron, reports, starts, submission, surges
 
 _SUBJECTS: Final = (
-    *(epochs, agents, frameworks, tasks, tasks, reservations, reservations, roles),
-    maintenance,
-    backups,
-    *(submission, starts, starts, reports, reports, submission, cron),
-    *(auth, auth, auth, failovers, epochs, versions),
+    *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, backups),
+    *(submission, starts, reports, surges, cron, auth, failovers, versions),
 )
 
 

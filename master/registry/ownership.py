@@ -14,14 +14,21 @@ from master.registry.frameworks import RemoveFramework
 from master.registry.jobs.command import validate_start
 from master.registry.jobs.records import StopReason
 from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Verb, validate_permission, validate_run
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo
 
-OWNED_COMMANDS: Final = (SubmitJob, ControlJob, StopInstances, RequestKill, RemoveFramework)
+OWNED_COMMANDS: Final = (
+    SubmitJob,
+    ControlJob,
+    ScaleJob,
+    StopInstances,
+    RequestKill,
+    RemoveFramework,
+)
 """The commands with which users change work that has an owner."""
 _STARTING: Final = {JobAction.RELEASE, JobAction.RETRY, JobAction.RESTART}
 
@@ -44,7 +51,7 @@ def validate_access(
                     user, grant, Verb.CONTROL, owner_of_job(state, info.name)
                 )
             return error or validate_stored_files(state, info, user)
-        case ControlJob() | StopInstances():
+        case ControlJob() | ScaleJob() | StopInstances():
             error = validate_permission(user, grant, Verb.CONTROL, owner_of_job(state, command.job))
             job = state.jobs.records.get(command.job)
             if error is None and job is not None and _starts_tasks(command):
@@ -88,11 +95,11 @@ def validate_stored_files(state: RegistryState, info: JobInfo, user: str) -> str
     return None
 
 
-def _starts_tasks(command: ControlJob | StopInstances) -> bool:
+def _starts_tasks(command: ControlJob | ScaleJob | StopInstances) -> bool:
     """Return whether the command starts or restarts instances."""
     if isinstance(command, StopInstances):
         return command.reason is not StopReason.WITHDRAWN
-    return command.action in _STARTING
+    return command.count > 0 if isinstance(command, ScaleJob) else command.action in _STARTING
 
 
 def owner_of_task(state: RegistryState, framework_id: FrameworkId, task_id: TaskId) -> str:

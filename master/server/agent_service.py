@@ -434,7 +434,8 @@ def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agen
 
 def _sample_from_proto(message: pb.TaskSample) -> agent_link.TaskSample:
     calls = CallCounts(message.calls_done, message.calls_failed)
-    return agent_link.TaskSample(TaskId(message.task_id), calls)
+    cpu_milli = message.cpu_milli if message.HasField("cpu_milli") else None
+    return agent_link.TaskSample(TaskId(message.task_id), calls, cpu_milli)
 
 
 def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:

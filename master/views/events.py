@@ -27,7 +27,8 @@ from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected
 from master.registry.jobs.cron import RunCronJob, format_utc_time
 from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from master.registry.jobs.starts import PrefetchInstances, StartInstances
-from master.registry.jobs.submission import ControlJob, FinishUpdate, SubmitJob
+from master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
+from master.registry.jobs.surges import SurgeInstances
 from master.registry.outcome import Applied, Outcome
 from master.registry.records import AgentRecord, TaskRecord
 from master.registry.reservations import ConvertResources
@@ -98,6 +99,11 @@ def log_events(
             return [_killing(at, outcome.task, "kill requested")]
         case StopInstances():
             return [_killing(at, task, command.reason) for task in outcome.tasks]
+        case SurgeInstances():
+            return [_killing(at, task, "replaced") for task in outcome.tasks]
+        case ScaleJob():
+            detail = ": ".join(filter(None, (f"to {command.count}", command.reason)))
+            return [LogEvent(*at, Subject.JOB, command.job, "scaled", detail[:DETAIL_MAX])]
         case BeginEpoch():
             epoch = f"epoch {registry.epoch}"
             return [LogEvent(*at, Subject.LEADER, command.leader_id, "leading", epoch)]

@@ -18,7 +18,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         may_read_output: Include the fields that may contain secrets, as the output may. The
             values of `env` are never included.
     """
-    info, task = job.info, job.info.template
+    info, task, scale = job.info, job.info.template, job.info.scale
     amounts = {name: milli / 1000 for name, milli in task.resources.amounts.scalars}
     cpus, memory, gpus = (amounts.pop(name, 0) for name in ("cpus", "mem", "gpus"))
     image = task.container and task.container.image
@@ -43,6 +43,8 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         "service": info.is_service,
         "cron": info.cron and {"schedule": info.cron.schedule, "time_zone": info.cron.time_zone},
         "retries": "always" if info.retries is None else info.retries,
+        "final_exit_codes": info.final_exit_codes,
+        "scale": scale and {"min": scale.min, "max": scale.max, "cpu": scale.cpu_milli / 1000},
         "at_most_once": info.is_at_most_once,
         "time_limit": task.max_completion_ms and duration_text(task.max_completion_ms),
         "kill_signal": info.kill_signal != "SIGTERM" and info.kill_signal,

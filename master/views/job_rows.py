@@ -49,6 +49,7 @@ from master.views.attempts import (
 from master.views.failure_groups import hostname_of
 from master.views.job_health import find_failure
 from master.views.job_report import started_at_ms
+from master.views.rollouts import Rollout, describe_rollout
 from master.views.service_addresses import InstanceAddress, address_of, serving_task
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, task_id_of
@@ -238,7 +239,8 @@ def _number_healthy(registry: RegistryState, job: JobRecord) -> int:
 
 def _number_outdated(registry: RegistryState, job: JobRecord) -> int:
     instances = registry.jobs.instances.get(job.info.name, {}).values()
-    return sum(each.is_running and each.version != job.version for each in instances)
+    running = (each for each in instances if each.is_running or each.outgoing)
+    return sum((each.outgoing or each).version != job.version for each in running)
 
 
 def open_instances(
@@ -337,21 +339,6 @@ def _describe_schedule(state: LeaderState, job: JobRecord) -> Schedule | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Rollout:
-    """The progress of a service's rolling update.
-
-    Attributes:
-        is_updating: Whether some instances run another version, or are not yet proven healthy.
-        newest_version: The last version submitted. After a rollback, the job has a lower one.
-        error: Why the last update failed, or "".
-    """
-
-    is_updating: bool
-    newest_version: int
-    error: str
-
-
-@dataclass(frozen=True, slots=True)
 class JobDetails:
     """A job with its unfinished instances, its latest results and its addresses.
 
@@ -385,12 +372,14 @@ def job_details(
     job: JobRecord,
     only: int | None = None,
     addresses: Iterable[InstanceAddress] = (),
+    now_ms: int = 0,
 ) -> JobDetails:
     """Return the details of a job.
 
     Args:
         only: The number of a single instance to show.
         addresses: The addresses of all serving instances, which are too slow to compute here.
+        now_ms: The wall clock time.
     """
     registry = state.registry
     failures, successes = job.failures, first_successes(registry, job) if only is None else []
@@ -401,7 +390,7 @@ def job_details(
     number = 0 if job.info.count == 1 and only is None else only
     attempts = [] if number is None else attempt_rows(registry, job, range(number, number + 1))
     return dataclasses.replace(
-        brief_details(state, job),
+        brief_details(state, job, now_ms),
         instances=open_instances(registry, job, only),
         failures=[_decided_row(registry, job, each) for each in failures],
         successes=[_decided_row(registry, job, each) for each in successes],
@@ -410,9 +399,8 @@ def job_details(
     )
 
 
-def brief_details(state: LeaderState, job: JobRecord) -> JobDetails:
+def brief_details(state: LeaderState, job: JobRecord, now_ms: int) -> JobDetails:
     """Return the details of a job without its instances, attempts and addresses."""
-    rollout = Rollout(job.is_updating, job.newest_version, job.update_error)
     return JobDetails(
         job_row(state.registry, job, state),
         instances=[],
@@ -423,7 +411,7 @@ def brief_details(state: LeaderState, job: JobRecord) -> JobDetails:
         labels=dict(job.info.template.labels),
         request_id=job.request_id,
         schedule=_describe_schedule(state, job),
-        rollout=rollout if job.info.is_service else None,
+        rollout=describe_rollout(state.registry, job, now_ms) if job.info.is_service else None,
     )
 
 
@@ -437,6 +425,13 @@ def explanation(state: LeaderState, job: JobRecord) -> list[str]:
         retrying = len(jobs.waiting.get(name, ()))
         running, queue = jobs.number_running(name), _queue_before(state, job)
         lines = list(explain(job, running, retrying, rooms, queue, partial(holder_of, state)))
+    if surging := len(jobs.surging.get(name, ())):
+        lines.append(
+            f"  {surging} of the old instances keep running until their replacements are up"
+        )
+    if (scale := job.info.scale) and (history := state.jobs.scaling.get(name)):
+        bounds = f"it scales between {scale.min} and {scale.max} instances"
+        lines.append("  " + ": ".join(filter(None, (bounds, history.summary))))
     failure = find_failure(state.registry, job, now_ms=None)
     if failure is not None and failure.kind is not FailureKind.UPDATE:  # `explain` covers updates.
         lines.insert(1, f"  {failure.reason}")
@@ -446,7 +441,7 @@ def explanation(state: LeaderState, job: JobRecord) -> list[str]:
 def warnings_about(state: LeaderState, name: JobName) -> list[str]:
     """Explain why the job can never start an instance, or return [] if it can."""
     job = state.registry.jobs.records.get(name)
-    if job is None or job.ended_at_ms is not None:
+    if job is None or job.ended_at_ms is not None or not job.info.count:
         return []
     match find_lasting_obstacle(Snapshot(state, job.info)):
         case Obstacle.QUOTA_TOO_SMALL:

@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from master.registry.jobs.records import JobRecord
+from master.registry.jobs.surges import outgoing_task
 from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.addresses import join_host_port
@@ -51,22 +52,29 @@ def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceA
 
 
 def serving_task(registry: RegistryState, name: JobName, number: int) -> TaskRecord | None:
-    """Return the task of an instance, or None if it cannot serve requests.
+    """Return the task that serves the requests of an instance, or None.
 
-    It must be running on a reachable agent, not paused or stopping, and healthy if it has a check.
+    During a surge, this is the outgoing task until the new one can serve.
     """
     instance = registry.jobs.instance(name, number)
-    if instance is None or not instance.is_running or instance.stopping is not None:
+    if instance is None:
         return None
-    task = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
-    if task is None or task.state is not TaskState.RUNNING or task.kill is not None:
-        return None
+    is_current = instance.is_running and instance.stopping is None
+    newest = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
+    tasks = (newest if is_current else None, outgoing_task(registry, name, number))
+    return next((task for task in tasks if task is not None and _can_serve(registry, task)), None)
+
+
+def _can_serve(registry: RegistryState, task: TaskRecord) -> bool:
+    """Return whether a task runs on a reachable agent, is healthy, and not paused or stopping."""
+    if task.state is not TaskState.RUNNING or task.kill is not None:
+        return False
     if task.latest is not None and task.latest.is_paused:
-        return None
+        return False
     if task.info.health_check is not None and not (task.latest and task.latest.healthy):
-        return None
+        return False
     agent = registry.agents.get(task.agent_id)
-    return task if agent is not None and agent.state is AgentState.ACTIVE else None
+    return agent is not None and agent.state is AgentState.ACTIVE
 
 
 def services_of(registry: RegistryState) -> list[JobRecord]:

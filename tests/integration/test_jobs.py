@@ -83,7 +83,12 @@ def test_jobs_from_python_and_over_http(shared_cluster: ClusterFile, tmp_path: P
         with urlopen(request) as response:
             submitted = json.load(response)
             assert submitted.pop("index") > 0
-            assert submitted == {"name": "web", "is_changed": is_first, "warnings": []}
+            assert submitted == {
+                "name": "web",
+                "version": 1,
+                "is_changed": is_first,
+                "warnings": [],
+            }
     with urlopen(f"http://{master.http}/v1/jobs?completed=true") as response:
         states = {row["name"]: row["state"] for row in json.load(response)["items"]}
     assert states[job.name] == "done"

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from trimast.jobs.description import check_description
 from trimast.jobs.environment import resolve_client_fields
+from trimast.jobs.errors import JobFailed
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.names import LAST
 from trimast.net.api_client import (
@@ -19,6 +20,9 @@ from trimast.net.api_client import (
 )
 from trimast.net.errors import NoLeader, NotFound
 from trimast.net.http_peer import HttpPeer
+
+ROLLOUT_POLL_MS: Final = 500
+"""A rollout can become complete by the passing of time alone."""
 
 
 class JobApi:
@@ -52,8 +56,7 @@ class JobApi:
             shown = self._find(name)
             if shown is None or shown["request_id"] != request_id:
                 return False
-            index = shown["job"]["index"]
-            return {"name": name, "index": index, "is_changed": True, "warnings": []}
+            return _as_submission(shown)
 
         return self.api.write(
             "POST", "/v1/jobs", body, find_outcome=find_outcome, request_id=request_id
@@ -97,6 +100,41 @@ class JobApi:
         body = {"reason": reason, **details} if number is None else None
         path = f"{_path(name, number)}/{action}"
         return self.api.write("POST", path, body, find_outcome=find_outcome)
+
+    def scale(self, name: str, count: int) -> Document:
+        """Change the count of a service, and return the `Submission`."""
+        name = self._resolve(name)
+
+        def find_outcome() -> Document:
+            shown = self.show(name)
+            return shown["job"]["count"] == count and _as_submission(shown)
+
+        path = f"{_path(name)}/scale"
+        return self.api.write("POST", path, {"count": count}, find_outcome=find_outcome)
+
+    def follow_rollout(self, name: str, version: int | None = None) -> Iterator[Document]:
+        """Yield the result of `show` after each change, until the rollout of a service is over.
+
+        Args:
+            version: The version to wait for; by default, the newest one.
+
+        Raises:
+            JobFailed: The rollout has failed, or another version was submitted meanwhile.
+            ValueError: The job is not a service.
+        """
+        index = None
+        for shown in self.api.watch(_path(self._resolve(name)), wait_ms=ROLLOUT_POLL_MS):
+            job, rollout = shown["job"], shown["rollout"]
+            if rollout is None:
+                raise ValueError(f"{job['name']} is not a service, so it has no rollout")
+            version, index = version or rollout["newest_version"], index or job["index"]
+            if (version, index) != (rollout["newest_version"], job["index"]):
+                raise JobFailed(f"{job['name']} was submitted again before its rollout was over")
+            yield shown
+            if rollout["state"] == "failed":
+                raise JobFailed(f"the rollout of {job['name']} has failed: {rollout['reason']}")
+            if rollout["state"] == "complete":
+                return
 
     def cancel(self, name: str, reason: str = "") -> None:
         self.control(name, "cancel", reason)
@@ -183,6 +221,13 @@ class JobApi:
             return self.show(name)
         except NotFound:
             return None
+
+
+def _as_submission(shown: Document) -> Document:
+    job, rollout = shown["job"], shown["rollout"]
+    version = job["version"] if rollout is None else rollout["newest_version"]
+    identity = {"name": job["name"], "index": job["index"], "version": version}
+    return {**identity, "is_changed": True, "warnings": []}
 
 
 def has_finished(job: Document) -> bool:

@@ -2,6 +2,7 @@
 
 import inspect
 import reprlib
+import time
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -255,6 +256,23 @@ class Job:
         if lost:
             return outputs.retry_lost(self._checked, self.name)[1]
         return bool(self._checked.control(self.name, "retry")["is_changed"])
+
+    def scale(self, count: int) -> None:
+        """Change the number of instances of a service, without waiting for them."""
+        warn_about(self._checked.scale(self.name, count))
+
+    def wait_for_rollout(self, timeout: float | None = None) -> None:
+        """Block until all instances of a service run its newest version and are healthy.
+
+        Raises:
+            JobFailed: The service was rolled back, or an instance has failed.
+            TimeoutError: The rollout is not over after `timeout` seconds. It continues.
+        """
+        began_s = time.monotonic()
+        for shown in self._checked.follow_rollout(self.name):
+            is_late = timeout is not None and time.monotonic() - began_s > timeout
+            if is_late and shown["rollout"]["state"] == "progressing":
+                raise TimeoutError(f"the rollout of {self.name} is not over after {timeout:g} s")
 
     def forget(self) -> None:
         """Remove the job, which must have finished, so that its name can be used again."""

@@ -246,17 +246,22 @@ class StatusReports(Value):
 
 
 class TaskSample(Value):
-    """The current figures of a running task of a job. Only the leader's memory keeps them."""
+    """The current figures of a running task of a job. Only the leader's memory keeps them.
+
+    Attributes:
+        cpu_milli: The recent CPU use of a task of a service in thousandths of a core, or None.
+    """
 
     task_id: TaskId
     calls: CallCounts
+    cpu_milli: int | None = None
 
 
 class Pong(Value):
     """The response to a ping.
 
     Attributes:
-        samples: One for each running task that counts calls.
+        samples: One for each running task that counts calls or belongs to a service.
     """
 
     link_id: LinkId

@@ -25,7 +25,7 @@ from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.choices import KILL_SIGNALS
-from trimast.model.jobs.info import CALLS, JOBS, KILL_SIGNAL
+from trimast.model.jobs.info import CALLS, JOBS, KILL_SIGNAL, SERVICE
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
@@ -194,6 +194,8 @@ def _is_custom(run: RunTask) -> bool:
 def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMetadata:
     info, is_custom = run.task, _is_custom(run)
     is_job = run.framework_id == JOBS
+    variables = dict(info.command.environment) if is_job else {}
+    name = variables.get(KILL_SIGNAL, "")
     return TaskMetadata(
         state.info.boot_id,
         info.kill_grace_ms,
@@ -208,14 +210,10 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         run.group_size if is_custom else 0,
         gpus,
         results=run.results,
-        kill_signal=int(_find_kill_signal(info) if is_job else Signals.SIGTERM),
-        counts_calls=is_job and any(name == CALLS for name, _ in info.command.environment),
+        kill_signal=int(Signals[name] if name in KILL_SIGNALS else Signals.SIGTERM),
+        counts_calls=CALLS in variables,
+        is_service=SERVICE in variables,
     )
-
-
-def _find_kill_signal(info: TaskInfo) -> Signals:
-    name = dict(info.command.environment).get(KILL_SIGNAL, "")
-    return Signals[name] if name in KILL_SIGNALS else Signals.SIGTERM
 
 
 @lru_cache(64)

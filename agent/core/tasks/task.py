@@ -177,6 +177,7 @@ class TaskMetadata(Value):
         results: the outputs and result store of a job's task; None if it has neither.
         kill_signal: the signal that asks the task to stop.
         counts_calls: True if the task belongs to a job with `calls`.
+        is_service: True if the task belongs to a service.
     """
 
     boot_id: str = ""
@@ -194,6 +195,7 @@ class TaskMetadata(Value):
     results: ResultPlan | None = None
     kill_signal: int = int(SIGTERM)
     counts_calls: bool = False
+    is_service: bool = False
 
 
 NO_METADATA: Final = TaskMetadata()

@@ -5,18 +5,18 @@ from typing import Final
 from master.leader.effects import LeaderEffect, RespondToOperator, propose
 from master.leader.events import CommandDecided
 from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
+from master.leader.jobs.health import is_instance_up
 from master.leader.jobs.prefetch import revoke_prefetched
 from master.leader.jobs.replacements import replace_instances
-from master.leader.jobs.rolling_updates import is_instance_up
+from master.leader.jobs.stops import stop_attempts
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.agents import DrainAgent
 from master.registry.jobs.records import JobRecord, StopReason
-from master.registry.jobs.reports import StopInstances
 from master.registry.records import AgentRecord
 from master.registry.tasks import RequestKill
 from trimast.model.ids import JobName
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused
 
 MOVED_MAX: Final = 20
@@ -57,7 +57,8 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
     is_overdue = deadline_ms is not None and state.wall_ms(now_ms) >= deadline_ms
     moving: dict[JobName, list[int]] = {}
     effects: list[LeaderEffect] = []
-    limit = STOPPED_MAX
+    overdue: list[InstanceId] = []
+    limit, jobs = STOPPED_MAX, state.registry.jobs
     for task in state.registry.tasks_of_agent(agent.agent_id):
         if task.state.is_terminal or task.kill is not None or limit == 0:
             continue
@@ -65,23 +66,24 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
             continue
         if task.framework_id == JOBS:
             instance_id = task.instance_id
-            if is_overdue or state.registry.jobs.records[instance_id.job].info.is_service:
+            if is_overdue:
+                overdue.append(instance_id)
+                limit -= 1
+            elif jobs.records[instance_id.job].info.is_service and not jobs.is_outgoing(
+                instance_id
+            ):
                 moving.setdefault(instance_id.job, []).append(instance_id.number)
-                limit -= is_overdue
         elif is_overdue:
             order = RequestKill(task.framework_id, task.info.task_id, None)
             effects.append(propose(state, order, now_ms))
             limit -= 1
     moved = 0
     for name, numbers in moving.items():
-        if is_overdue:
-            stop = StopInstances(name, tuple(numbers), StopReason.DRAINED)
-            effects.append(propose(state, stop, now_ms))
-        elif moved < MOVED_MAX:
-            stops = _move(state, state.registry.jobs.records[name], numbers, now_ms)
+        if moved < MOVED_MAX:
+            stops = _move(state, jobs.records[name], numbers, now_ms)
             moved += bool(stops)
             effects += stops
-    return effects
+    return effects + stop_attempts(state, overdue, StopReason.DRAINED, now_ms)
 
 
 def _move(
@@ -96,6 +98,7 @@ def _move(
             del moved[each]
     # An instance that is both here and in `moved` has not been stopped yet, or has come back.
     down = moved.keys() | _down_for_update(state, job)
+    down.update(state.registry.jobs.surging.get(name, ()))
     limit = job.info.update.max_parallel - len(down - set(numbers))
     if limit <= 0 or job.held or job.cancelled:
         return []

@@ -175,6 +175,8 @@ class _Plan:
         registry, job = self.snapshot.state.registry, self.snapshot.job
         if task.framework_id != JOBS or task.kill is not None or registry.restore.protects(task):
             return False
+        if registry.jobs.is_outgoing(task.instance_id):
+            return False  # It ends with its surge.
         other = registry.jobs.records.get(task.instance_id.job)
         if other is None or task.role != job.role:
             return other is not None and self._owed > 0

@@ -18,11 +18,13 @@ from master.leader.jobs.feasibility import (
     eligible_agents,
     unschedulable_reason,
 )
+from master.leader.jobs.health import is_instance_up
 from master.leader.jobs.placement import Placer
 from master.leader.jobs.reserved import Purpose, Reservation
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances
+from master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
 from trimast.model.ids import AgentId, JobName
 from trimast.model.ports import PortPicker
 
@@ -38,25 +40,51 @@ def replace_instances(
     reason: StopReason,
     now_ms: int,
 ) -> tuple[list[int], list[LeaderEffect]]:
-    """Stop up to `limit` of these running instances, and return those that are stopped.
+    """Replace up to `limit` of these running instances, and return those that are chosen.
 
+    Where there is room, a healthy instance is replaced by a surge, or else it is stopped first.
     Offers are rescinded only if there is no other room. A gang is replaced as a whole.
     """
-    for takes_offers in (False, True) if state.ledger.open_offers else (False,):
-        chosen, agents = find_replaceable(state, job, numbers, limit, takes_offers=takes_offers)
-        if chosen:
-            reserve_replacements(state, job, chosen, agents, now_ms)
-            offers = [offer for each in agents for offer in state.ledger.offers_of(each)]
-            effects = rescind(state, offers, now_ms) if takes_offers else []
-            stop = StopInstances(job.info.name, tuple(chosen), reason)
-            return chosen, [*effects, propose(state, stop, now_ms)]
+    name, plans = job.info.name, [(numbers, False)]
+    if job.info.update.surges:
+        outgoing = {n: task for n in numbers if (task := outgoing_task(state.registry, name, n))}
+        healthy = [n for n in numbers if n not in outgoing and is_instance_up(state, name, n)]
+        # Stopping these costs no availability. The others wait until their surge is over.
+        spare = {n for n, task in outgoing.items() if task.kill is None}
+        spare.update(set(numbers).difference(healthy, outgoing))
+        plans = [([n for n in numbers if n in spare], False), (healthy, True), (healthy, False)]
+    for candidates, surges in (plan for plan in plans if plan[0]):
+        for takes_offers in (False, True) if state.ledger.open_offers else (False,):
+            chosen, agents = find_replaceable(
+                state, job, candidates, limit, takes_offers=takes_offers, surges=surges
+            )
+            if chosen:
+                reserve_replacements(state, job, chosen, agents, now_ms)
+                offers = [offer for each in agents for offer in state.ledger.offers_of(each)]
+                effects = rescind(state, offers, now_ms) if takes_offers else []
+                command = (
+                    SurgeInstances(name, tuple(chosen), SurgeStep.BEGIN, reason)
+                    if surges
+                    else StopInstances(name, tuple(chosen), reason)
+                )
+                return chosen, [*effects, propose(state, command, now_ms)]
     return [], []
 
 
 def find_replaceable(
-    state: LeaderState, job: JobRecord, numbers: Sequence[int], limit: int, *, takes_offers: bool
+    state: LeaderState,
+    job: JobRecord,
+    numbers: Sequence[int],
+    limit: int,
+    *,
+    takes_offers: bool,
+    surges: bool = False,
 ) -> tuple[list[int], Counter[AgentId]]:
-    """Return the instances that may be stopped, and the agents for all pending replacements."""
+    """Return the instances that may be stopped, and the agents for all pending replacements.
+
+    Args:
+        surges: The instances keep running, so their replacements need room beside them.
+    """
     info, registry = job.info, state.registry
     instances = registry.jobs.instances.get(info.name, {})
     pending = {n: None for n in _numbers_down(state, job) if n not in numbers}
@@ -78,7 +106,8 @@ def find_replaceable(
             break
         task = registry.task_of_instance(info.name, number)
         trial = snapshot.copy(task.agent_id)
-        trial.release(task)
+        if not surges:
+            trial.release(task)
         gained = _count_on(trial, task.agent_id) - _count_on(snapshot, task.agent_id)
         wanted = info.count if info.is_gang else len(pending) + len(chosen) + 1
         if fitting + gained >= wanted == assess_limits(trial, wanted).instances:

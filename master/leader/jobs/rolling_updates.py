@@ -6,31 +6,31 @@ fails, the service is rolled back. If no new instance fits, nothing is stopped.
 
 from master.leader.effects import LeaderEffect, propose
 from master.leader.events import CommandDecided
+from master.leader.jobs.health import is_instance_up
 from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
 from master.leader.jobs.queue_updates import update_jobs
 from master.leader.jobs.replacements import keep_room_for_replacements, replace_instances
 from master.leader.jobs.stops import needs_restart, stop_later
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
-from master.registry.jobs.records import Instance, JobRecord, StopReason
-from master.registry.jobs.submission import FinishUpdate, SubmitJob
-from trimast.model.ids import JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, task_id_of
+from master.registry.jobs.records import JobRecord, StopReason
+from master.registry.jobs.submission import FinishUpdate, ScaleJob, SubmitJob
+from trimast.model.ids import TaskId
+from trimast.model.jobs.info import task_id_of
 from trimast.model.refusal import Refused
-from trimast.model.task_lifecycle import TaskState
 
 
-def on_job_submitted(
-    state: LeaderState, command: SubmitJob, event: CommandDecided, now_ms: int
+def on_job_changed(
+    state: LeaderState, command: SubmitJob | ScaleJob, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     if isinstance(event.outcome, Refused):
         return []
-    name = command.info.name
+    name = command.info.name if isinstance(command, SubmitJob) else command.job
     state.jobs.blocked_by_services.pop(name, None)
     update_jobs(state, (name,), now_ms)
     keep_room_for_replacements(state, name, now_ms)
     job = state.registry.jobs.records.get(name)
-    if job is not None and job.is_updating:
+    if job is not None and job.is_updating and isinstance(command, SubmitJob):
         state.jobs.failing.forget(name)  # Agents that failed the previous version may run this one.
     if job is not None and job.has_surplus:
         stop_later(state, name, now_ms)
@@ -70,12 +70,12 @@ def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEf
             continue
         task_id = task_id_of(name, number, instance.attempt)
         is_up = instance.has_done_its_work
-        if _is_healthy(state, task_id, instance):
+        if is_instance_up(state, name, number):
             is_up = True
             since_ms = healthy_since_ms[task_id] = state.jobs.updating[name].get(task_id, now_ms)
             if now_ms - since_ms >= job.info.update.healthy_ms:
                 proven.add((number, instance.version))
-        down += not (is_up and (number, job.version) in proven)
+        down += not (is_up and (number, job.version) in proven) or instance.outgoing is not None
     state.jobs.updating[name] = healthy_since_ms
     if not old and not down:
         if job.is_updating:
@@ -94,17 +94,3 @@ def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEf
     else:
         state.jobs.without_room.discard(name)
     return effects
-
-
-def is_instance_up(state: LeaderState, name: JobName, number: int) -> bool:
-    instance = state.registry.jobs.instances[name][number]
-    return _is_healthy(state, task_id_of(name, number, instance.attempt), instance)
-
-
-def _is_healthy(state: LeaderState, task_id: TaskId, instance: Instance) -> bool:
-    task = state.registry.tasks.get(TaskKey(JOBS, task_id))
-    if task is None or not instance.is_running or instance.stopping is not None:
-        return False
-    if task.info.health_check is not None and not (task.latest and task.latest.healthy):
-        return False
-    return state.registry.state_of(task) is TaskState.RUNNING

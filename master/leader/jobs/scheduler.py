@@ -193,6 +193,24 @@ class Round:
 
 
 @dataclass(slots=True)
+class ScalingHistory:
+    """What this leader has seen of a service that scales with its CPU use.
+
+    Attributes:
+        count: Its count at the last examination, or None before the first.
+        changed_ms: When that count was set, or None if it was before this leader's time.
+        desired: The recent desired counts, each with its time.
+        summary: A sentence about the last examination.
+    """
+
+    due_ms: int = 0
+    count: int | None = None
+    changed_ms: int | None = None
+    desired: deque[tuple[int, int]] = field(default_factory=deque)
+    summary: str = ""
+
+
+@dataclass(slots=True)
 class JobScheduler:
     """The scheduling state of all jobs.
 
@@ -235,6 +253,10 @@ class JobScheduler:
         restarting: The services in a rolling restart.
         without_room: The services whose update is blocked because no new instance fits.
         unchecked: A stack of the updating services that this round has not checked.
+        surges: For each service with surges, since when each new attempt is in its phase: by
+            instance, attempt, whether it runs, and whether it is up.
+        unchecked_surges: A stack of those services that this round has not checked.
+        scaling: The services with `scale`, in the order of their next examination.
         moved: The service instances that left draining agents and may not be up yet, with the
             attempt that ran there.
         schedules: When to check each cron job for due runs.
@@ -284,6 +306,9 @@ class JobScheduler:
     restarting: set[JobName] = field(default_factory=set)
     without_room: set[JobName] = field(default_factory=set)
     unchecked: list[JobName] = field(default_factory=list)
+    surges: dict[JobName, dict[tuple[int, int, bool, bool], int]] = field(default_factory=dict)
+    unchecked_surges: list[JobName] = field(default_factory=list)
+    scaling: dict[JobName, ScalingHistory] = field(default_factory=dict)
     moved: dict[JobName, dict[int, int]] = field(default_factory=dict)
     schedules: dict[JobName, int] = field(default_factory=dict)
     next_run_ms: dict[JobName, int | None] = field(default_factory=dict)
@@ -335,6 +360,10 @@ class JobScheduler:
         if job is None or not job.cancelled:
             self.cancelling.discard(name)
         self._track_update(name, job)
+        if job is None or job.ended_at_ms is not None or job.info.scale is None:
+            self.scaling.pop(name, None)
+        elif name not in self.scaling:
+            self.scaling[name] = ScalingHistory()
         if job is None or job.ended_at_ms is not None:
             self.queue.forget_use(name)
             self.failing.forget(name)

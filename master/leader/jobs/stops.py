@@ -13,14 +13,16 @@ from master.leader.jobs.queue_updates import requeue_soon, update_jobs
 from master.leader.jobs.replacements import keep_room_for_replacements
 from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
+from master.registry.command import Command
 from master.registry.jobs.dependencies import dependents_of
 from master.registry.jobs.records import Instance, JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances, is_awaited
 from master.registry.jobs.submission import ControlJob, JobAction
+from master.registry.jobs.surges import SurgeInstances, SurgeStep
 from master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, JobName
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused
 
 STOPPED_MAX: Final = 500
@@ -98,7 +100,7 @@ def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 
 def on_instances_stopped(
-    state: LeaderState, command: StopInstances, event: CommandDecided, now_ms: int
+    state: LeaderState, command: StopInstances | SurgeInstances, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     if isinstance(event.outcome, Refused):
         return []
@@ -129,7 +131,7 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     _record_given_up(state)
     if brake.is_engaged(state):
         return []
-    numbers: dict[JobName, list[int]] = {}
+    lost: list[InstanceId] = []
     listening_ms, replaced_at_ms = state.listening_ms(now_ms), state.jobs.replaced_at_ms
     for agent_id, since_ms in state.jobs.lost_since_ms.items():
         if agent_id in state.jobs.given_up or replaced_at_ms.get(agent_id, 0) > listening_ms:
@@ -137,15 +139,29 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
         overdue = list(_overdue(state, agent_id, listening_ms - since_ms, listening_ms))
         if overdue and not brake.try_to_give_up(state, agent_id, now_ms):
             break
-        for name, number in overdue:
-            numbers.setdefault(name, []).append(number)
-        if sum(map(len, numbers.values())) >= STOPPED_MAX:
+        lost += overdue
+        if len(lost) >= STOPPED_MAX:
             state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=True)
             break
-    return [
-        propose(state, StopInstances(name, tuple(found), StopReason.LOST), now_ms)
-        for name, found in numbers.items()
+    return stop_attempts(state, lost, StopReason.LOST, now_ms)
+
+
+def stop_attempts(
+    state: LeaderState, attempts: Iterable[InstanceId], reason: StopReason, now_ms: int
+) -> list[LeaderEffect]:
+    """Stop running attempts. For an outgoing one, its replacement is not affected."""
+    numbers: dict[tuple[JobName, bool], list[int]] = {}
+    for each in attempts:
+        numbers.setdefault((each.job, state.registry.jobs.is_outgoing(each)), []).append(
+            each.number
+        )
+    commands: list[Command] = [
+        SurgeInstances(name, tuple(found), SurgeStep.RETIRE)
+        if is_outgoing
+        else StopInstances(name, tuple(found), reason)
+        for (name, is_outgoing), found in numbers.items()
     ]
+    return [propose(state, command, now_ms) for command in commands]
 
 
 def _record_given_up(state: LeaderState) -> None:
@@ -167,20 +183,18 @@ def _record_given_up(state: LeaderState) -> None:
 
 def _overdue(
     state: LeaderState, agent_id: AgentId, lost_for_ms: int, now_ms: int
-) -> Iterator[tuple[JobName, int]]:
+) -> Iterator[InstanceId]:
     """Yield the instances to replace now, and record when to check the others."""
     next_ms = now_ms + (1 << 40)
     for task in state.registry.tasks_of_agent(agent_id):
         if task.framework_id != JOBS or not is_awaited(state.registry, task):
             continue
-        instance_id = task.instance_id
-        name, number = instance_id.job, instance_id.number
-        patience_ms = state.registry.jobs.records[name].info.lost_after_ms
+        patience_ms = state.registry.jobs.records[task.instance_id.job].info.lost_after_ms
         if patience_ms is None or state.registry.restore.protects(task):
             continue
         if lost_for_ms >= patience_ms:
             next_ms = now_ms  # Until this is decided.
-            yield name, number
+            yield task.instance_id
         else:
             next_ms = min(next_ms, now_ms + patience_ms - lost_for_ms)
     state.jobs.replaced_at_ms[agent_id] = next_ms
@@ -188,7 +202,7 @@ def _overdue(
 
 def _should_stop(state: LeaderState, job: JobRecord, number: int) -> bool:
     instance = state.registry.jobs.instance(job.info.name, number)
-    if instance is None or instance.stopping is not None:
+    if instance is None or (instance.stopping is not None and instance.outgoing is None):
         return False
     if job.cancelled or number >= job.info.count:
         return True

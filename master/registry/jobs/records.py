@@ -51,6 +51,14 @@ class StopReason(StrEnum):
     """An earlier attempt, on an agent that was unreachable, turned out to have succeeded."""
 
 
+class Outgoing(Value):
+    """The earlier attempt of an instance that keeps serving while a surge replaces it."""
+
+    attempt: int
+    version: int
+    reason: StopReason
+
+
 class Instance(Value):
     """An open instance, which is running or waiting to be restarted.
 
@@ -67,6 +75,7 @@ class Instance(Value):
         is_prefetched: Whether the newest task is waiting on its agent for another one to finish.
         last_failure: How a service instance last failed. It is relevant while there are `failures`.
         restart_reason: Why the previous attempt terminated, or "" if there was none.
+        outgoing: The attempt that a surge replaces, until its task has terminated.
     """
 
     attempt: int
@@ -81,6 +90,7 @@ class Instance(Value):
     is_prefetched: bool = False
     last_failure: str = ""
     restart_reason: str = ""
+    outgoing: Outgoing | None = None
 
     @property
     def has_done_its_work(self) -> bool:

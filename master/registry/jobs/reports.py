@@ -21,6 +21,7 @@ from master.registry.jobs.lifecycle import (
     stop_task,
 )
 from master.registry.jobs.records import Instance, JobRecord, StopReason
+from master.registry.jobs.surges import abandon_outgoing
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import Participant, TaskRecord
 from master.registry.state import RegistryState
@@ -130,6 +131,13 @@ def _finish_attempt(
         update, is_killed_by_user=task.kill is not None and instance.stopping is None
     )
     finished = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    if instance.outgoing is not None and instance.outgoing.attempt == attempt:
+        reason = None if task.kill is None else instance.outgoing.reason
+        state.jobs.attempts.add_earlier(
+            name, describe_attempt(task, update, outcome, reason, at_ms)
+        )
+        state.jobs.set_instance(name, number, replace(instance, outgoing=None))
+        return []
     record = describe_attempt(task, update, outcome, instance.stopping, at_ms)
     calls = (update.summary or NO_SUMMARY).calls
     if attempt != instance.attempt or not instance.is_running:
@@ -139,6 +147,10 @@ def _finish_attempt(
     if finished.outcome is AttemptOutcome.INVALID and job.info.is_service and not job.is_updating:
         job = replace(job, held=update.message or "its task is invalid")
     step = next_step(job.info, number, instance, finished)
+    # During a rolling update, a failure must cause a rollback instead.
+    is_final = record.reason is EndReason.EXITED and record.exit_code in job.info.final_exit_codes
+    if is_final and not job.is_updating:
+        step = Result.FAILED
     if outcome not in NEVER_STARTED:
         state.jobs.attempts.add(name, record)
     elif not instance.is_prefetched:
@@ -158,8 +170,8 @@ def _finish_attempt(
         step = replace(step, last_failure=record.message)
     is_wanted = not (job.cancelled or job.withdrawn >> number & 1) and number < job.info.count
     waiting = step if isinstance(step, Instance) and is_wanted else None
+    stopped = abandon_outgoing(state, name, number) if waiting is None else []
     state.jobs.set_instance(name, number, waiting)
-    stopped: list[TaskRecord] = []
     if job.info.is_gang and waiting is not None and instance.stopping is None:
         job = reset_gang(state.jobs, job)
         stopped = stop_all(state, job, StopReason.GANG)
@@ -224,6 +236,8 @@ class StopInstances(JobCommand):
             return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
         gives_up = is_withdrawn or self.reason is StopReason.LOST
         for number in self.numbers:
+            if job.cancelled or number >= job.info.count:
+                stopped += abandon_outgoing(state, self.job, number)
             instance = state.jobs.instance(self.job, number)
             is_idle = job.is_unstarted(number) if instance is None else not instance.is_running
             if is_withdrawn and is_idle:

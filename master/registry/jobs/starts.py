@@ -110,12 +110,14 @@ def limits_on(state: RegistryState, role: str) -> tuple[Quantities, ...]:
 def number_active(state: RegistryState, job: JobInfo) -> int:
     """Return the number of instances that count against `max_parallel`.
 
-    This includes prefetched ones whose predecessor is gone, since their agent may yet start them.
+    This includes outgoing attempts, and prefetched ones whose predecessor is gone, since their
+    agent may yet start them.
     """
     running, prefetched = (
         state.jobs.number_running(job.name),
         state.jobs.prefetched.get(job.name, ()),
     )
+    running += len(state.jobs.surging.get(job.name, ()))
     if job.max_parallel >= job.count:
         return running
     return running + sum(state.task_of_instance(job.name, n).holds_resources for n in prefetched)

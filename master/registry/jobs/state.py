@@ -29,6 +29,7 @@ class JobsState:
         waiting: The open instances that are waiting for their next attempt.
         prefetched: The open instances that are waiting on their agent for another task to finish.
         failing: The instances of services that have failed since they last ran well.
+        surging: The instances of services that have an outgoing attempt.
         running: How many tasks of a job run on each agent, including replaced ones.
         finished: The names of finished jobs.
         past: The results of jobs that were evicted from `records`, oldest first. Users can still
@@ -46,6 +47,7 @@ class JobsState:
     waiting: dict[JobName, dict[int, None]] = field(default_factory=dict)
     prefetched: dict[JobName, dict[int, None]] = field(default_factory=dict)
     failing: dict[JobName, dict[int, None]] = field(default_factory=dict)
+    surging: dict[JobName, dict[int, None]] = field(default_factory=dict)
     running: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
     finished: dict[JobName, None] = field(default_factory=dict)
     dependents: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
@@ -72,6 +74,11 @@ class JobsState:
 
     def instance(self, job: JobName, number: int) -> Instance | None:
         return self.instances.get(job, {}).get(number)
+
+    def is_outgoing(self, each: InstanceId) -> bool:
+        """Return whether a surge is replacing this attempt."""
+        instance = self.instance(each.job, each.number) if each.job in self.surging else None
+        return bool(instance and instance.outgoing and instance.outgoing.attempt == each.attempt)
 
     def number_open(self, job: JobName) -> int:
         return len(self.instances.get(job, ()))
@@ -106,7 +113,8 @@ class JobsState:
         started = open_instances + record.done + record.number_failed + record.again.bit_count()
         started += record.withdrawn.bit_count() - record.number_skipped
         assert record.next == started, f"{name}: {record.next} started, {started} accounted for"
-        has_no_work_left = not (record.unstarted or record.schedule)
+        # A service that was scaled to 0 waits to be scaled up again.
+        has_no_work_left = not (record.unstarted or record.schedule) and record.info.count > 0
         has_finished = not open_instances and (bool(record.cancelled) or has_no_work_left)
         if has_finished is (record.ended_at_ms is None):
             record = replace(record, ended_at_ms=at_ms if has_finished else None)
@@ -234,6 +242,10 @@ class JobsState:
             self.failing.setdefault(job, {})[number] = None
         elif self.failing:
             drop_key(self.failing, job, number)
+        if instance is not None and instance.outgoing is not None:
+            self.surging.setdefault(job, {})[number] = None
+        elif self.surging:
+            drop_key(self.surging, job, number)
 
     def begin(self, instance_id: InstanceId) -> None:
         """Mark a prefetched instance as running."""

@@ -13,8 +13,11 @@ from master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from master.registry.jobs.limits import JobBudget, make_room, validate_budget
 from master.registry.jobs.records import CronState, JobRecord, JobState, StableVersion, size_of_info
 from master.registry.jobs.reports import FAILURES_MAX
+from master.registry.jobs.routes import validate_routes
 from master.registry.jobs.state import JobsState
-from master.registry.outcome import APPLIED, Outcome, refused
+from master.registry.jobs.surges import revert_surge
+from master.registry.outcome import APPLIED, Applied, Outcome, refused
+from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JOBS, JobInfo
@@ -56,6 +59,8 @@ class SubmitJob(JobCommand):
         error = self.validate_capacity(state, commit.by, commit.budget)
         if error is not None:
             return refused(RefusalReason.OVERLOADED, error)
+        if error := validate_routes(state, self.info, commit):
+            return refused(RefusalReason.JOB_EXISTS, f"labels: {error}")
         if known is None:
             if error := validate_inputs(state.jobs, self.info, commit.by):
                 return refused(RefusalReason.INVALID, f"input_from: {error}")
@@ -95,10 +100,13 @@ class SubmitJob(JobCommand):
                 make_room(state.jobs, job.owner, commit.budget, size, needed)
             state.jobs.put(job, commit.at_ms)
             return APPLIED
-        if known.info == self.info:
+        info = self.info
+        if info.scale is not None:  # The count of the job file is only the initial one.
+            info = replace(info, count=info.scale.clamp(known.info.count))
+        if known.info == info:
             return refused(RefusalReason.NOTHING_TO_DO, f"{name} has already been submitted")
         known = replace(known, request_id=self.request_id)
-        return change_job(state, known, self.info, commit.at_ms)
+        return change_job(state, known, info, commit.at_ms)
 
     def _is_repeated(self, state: RegistryState) -> bool:
         known = state.jobs.find(self.info.name) if self.request_id else None
@@ -313,6 +321,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
         version = job.newest_version + 1
         good = job.good if job.is_updating else StableVersion(job.version, job.info)
         job = replace(job, version=version, newest_version=version, good=good, is_updating=True)
+        job = replace(job, again=job.again | job.failed, failed=0, failures=())
         _reset_backoff(state.jobs, job)
     state.jobs.put(replace(job, info=info, update_error="", rejected=None), at_ms)
     return APPLIED
@@ -323,6 +332,44 @@ def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
     assert job.rejected is not None
     info = job.info.with_tasks_of(job.rejected)
     return change_job(state, replace(job, rejected=None), info, at_ms)
+
+
+class ScaleJob(JobCommand):
+    """Changes the count of a service. This is not a new version.
+
+    Attributes:
+        reason: Why the leader has chosen this count, or "" if a user has.
+    """
+
+    job: JobName
+    count: int
+    reason: str = ""
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.records.get(self.job)
+        if job is None:
+            return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
+        if error := self._validate(job):
+            return refused(RefusalReason.JOB_EXISTS, f"{self.job} cannot be scaled: {error}")
+        if job.info.count == self.count:
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} already has this count")
+        state.jobs.put(replace(job, info=replace(job.info, count=self.count)), commit.at_ms)
+        return APPLIED
+
+    def _validate(self, job: JobRecord) -> str | None:
+        info, scale = job.info, job.info.scale
+        if not info.is_service:
+            return "it is not a service; to add instances, submit it again with a higher --count"
+        if job.cancelled or job.ended_at_ms is not None:
+            return f"it has stopped; first run: trimast job retry {self.job}"
+        if info.is_gang or info.items:
+            return "a gang, or a service with one instance per item, has a fixed count"
+        if scale is not None and scale.clamp(self.count) != self.count:
+            return f"its `scale` allows {scale.min} to {scale.max}; submit it with other bounds"
+        return None if scale or not self.reason else "it no longer has `scale`"
+
+    def __str__(self) -> str:
+        return f"scale job {self.job} to {self.count}"
 
 
 class FinishUpdate(JobCommand):
@@ -343,6 +390,7 @@ class FinishUpdate(JobCommand):
             return refused(
                 RefusalReason.NOTHING_TO_DO, f"{self.job} has no rolling update to finish"
             )
+        stopped: list[TaskRecord] = []
         if not self.error:
             job = replace(job, is_updating=False, good=None)
         elif job.good is None:
@@ -360,9 +408,14 @@ class FinishUpdate(JobCommand):
                 update_error=error,
                 rejected=job.info,
             )
+            for number in list(state.jobs.surging.get(self.job, ())):
+                outgoing = state.jobs.instances[self.job][number].outgoing
+                if outgoing is not None and outgoing.version == job.version:
+                    job, newer = revert_surge(state, job, number, commit.at_ms)
+                    stopped += newer
             _reset_backoff(state.jobs, job)
         state.jobs.put(job, commit.at_ms)
-        return APPLIED
+        return Applied(tasks=tuple(stopped))
 
     def __str__(self) -> str:
         return f"end the update of job {self.job} to version {self.version}"

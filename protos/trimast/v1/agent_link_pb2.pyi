@@ -1131,7 +1131,7 @@ class Pong(_message.Message):
     SAMPLES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def samples(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSample]:
-        """One for each running task that counts calls."""
+        """One for each running task that counts calls or belongs to a service."""
 
     def __init__(
         self,
@@ -1155,21 +1155,27 @@ class TaskSample(_message.Message):
     TASK_ID_FIELD_NUMBER: _builtins.int
     CALLS_DONE_FIELD_NUMBER: _builtins.int
     CALLS_FAILED_FIELD_NUMBER: _builtins.int
+    CPU_MILLI_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     calls_done: _builtins.int
     calls_failed: _builtins.int
+    cpu_milli: _builtins.int
+    """The recent CPU use of a task of a service, in thousandths of a core."""
     def __init__(
         self,
         *,
         task_id: _builtins.str = ...,
         calls_done: _builtins.int = ...,
         calls_failed: _builtins.int = ...,
+        cpu_milli: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli", "cpu_milli", b"cpu_milli"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls_done", b"calls_done", "calls_failed", b"calls_failed", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli", "calls_done", b"calls_done", "calls_failed", b"calls_failed", "cpu_milli", b"cpu_milli", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__cpu_milli: _TypeAlias = _typing.Literal["cpu_milli"]  # noqa: Y015
+    _WhichOneofArgType__cpu_milli: _TypeAlias = _typing.Literal["_cpu_milli", b"_cpu_milli"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__cpu_milli) -> _WhichOneofReturnType__cpu_milli | None: ...
 
 Global___TaskSample: _TypeAlias = TaskSample  # noqa: Y015
 

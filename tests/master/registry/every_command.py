@@ -31,7 +31,8 @@ from master.registry.jobs.starts import (
     PrefetchQueue,
     StartInstances,
 )
-from master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction, SubmitJob
+from master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction, ScaleJob, SubmitJob
+from master.registry.jobs.surges import SurgeInstances, SurgeStep
 from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from master.registry.records import Drain, MachineId, MachineRecord
 from master.registry.reservations import (
@@ -91,7 +92,7 @@ FULL_JOB: Final = job_from_fields(
     }
 )
 _SERVICE: Final = job_from_fields(
-    {"name": "j", "command": "x", "service": True, "lost_after": "1m"}
+    {"name": "j", "command": "x", "service": True, "lost_after": "1m", "scale": {"max": 2}}
 )
 _CRON: Final = {
     "schedule": "@daily",
@@ -173,6 +174,8 @@ EVERY_COMMAND: Final[list[Command]] = [
     ControlJob(JOB, JobAction.CANCEL, "why"),
     ControlJob(JOB, JobAction.RETRY, lost=((1, 2),)),
     FinishUpdate(JOB, 3, "why"),
+    ScaleJob(JOB, 3, "why"),
+    SurgeInstances(JOB, (1, 2), SurgeStep.BEGIN),
     RunCronJob(JOB, 60_000),
     AdoptRules(2),
     ConfirmQuorum(),

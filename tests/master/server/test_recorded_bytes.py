@@ -21,6 +21,7 @@ from master.registry.jobs.records import JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from master.registry.jobs.starts import AgentAssignment, StartInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.surges import SurgeInstances, SurgeStep
 from master.registry.outcome import Applied
 from master.registry.records import Drain, MachineId, MachineRecord, RoleRecord, TaskRecord
 from master.registry.reservations import ConvertResources
@@ -243,6 +244,7 @@ def a_full_registry() -> RegistryState:
         SubmitJob(
             job_from_fields({"name": "web", "command": "y", "service": True, "lost_after": "1m"})
         ),
+        SurgeInstances(JobName("web"), (0,), SurgeStep.BEGIN),
         ControlJob(batch, JobAction.HOLD, "why"),
         RunCronJob(JobName("each"), 60_000),
         MarkAgentUnreachable(AgentId("a3")),

@@ -16,7 +16,7 @@ from trimast.net.api_client import ApiClient
 from trimast.net.http_server import json_error
 
 WEB = {"name": "web", "command": "web"}
-CHANGED = {"name": "web", "index": 0, "is_changed": True, "warnings": []}
+CHANGED = {"name": "web", "index": 0, "version": 0, "is_changed": True, "warnings": []}
 
 
 def writes(leader: FakeMaster) -> list[Received]:

@@ -46,7 +46,7 @@ names_argument = click.argument(
         **dict.fromkeys(("stop", "kill"), "trimast job cancel"),
         **dict.fromkeys(("rm", "delete", "purge"), "trimast job forget"),
         "run": "trimast submit",
-        **dict.fromkeys(("scale", "update"), "trimast submit --name NAME --count N ..."),
+        "update": "trimast submit --name NAME ...",
         "requeue": "trimast job retry",
     },
 )
@@ -91,9 +91,14 @@ def show(
 
 @job.command()
 @names_argument
+@click.option("--rollout", is_flag=True, help="Wait until services are rolled out, not stopped.")
 @masters_options
 def wait(
-    names: tuple[str, ...], master: str | None, directory: Path | None, timeout_s: float
+    names: tuple[str, ...],
+    rollout: bool,
+    master: str | None,
+    directory: Path | None,
+    timeout_s: float,
 ) -> None:
     """Wait for jobs to finish, and exit with the first nonzero exit code.
 
@@ -102,8 +107,31 @@ def wait(
     masters = resolve_masters(master, directory, timeout_s)
     with cli_errors(), masters.jobs() as client:
         found = client.states([_require_job(name, "wait") for name in names])
-        exit_codes = [JobWatch(masters, client, row["name"]).wait() for row in found]
+        if rollout and (others := [row["name"] for row in found if not row["is_service"]]):
+            raise InvalidUsage(f"{others[0]} is not a service; wait for it without --rollout")
+        watches = [JobWatch(masters, client, row["name"]) for row in found]
+        exit_codes = [each.wait_for_rollout() if rollout else each.wait() for each in watches]
     sys.exit(next(filter(None, exit_codes), 0))
+
+
+@job.command()
+@click.argument("name", shell_complete=complete_job)
+@click.argument("count", type=click.IntRange(0))
+@click.option("--wait", "waits", is_flag=True, help="Wait until that many instances are healthy.")
+@masters_options
+def scale(
+    name: str, count: int, waits: bool, master: str | None, directory: Path | None, timeout_s: float
+) -> None:
+    """Change the number of instances of a service, down to 0."""
+    masters = resolve_masters(master, directory, timeout_s)
+    with cli_errors(), masters.jobs() as client:
+        result = client.scale(_require_job(name, "scale"), count)
+        verb = "is scaled to" if result["is_changed"] else "already has"
+        click.echo(f"{result['name']} {verb} {count} instance{'s' * (count != 1)}", err=True)
+        for warning in result["warnings"]:
+            click.echo(f"trimast: {printable(warning)}", err=True)
+        if waits:
+            sys.exit(JobWatch(masters, client, result["name"]).wait_for_rollout())
 
 
 def parse_instance(text: str) -> tuple[str, int | None]:

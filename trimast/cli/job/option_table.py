@@ -143,11 +143,11 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--count",
         "count",
-        "Number of instances, at most 10000 for a service. If there are several, {} in the "
+        "Number of instances; 0 to 10000 for a service. If there are several, {} in the "
         "command, env, cwd and output is replaced by the number of each instance.  [default: "
         "the number of items, or 1]",
         kind="integer",
-        bounds=(1, 1000000),
+        bounds=(0, 1000000),
     ),
     JobOption(
         "--array",
@@ -181,6 +181,14 @@ JOB_OPTIONS: Final = (
         "Maximum number of retries of a failed instance, or always.  [default: 0; with service:"
         " always]",
         kind="integer or string",
+        metavar="N",
+    ),
+    JobOption(
+        "--final-exit-code",
+        "final_exit_codes",
+        "Exit codes after which an instance has failed, and is neither retried nor restarted. "
+        "Can be repeated.",
+        kind="list",
         metavar="N",
     ),
     JobOption(
@@ -320,6 +328,39 @@ JOB_OPTIONS: Final = (
         "Time that a new instance must be healthy before the update continues.  [default: 10s]",
         parent="update",
         metavar="DURATION",
+    ),
+    JobOption(
+        "--update-surge",
+        "surge",
+        "Start the new instance before stopping the old one, where there is room: always, "
+        "never, or with auto unless the service has a writable volume.  [default: auto]",
+        parent="update",
+        kind="choice",
+        choices=("auto", "always", "never"),
+    ),
+    JobOption(
+        "--scale-min",
+        "min",
+        "Minimum number of instances.  [default: 1]",
+        parent="scale",
+        kind="integer",
+        bounds=(1, 10000),
+    ),
+    JobOption(
+        "--scale-max",
+        "max",
+        "Maximum number of instances.",
+        parent="scale",
+        kind="integer",
+        bounds=(1, 10000),
+    ),
+    JobOption(
+        "--scale-cpu",
+        "cpu",
+        "Target for the mean CPU use of the instances, as a fraction of cpus.  [default: 0.6]",
+        parent="scale",
+        kind="number",
+        bounds=(0.05, 0.9),
     ),
     JobOption(
         "--file",

@@ -42,7 +42,8 @@ class JobOption(NamedTuple):
             case "choice":
                 settings["type"] = click.Choice(self.choices)
             case "list":
-                kind = click.Path(exists=True) if self.metavar == "PATH" else str
+                kind: Any = click.Path(exists=True) if self.metavar == "PATH" else str
+                kind = int if self.metavar == "N" else kind
                 settings |= {"type": kind, "multiple": True}
             case "mapping":
                 settings |= {"type": click.UNPROCESSED, "multiple": True}

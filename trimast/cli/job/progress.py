@@ -3,7 +3,7 @@
 import re
 import sys
 import time
-from typing import Final
+from typing import Any, Final
 
 import click
 
@@ -13,7 +13,7 @@ from trimast.cli.job.task_input import TaskInput
 from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.cli.output import Row
 from trimast.jobs.api import JobApi
-from trimast.jobs.errors import COMMAND_NOT_FOUND, ResultsMissing, find_remedy
+from trimast.jobs.errors import COMMAND_NOT_FOUND, JobFailed, ResultsMissing, find_remedy
 from trimast.jobs.report import describe_group, describe_time_left
 from trimast.model.strings import printable, printable_lines
 
@@ -81,6 +81,36 @@ class JobWatch:
             raise
         self._report_result(self.ended)
         return _exit_code(self.ended) or int(self._is_incomplete)
+
+    def wait_for_rollout(self, version: int | None = None) -> int:
+        """Wait until the rollout of a service is over, and return 0 or else 1."""
+        explained_s, job = time.monotonic(), dict[str, Any]()
+        try:
+            for shown in self._client.follow_rollout(self._name, version):
+                job = shown["job"]
+                self._show_counts(job, None)
+                if time.monotonic() - explained_s >= EXPLAIN_AFTER_S:
+                    self._explain_rollout(shown)
+                    explained_s = time.monotonic()
+        except JobFailed as error:
+            _print_message(str(error))
+            for group in self._client.report(self._name)["failure_groups"][:FAILURES_SHOWN]:
+                _print_message(describe_group(self._name, group))
+            return 1
+        click.echo(f"{job['name']}: version {job['version']} is rolled out", err=True)
+        return 0
+
+    def _explain_rollout(self, shown: Row) -> None:
+        """Print why no instance is starting or being replaced, if the reason has changed."""
+        job = shown["job"]
+        is_busy = any(
+            each["state"] in ("staging", "starting", "stopping") for each in shown["instances"]
+        )
+        if (job["waiting"] or job["outdated"]) and not is_busy:
+            lines = self._client.explain(self._name)[1:]
+            if lines != self._last_explanation and not any("no instances are" in e for e in lines):
+                self._last_explanation = lines
+                click.echo("\n".join(map(printable, lines)), err=True)
 
     def _wait(self) -> Row:
         try:
@@ -227,6 +257,8 @@ class JobWatch:
         if job["is_service"]:
             counts = f"{job['healthy']} of {total} healthy"
         counts += f", {job['running']} {'instances ' * bool(calls)}running"
+        if job["outdated"]:
+            counts += f", {job['outdated']} with another version"
         if job["unreachable"]:
             counts += f", {job['unreachable']} unreachable"
         if failed:

@@ -31,7 +31,7 @@ from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
 
-_NOT_FOR_RUN: Final = ("service", "update", "cron")
+_NOT_FOR_RUN: Final = ("service", "update", "scale", "cron")
 """Fields of services and cron jobs, which `trimast run` cannot wait for."""
 _MAPPINGS: Final = {
     each.parent or each.field for each in JOB_OPTIONS if each.parent or each.kind == "mapping"
@@ -75,7 +75,12 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
     metavar="FILE",
     help="Run one instance per line of FILE, substituting the line for {}.",
 )
-@click.option("--wait", "waits", is_flag=True, help="Wait for the job and return its exit code.")
+@click.option(
+    "--wait",
+    "waits",
+    is_flag=True,
+    help="Wait for the job, or for the rollout of a service, and return its exit code.",
+)
 @masters_options
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- CMD ...")
 def submit(
@@ -109,11 +114,13 @@ def submit(
         fields = _prepare_script(fields, is_local=masters.is_local)
     _note_sandboxed_output(fields, is_local=masters.is_local)
     with cli_errors(), masters.jobs() as client:
-        name = _submit(client, fields)
+        submission = _submit(client, fields)
         if not waits:
-            print(name)
+            print(submission["name"])
             return
-        sys.exit(JobWatch(masters, client, name).wait())
+        watch = JobWatch(masters, client, submission["name"])
+        is_service = fields.get("service")
+        sys.exit(watch.wait_for_rollout(submission["version"]) if is_service else watch.wait())
 
 
 def _prepare_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
@@ -150,8 +157,8 @@ def _read_lines(file: BinaryIO) -> list[str]:
     return lines
 
 
-def _submit(client: JobApi, fields: Mapping[str, Any]) -> str:
-    submission = client.submit(fields)
+def _submit(client: JobApi, fields: Mapping[str, Any]) -> Mapping[str, Any]:
+    submission: Mapping[str, Any] = client.submit(fields)
     name: str = submission["name"]
     if not submission["is_changed"]:
         click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)
@@ -159,7 +166,7 @@ def _submit(client: JobApi, fields: Mapping[str, Any]) -> str:
         lines = "\n  ".join(map(printable, submission["warnings"]))
         click.echo(f"trimast: {name}: {lines}", err=True)
     _note_numbering(name, fields)
-    return name
+    return submission
 
 
 def _note_numbering(name: str, fields: Mapping[str, Any]) -> None:

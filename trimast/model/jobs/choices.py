@@ -61,3 +61,13 @@ class OomPolicy(StrEnum):
     """All of its processes are killed, and the attempt fails."""
     CONTINUE = "continue"
     """The other processes continue, and the main process decides the outcome."""
+
+
+class Surge(StrEnum):
+    """Whether a new instance of a service starts before the one that it replaces is stopped."""
+
+    AUTO = "auto"
+    """Where there is room, unless the service has a writable volume, which both would use."""
+    ALWAYS = "always"
+    """Where there is room."""
+    NEVER = "never"

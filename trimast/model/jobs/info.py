@@ -35,6 +35,8 @@ SURVIVES_OOM: Final = "TRIMAST_SURVIVES_OOM"
 """The variable that tells the agent to let a task continue after a kill for lack of memory."""
 CALLS: Final = "TRIMAST_CALLS"
 """The variable with the job's number of calls. It tells the agent that the task counts calls."""
+SERVICE: Final = "TRIMAST_SERVICE"
+"""The variable that marks a task of a service. Its agent reports its CPU use."""
 OUTPUT: Final = "TRIMAST_OUTPUT"
 ERROR: Final = "TRIMAST_ERROR"
 """The variables that tell the agent to which files it copies the output of a task."""
@@ -81,10 +83,27 @@ class UpdatePace(Value):
     Attributes:
         max_parallel: How many instances may be down, or not yet healthy, at a time.
         healthy_ms: How long a new instance must run before the next one is replaced.
+        surges: Whether a new instance starts before the old one stops, where there is room.
     """
 
     max_parallel: int
     healthy_ms: int
+    surges: bool
+
+
+class Scale(Value):
+    """The bounds of the count of a service that scales with its CPU use.
+
+    Attributes:
+        cpu_milli: The target for the mean use, in thousandths of the CPUs of an instance.
+    """
+
+    min: int
+    max: int
+    cpu_milli: int
+
+    def clamp(self, count: int) -> int:
+        return max(self.min, min(self.max, count))
 
 
 class JobInfo(Value):
@@ -120,6 +139,8 @@ class JobInfo(Value):
         input_from: the dependencies whose results each task gets.
         kill_signal: the name of the signal that asks a task to stop.
         calls: how many calls the instances make together, or 0 if they count none.
+        final_exit_codes: exit codes after which an instance is not started again.
+        scale: if set, the leader chooses `count`.
     """
 
     name: JobName
@@ -155,6 +176,8 @@ class JobInfo(Value):
     kill_signal: str
     oom_policy: OomPolicy
     calls: int
+    final_exit_codes: tuple[int, ...]
+    scale: Scale | None
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""
@@ -267,6 +290,8 @@ def _command_of(
         own.append((KILL_SIGNAL, job.kill_signal))
     if job.oom_policy is OomPolicy.CONTINUE:
         own.append((SURVIVES_OOM, "1"))
+    if job.is_service:
+        own.append((SERVICE, "1"))
     if job.calls:
         own.append((CALLS, str(job.calls)))
     for name, path in ((OUTPUT, job.output), (ERROR, job.error)):

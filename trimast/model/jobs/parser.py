@@ -8,9 +8,9 @@ from trimast.model.command import CommandInfo, Uri
 from trimast.model.container import ContainerInfo, ImageInfo, Network
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.arrays import parse_array
-from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB
+from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, Surge
 from trimast.model.jobs.cron import Cron, check_cron
-from trimast.model.jobs.info import Constraint, Dependency, JobInfo, UpdatePace
+from trimast.model.jobs.info import Constraint, Dependency, JobInfo, Scale, UpdatePace
 from trimast.model.jobs.names import ANY_END
 from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
@@ -60,13 +60,16 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     input_from = tuple(map(JobName, dict.fromkeys(spec.input_from)))
     after = [text for text in spec.after if text.removesuffix(ANY_END) not in input_from]
     items, array_limit = _build_items(spec)
-    is_array = bool(items) or (spec.count or 1) > 1
+    given = spec.scale
+    scale = None if given is None else Scale(given.min, given.max, round(given.cpu * 1000))
+    count = spec.count if spec.count is not None else len(items) or (scale.min if scale else 1)
+    is_array = bool(items) or count > 1 or scale is not None
     cwd = spec.cwd or ""
     paths = (cwd, spec.output, spec.error, *outputs)
     job = JobInfo(
         name=JobName(spec.name or ""),
         template=template,
-        count=spec.count or len(items) or 1,
+        count=count,
         items=items,
         max_parallel=min(spec.max_parallel or COUNT_MAX, array_limit or COUNT_MAX),
         is_service=spec.service,
@@ -86,7 +89,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         health_port=health_port,
         is_gang=spec.gang,
         is_at_most_once=spec.at_most_once,
-        update=UpdatePace(spec.update.max_parallel, duration_ms(spec.update.min_healthy_time)),
+        update=_build_update(spec, template),
         cron=None if spec.cron is None else build_cron(spec.cron),
         # A single command may use `{}` for itself, as `find -exec` does.
         is_filled_in=is_array and has_placeholder(template.command, *paths),
@@ -101,9 +104,21 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         kill_signal=parse_signal(spec.kill_signal),
         oom_policy=spec.oom_policy,
         calls=spec.calls or 0,
+        final_exit_codes=tuple(sorted(set(spec.final_exit_codes))),
+        scale=scale,
     )
     check_job(job)
     return job
+
+
+def _build_update(spec: JobSpec, template: TaskInfo) -> UpdatePace:
+    image = None if template.container is None else template.container.image
+    update, volumes = spec.update, () if image is None else image.volumes
+    if spec.gang and update.surge is Surge.ALWAYS:
+        raise ValueError("update.surge: a gang is replaced as a whole, so it must be auto or never")
+    is_exclusive = spec.gang or not all(each.read_only for each in volumes)
+    surges = update.surge is Surge.ALWAYS or (update.surge is Surge.AUTO and not is_exclusive)
+    return UpdatePace(update.max_parallel, duration_ms(update.min_healthy_time), surges)
 
 
 def _choose_store(spec: JobSpec, default_store: str) -> str:
@@ -116,7 +131,7 @@ def _build_items(spec: JobSpec) -> tuple[tuple[str, ...], int | None]:
     """Return the items, and the limit of parallel instances that `array` sets."""
     if spec.array is None:
         return tuple(map(str, spec.items or ())), None
-    if spec.items or spec.count:
+    if spec.items or spec.count is not None:
         raise ValueError(f"array: cannot be combined with `{'items' if spec.items else 'count'}`")
     indexes, limit = parse_array(spec.array)
     return tuple(map(str, indexes)), limit

@@ -27,6 +27,7 @@ from trimast.model.jobs.choices import (
     OomPolicy,
     Overlap,
     Strategy,
+    Surge,
 )
 from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
 from trimast.model.jobs.results import OUTPUTS_MAX
@@ -171,6 +172,24 @@ class UpdateSpec(Spec, frozen=True, kw_only=True):
     min_healthy_time: Annotated[
         Duration, doc("Time that a new instance must be healthy before the update continues.")
     ] = "10s"
+    surge: Annotated[
+        Surge,
+        doc(
+            "Start the new instance before stopping the old one, where there is room: `always`,"
+            " `never`, or with `auto` unless the service has a writable volume."
+        ),
+    ] = Surge.AUTO
+
+
+class ScaleSpec(Spec, frozen=True, kw_only=True):
+    """The bounds and the target of a service that scales with its CPU use."""
+
+    min: Annotated[ServiceCount, doc("Minimum number of instances.")] = 1
+    max: Annotated[ServiceCount, doc("Maximum number of instances.", example=20)]
+    cpu: Annotated[
+        Annotated[float, Meta(ge=0.05, le=0.9)],
+        doc("Target for the mean CPU use of the instances, as a fraction of `cpus`."),
+    ] = 0.6
 
 
 class UriSpec(Spec, frozen=True, kw_only=True):
@@ -340,9 +359,9 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     # Instances
 
     count: Annotated[
-        Count | None,
+        Annotated[int, Meta(ge=0, le=COUNT_MAX)] | None,
         doc(
-            f"Number of instances, at most {SERVICE_COUNT_MAX} for a service. If there are"
+            f"Number of instances; 0 to {SERVICE_COUNT_MAX} for a service. If there are"
             " several, `{}` in the command, `env`, `cwd` and `output` is replaced by the number of"
             " each instance.",
             unset="the number of items, or 1",
@@ -388,6 +407,15 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             default_with={"service": ALWAYS},
         ),
     ] = 0
+    final_exit_codes: Annotated[
+        Annotated[list[Annotated[int, Meta(ge=1, le=255)]], Meta(max_length=255)],
+        doc(
+            "Exit codes after which an instance has failed, and is neither retried nor restarted.",
+            option="final_exit_code",
+            metavar="N",
+            example=[42],
+        ),
+    ] = []
     max_failed: Annotated[
         Annotated[int, Meta(ge=0, le=COUNT_MAX)] | None,
         doc(
@@ -460,6 +488,10 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         doc("Schedule of a cron job, as a string or as a mapping.", example="@daily"),
     ] = None
     update: Annotated[UpdateSpec, doc("Pace of the rolling updates of a service.")] = UpdateSpec()
+    scale: Annotated[
+        ScaleSpec | None,
+        doc("Scale a service with its CPU use.", example={"min": 2, "max": 20, "cpu": 0.6}),
+    ] = None
 
 
 class ClientJobSpec(JobSpec, frozen=True, kw_only=True):

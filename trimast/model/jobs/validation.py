@@ -38,6 +38,9 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(f"items: must have at most {ITEMS_BYTES_MAX} bytes in total")
     if job.is_service and job.count > SERVICE_COUNT_MAX:
         raise ValueError(f"count: a service may have at most {SERVICE_COUNT_MAX} instances")
+    if not job.count and (job.is_gang or not job.is_service):
+        raise ValueError("count: must be at least 1; only a service without `gang` may have 0")
+    _check_scale(job)
     if job.cron is not None:
         _check_schedule(job)
     if job.is_gang and job.count > GANG_MAX:
@@ -58,6 +61,20 @@ def check_job(job: JobInfo) -> None:
     error = validate_task_settings(job.template)
     if error is not None:
         raise ValueError(error)
+
+
+def _check_scale(job: JobInfo) -> None:
+    scale, example = job.scale, "(example: scale = {min = 2, max = 20, cpu = 0.6})"
+    if scale is None:
+        return
+    if not job.is_service or job.is_gang or job.items:
+        raise ValueError("scale: needs `service`, and cannot be combined with `gang` or items")
+    if scale.max < scale.min:
+        raise ValueError(
+            f"scale.max: must be at least `min` ({scale.min}), not {scale.max} {example}"
+        )
+    if scale.clamp(job.count) != job.count:
+        raise ValueError(f"count: must be {scale.min} to {scale.max}, as in `scale`; or omit it")
 
 
 def _check_schedule(job: JobInfo) -> None:

@@ -44,7 +44,10 @@ def current(registry: RegistryState, tasks: Iterable[TaskRecord], job: JobInfo) 
     """Count the tasks of a job, without those that were replaced on a lost agent."""
     ids = (task.instance_id for task in of_job(tasks, job))
     found = ((each, registry.jobs.instance(each.job, each.number)) for each in ids)
-    return sum(bool(i and i.is_running and i.attempt == each.attempt) for each, i in found)
+    return sum(
+        bool(i and i.is_running and i.attempt == each.attempt) or registry.jobs.is_outgoing(each)
+        for each, i in found
+    )
 
 
 def is_within(role: str, ancestor: str) -> bool:
@@ -95,8 +98,11 @@ def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: 
 
 def check_results(registry: RegistryState, starts: Counter[tuple[str, int]]) -> None:
     """Check the results of instances against the number of their processes."""
+    wanted = [t for t in registry.tasks.values() if t.framework_id == JOBS and t.kill is None]
     for name, job in registry.jobs.records.items():
         instances = registry.jobs.instances.get(name, {})
+        own = of_job(wanted, job.info)
+        require(current(registry, own, job.info) == len(own), "limits", f"{name} has stray tasks")
         for number in range(job.next):
             count, instance = starts[name, number], instances.get(number)
             if job.info.is_at_most_once:

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from master.leader import events as ev
 from master.registry.agents import DrainAgent
-from master.registry.command import Entry
+from master.registry.command import Command, Entry
 from master.registry.jobs.records import StopReason
 from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from master.registry.outcome import Outcome
 from master.registry.records import Drain
 from tests.master.job_cluster import JobCluster, an_agent
@@ -189,7 +189,10 @@ class RandomRun:
     def _control(self) -> None:
         if self._jobs:
             name = self._random.choice(list(self._jobs))
-            actions = [ControlJob(name, each) for each in JobAction if each is not JobAction.FORGET]
+            actions: list[Command] = [
+                ControlJob(name, e) for e in JobAction if e is not JobAction.FORGET
+            ]
+            actions.append(ScaleJob(name, self._random.choice((0, 1, 4))))
             stops = [
                 StopInstances(name, (0,), each) for each in (StopReason.WITHDRAWN, StopReason.MOVED)
             ]

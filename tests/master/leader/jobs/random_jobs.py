@@ -33,13 +33,15 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "gpus": (*[None] * 7, 1),
     "resources": (*[None] * 7, "disk:1"),
     "ports": (0, 0, 0, 1, 3),
-    "count": (None, 1, 2, 3, 6, 40),
+    "count": (None, 0, 1, 2, 3, 6, 40),
     "array": (*[None] * 5, "1-4"),
     "items": (*[None] * 5, ["x", "y"]),
     "max_parallel": (None, None, 1, 3),
     "gang": (None, None, None, True),
     "service": (None, None, True),
     "retries": (None, None, 2, "always"),
+    "final_exit_codes": (None, None, [1]),
+    "scale": (*[None] * 7, {"max": 40}),
     "max_failed": (None, None, 1),
     "time_limit": (None, "1h"),
     "kill_signal": (None, "USR1"),
@@ -53,7 +55,12 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "strategy": (None, "pack", "spread", "balance"),
     "max_per_agent": (None, None, 1, 2),
     "cron": (*[None] * 19, "* * * * *"),
-    "update": (None, {"max_parallel": 2, "min_healthy_time": "1s"}, {"min_healthy_time": "1s"}),
+    "update": (
+        None,
+        {"max_parallel": 2, "min_healthy_time": "1s"},
+        {"min_healthy_time": "1s"},
+        {"min_healthy_time": "1s", "surge": "never"},
+    ),
 }
 """The values of each field. None leaves the field out."""
 DRAWN_SEPARATELY: Final = ("name", "after", "input_from")

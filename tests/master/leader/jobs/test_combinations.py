@@ -345,7 +345,7 @@ def test_a_drain_waits_for_the_instance_that_an_update_has_stopped() -> None:
     cluster = two_agents()
     cluster.submit(service=True, count=2)
     report_healthy(cluster)
-    cluster.submit(service=True, count=2, command=["new"])
+    cluster.submit(service=True, count=2, command=["new"], update={"surge": "never"})
     cluster.wait(2_000)
     cluster.decide(DrainAgent(AgentId("a2"), Drain(None)))
     cluster.wait(3_000)

@@ -23,9 +23,11 @@ class Service(JobCluster):
     """Five instances, all of which begin to run as soon as they are started, and then stop when
     asked."""
 
+    surge = "never"
+
     def deploy(self, program: str = "v1", **fields: Any) -> None:
         described = {"name": "web", "command": [program], "service": True, "count": 5, **fields}
-        self.submit(**described)
+        self.submit(**described | {"update": {"surge": self.surge, **fields.get("update", {})}})
 
     def settle(self, ms: int = 200, *, fails: str = "") -> None:
         """

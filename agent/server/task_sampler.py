@@ -1,0 +1,82 @@
+"""Collects the figures that an agent reports with each pong: counts of calls, and CPU use."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from itertools import islice
+from typing import Final
+
+from agent.core.state import AgentState
+from agent.runtime.usage import TaskUsage
+from agent.sandbox.call_counts import read_call_counts
+from agent.sandbox.sandboxes import Sandboxes
+from trimast.model.agent_link import TaskSample
+from trimast.model.ids import LaunchId
+from trimast.model.status_update import NO_CALLS
+
+SAMPLES_MAX: Final = 1_000
+INTERVAL_S: Final = 10.0
+
+
+class TaskSampler:
+    """Measures the CPU use of the tasks of services periodically, and reads counts on request."""
+
+    def __init__(self, state: AgentState, sandboxes: Sandboxes) -> None:
+        self._state = state
+        self._sandboxes = sandboxes
+        self._totals: dict[LaunchId, tuple[float, float] | None] = {}
+        self._cpu_milli: dict[LaunchId, int] = {}
+
+    def sample(self) -> tuple[TaskSample, ...]:
+        tasks = (task for task in self._state.tasks.values() if task.is_live)
+        wanted = (t for t in tasks if t.metadata.counts_calls or t.metadata.is_service)
+        samples: list[TaskSample] = []
+        for task in islice(wanted, SAMPLES_MAX):
+            sandbox = task.metadata.counts_calls and self._sandboxes.find(task.key, task.fence)
+            calls = read_call_counts(sandbox) if sandbox else NO_CALLS
+            cpu_milli = self._cpu_milli.get(LaunchId(task.key, task.fence))
+            samples.append(TaskSample(task.key.task_id, calls, cpu_milli))
+        return tuple(samples)
+
+    async def keep_measuring(
+        self,
+        usage: Callable[[], Awaitable[Mapping[LaunchId, TaskUsage]]],
+        has_cgroups: Callable[[], bool],
+    ) -> None:
+        while True:
+            await asyncio.sleep(INTERVAL_S)
+            tasks = (t for t in self._state.tasks.values() if t.metadata.is_service and t.is_live)
+            pids = {LaunchId(task.key, task.fence): task.pid for task in tasks if task.pid}
+            if pids and has_cgroups():
+                used = await usage()
+                cpu_s = {k: e.cpu_user_s + e.cpu_system_s for k, e in used.items() if k in pids}
+            else:
+                cpu_s = await asyncio.to_thread(_read_process_trees, pids) if pids else {}
+            self.record(cpu_s, time.monotonic())
+
+    def record(self, cpu_s: Mapping[LaunchId, float], now_s: float) -> None:
+        """Derive rates from total CPU times, without the interval in which a task starts up."""
+        self._cpu_milli = {
+            key: max(0, round(1000 * (total_s - before[0]) / (now_s - before[1])))
+            for key, total_s in cpu_s.items()
+            if (before := self._totals.get(key))
+        }
+        self._totals = {
+            key: (total_s, now_s) if key in self._totals else None for key, total_s in cpu_s.items()
+        }
+
+
+def _read_process_trees(pids: Mapping[LaunchId, int]) -> dict[LaunchId, float]:
+    """Return the CPU time of each process and its descendants, for tasks without cgroups."""
+    import psutil
+
+    found: dict[LaunchId, float] = {}
+    for key, pid in pids.items():
+        with suppress(psutil.Error):
+            main = psutil.Process(pid)
+            found[key] = 0.0
+            for each in (main, *main.children(recursive=True)):
+                with suppress(psutil.Error):
+                    found[key] += sum(each.cpu_times()[:4])  # Including children that have exited.
+    return found

@@ -1,0 +1,87 @@
+"""Scales services with their CPU use.
+
+The desired count is the total use divided by the target of one instance, as in the Horizontal Pod
+Autoscaler of Kubernetes. All measurements are in the leader's memory; see docs/services.md.
+"""
+
+import math
+from typing import Final
+
+from master.leader.effects import LeaderEffect, propose
+from master.leader.jobs.samples import samples_of
+from master.leader.jobs.scheduler import ScalingHistory
+from master.leader.periodic import PeriodicTask
+from master.leader.state import LeaderState
+from master.registry.jobs.records import JobRecord
+from master.registry.jobs.submission import ScaleJob
+from trimast.model.jobs.info import Scale
+
+INTERVAL_MS: Final = 10_000
+STABLE_MS: Final = 300_000
+"""The count is lowered only after this time without a change, a failover or a need for more."""
+SETTLE_MS: Final = 30_000
+"""After a change, the samples need this long to show its effect."""
+TOLERANCE: Final = 0.1
+URGENT_RATIO: Final = 1.5
+"""A use of this many times the target raises the count even within `STABLE_MS` of a change."""
+SATURATED: Final = 0.95
+SATURATED_FACTOR: Final = 2.2
+"""Saturated instances hide the true load. Three steps of this factor meet ten times the load."""
+
+
+def scale_services(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Examine the service that has waited longest, if it is due."""
+    histories = state.jobs.scaling
+    name = next(iter(histories), None)
+    is_due = name is not None and histories[name].due_ms <= now_ms
+    state.reschedule(PeriodicTask.SCALE_SERVICES, now_ms, is_more=is_due)
+    if name is None or not is_due:
+        return []
+    history = histories[name] = histories.pop(name)
+    history.due_ms, job = now_ms + INTERVAL_MS, state.registry.jobs.records.get(name)
+    if job is None or job.info.scale is None or job.held or job.cancelled:
+        history.summary = ""
+        return []
+    count = _choose_count(state, job, job.info.scale, history, now_ms)
+    if count == job.info.count or state.registry.restore.is_held:
+        return []
+    return [propose(state, ScaleJob(name, count, history.summary), now_ms)]
+
+
+def _choose_count(
+    state: LeaderState, job: JobRecord, scale: Scale, history: ScalingHistory, now_ms: int
+) -> int:
+    count, request = job.info.count, job.info.template.resources.scalar_milli("cpus")
+    if history.count != count:
+        history.changed_ms = None if history.count is None else now_ms - INTERVAL_MS
+        history.count = count
+        history.desired.append((now_ms, count))  # This also holds the count after a failover.
+    while history.desired and history.desired[0][0] <= now_ms - STABLE_MS:
+        history.desired.popleft()
+    used = [e.cpu_milli for e in samples_of(state, job.info.name) if e.cpu_milli is not None]
+    if not used:
+        history.desired.append((now_ms, count))
+        history.summary = "no instance has reported its CPU use yet"
+        return count
+    # Instances without a sample count as idle when scaling up, and as needed when scaling down.
+    use, target = sum(used) / len(used) / request, scale.cpu_milli / 1000
+    needed = sum(used) / request / target
+    if use >= SATURATED and use / target > 1 + TOLERANCE:
+        needed = max(needed, len(used) * SATURATED_FACTOR)
+    is_close = abs(needed / count - 1) <= TOLERANCE or (needed < count > len(used))
+    desired = count if is_close else scale.clamp(math.ceil(round(needed, 3)))
+    history.desired.append((now_ms, desired))
+    history.summary = f"instances use {use:.0%} of their CPUs, and the target is {target:.0%}"
+    since_ms = STABLE_MS if history.changed_ms is None else now_ms - history.changed_ms
+    if desired > count:
+        is_urgent = use >= SATURATED or needed >= URGENT_RATIO * count
+        if since_ms >= (SETTLE_MS if is_urgent else STABLE_MS):
+            return desired
+        history.summary += f"; {desired} would be needed, but the count has changed recently"
+        return count
+    highest = max(each for _, each in history.desired)
+    if desired < count <= highest:
+        history.summary += f"; {desired} would be enough, if that lasts for five minutes"
+    elif needed > count * (1 + TOLERANCE):
+        history.summary += "; it has the maximum count"
+    return min(count, highest)

@@ -1,0 +1,60 @@
+"""Ends surges: stops the outgoing attempt once its replacement has been healthy for some time."""
+
+from collections import defaultdict
+from typing import Final
+
+from master.leader.effects import LeaderEffect, propose
+from master.leader.jobs.health import is_instance_up
+from master.leader.periodic import PeriodicTask
+from master.leader.state import LeaderState
+from master.registry.jobs.records import JobRecord
+from master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
+
+NO_ROOM_MS: Final = 30_000
+"""A surge is reverted if its new attempt cannot start for this long, as after a lost agent."""
+
+
+def advance_surges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Advance the surges of one service per event loop iteration."""
+    scheduler, surging = state.jobs, state.registry.jobs.surging
+    if not scheduler.unchecked_surges:
+        scheduler.unchecked_surges = list(surging)
+        scheduler.surges = {
+            name: each for name, each in scheduler.surges.items() if name in surging
+        }
+    name = scheduler.unchecked_surges.pop() if scheduler.unchecked_surges else None
+    state.reschedule(PeriodicTask.ADVANCE_SURGES, now_ms, is_more=bool(scheduler.unchecked_surges))
+    if name is None or name not in surging or not state.settings.place_jobs:
+        return []
+    job, before = state.registry.jobs.records[name], scheduler.surges.get(name, {})
+    since_ms = scheduler.surges[name] = {}
+    steps: defaultdict[SurgeStep, list[int]] = defaultdict(list)
+    for number in surging[name]:
+        instance = state.registry.jobs.instances[name][number]
+        phase = number, instance.attempt, instance.is_running, is_instance_up(state, name, number)
+        since_ms[phase] = before.get(phase, now_ms)
+        if step := _choose_step(state, job, number, now_ms - since_ms[phase]):
+            steps[step].append(number)
+    return [
+        propose(state, SurgeInstances(name, tuple(numbers), step), now_ms)
+        for step, numbers in steps.items()
+    ]
+
+
+def _choose_step(state: LeaderState, job: JobRecord, number: int, for_ms: int) -> SurgeStep | None:
+    """Return the step for an instance whose new attempt has been in its phase for some time."""
+    name = job.info.name
+    instance, task = (
+        state.registry.jobs.instances[name][number],
+        outgoing_task(state.registry, name, number),
+    )
+    if task is None or task.kill is not None:
+        is_exiting = task is not None and task.agent_id in state.agents.link_of
+        return None if is_exiting else SurgeStep.RETIRE
+    if state.registry.restore.protects(task):
+        return None
+    if is_instance_up(state, name, number):
+        # Meanwhile, load balancers learn the new address, and the old one finishes its requests.
+        return SurgeStep.RETIRE if for_ms >= job.info.update.healthy_ms else None
+    is_stuck = not (instance.is_running or instance.failures) and for_ms >= NO_ROOM_MS
+    return SurgeStep.REVERT if is_stuck and task.agent_id in state.agents.link_of else None

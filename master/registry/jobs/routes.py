@@ -1,0 +1,102 @@
+"""Decides who owns the routes that services publish for Traefik in their labels.
+
+Traefik merges the labels of all services into one configuration. So the names of routers, services
+and middlewares, and the host names in rules, belong to the first user who has a job with them.
+Source of the syntax: Traefik, "Routing configuration with Nomad" and "Rules and priority".
+"""
+
+import re
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Final
+
+from master.registry.command import Commit
+from master.registry.state import RegistryState
+from trimast.model.access import Verb, validate_permission
+from trimast.model.jobs.info import JobInfo
+
+_OBJECT: Final = re.compile(r"traefik\.(?:http|tcp|udp)\.(\w+)\.([^.]+)\.(.*)")
+_MATCHER: Final = r"!?\s*\w+\((?:\s*(?:`[^`]*`|\"[^\"\\]*\")\s*,?)*\)"
+_HOST: Final = re.compile(r"(?:Host|HostSNI)\(\s*[`\"]([a-z0-9_.-]+?)\.?[`\"]\s*\)", re.I)
+_TOKEN: Final = re.compile(rf"\s*({_MATCHER}|&&|\|\||[()])")
+_REFERENCES: Final = {"service": "services", "middlewares": "middlewares"}
+_Labels = tuple[tuple[str, str], ...]
+
+
+def validate_routes(state: RegistryState, info: JobInfo, commit: Commit) -> str | None:
+    """Return an error if a service would claim a route of another user, or None."""
+    if not (info.is_service and commit.by):
+        return None
+    known = state.jobs.records.get(info.name)
+    owner = commit.by if known is None else known.owner
+    grant = state.access.grant_of(commit.by)
+    is_operator = not commit.is_enrolled or not validate_permission(commit.by, grant, Verb.OPERATE)
+    labels = info.template.labels
+    if not is_operator and (error := _validate_confined(labels)):
+        return error
+    claims = _claims_of(info.name, labels)
+    for job in state.jobs.records.values() if claims else ():
+        if job.info.is_service and job.owner != owner:
+            versions = filter(None, (job.info, job.good.info if job.good else None, job.rejected))
+            others = (_claims_of(each.name, each.template.labels) for each in versions)
+            if taken := sorted(claims.intersection(claim for each in others for claim in each)):
+                return (
+                    f"the {taken[0]} belongs to the service {job.info.name} of {job.owner};"
+                    " choose another one, or have that job forgotten"
+                )
+    return None
+
+
+@lru_cache(1_024)
+def _claims_of(name: str, labels: _Labels) -> frozenset[str]:
+    """Return phrases such as "host name a.example.org" for all that a service defines or uses."""
+    # Without labels, Traefik derives a router, a service and a host name from the job's name.
+    own = re.sub("[^a-z0-9]+", "-", name.lower()).strip("-")
+    claims = {f"Traefik name {kind}.{own}" for kind in ("routers", "services")}
+    claims.add(f"host name {own}")
+    for kind, key, setting, value in _settings_of(labels):
+        claims.add(f"Traefik name {kind}.{key}")
+        if setting == "rule":
+            claims.update(f"host name {host.lower()}" for host in _HOST.findall(value))
+        elif kind == "routers" and setting in _REFERENCES:
+            used = (each.strip().lower().removesuffix("@nomad") for each in value.split(","))
+            claims.update(f"Traefik name {_REFERENCES[setting]}.{e}" for e in used if "@" not in e)
+    return frozenset(claims)
+
+
+def _settings_of(labels: _Labels) -> Iterator[tuple[str, str, str, str]]:
+    for label, text in labels:
+        key, _, value = f"{label}={text}".partition("=")  # As Traefik splits the tag.
+        if found := _OBJECT.fullmatch(key.strip().lower()):
+            yield found[1], found[2], found[3], value
+
+
+def _validate_confined(labels: _Labels) -> str | None:
+    """Return an error if a router could get requests for host names that it does not name."""
+    for kind, key, setting, value in _settings_of(labels):
+        if kind == "routers" and setting == "rule" and not _names_hosts(value):
+            return (
+                f"the rule of the router {key:.40} must be limited to host names, as in"
+                " Host(`web.example.org`) && PathPrefix(`/api`); only operators may publish others"
+            )
+        if setting == "service" and value.strip().lower().endswith("@internal"):
+            return f"only operators may publish {value:.40}"
+    return None
+
+
+def _names_hosts(rule: str) -> bool:
+    """Return whether each alternative of a rule requires a literal host name."""
+    # For each open parenthesis: whether all its earlier alternatives do, and the current one.
+    levels, position = [[True, False]], 0
+    while found := _TOKEN.match(rule, position):
+        token, position = found[1], found.end()
+        if token == "(":
+            levels.append([True, False])
+        elif token == ")" and levels[1:]:
+            is_limited = all(levels.pop())
+            levels[-1][1] |= is_limited
+        elif token == "||":
+            levels[-1] = [all(levels[-1]), False]
+        else:
+            levels[-1][1] |= bool(_HOST.fullmatch(token))
+    return not rule[position:].strip() and levels == [[True, True]]

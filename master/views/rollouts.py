@@ -1,0 +1,66 @@
+"""The outcome of deploying a service, for scripts that wait for it."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from master.registry.jobs.records import JobRecord
+from master.registry.state import RegistryState
+from master.views.service_addresses import serving_task
+
+
+@dataclass(frozen=True, slots=True)
+class Rollout:
+    """The progress of a service towards its newest version and count.
+
+    Attributes:
+        state: `complete` once exactly `count` instances are healthy and have run for
+            `min_healthy_time`. `failed` once a rollback is over, while an instance is down after a
+            failure, or if the service is held or cancelled.
+        reason: Why it has failed, or "".
+        is_updating: Whether some instances run another version, or are not yet proven healthy.
+        newest_version: The last version submitted. After a rollback, the job has a lower one.
+        error: Why the last update failed, or "".
+    """
+
+    state: Literal["progressing", "complete", "failed"]
+    reason: str
+    is_updating: bool
+    newest_version: int
+    error: str
+
+
+def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Rollout:
+    """Return the rollout of a service at a wall clock time."""
+    update = job.is_updating, job.newest_version, job.update_error
+    if reason := _find_failure(registry, job):
+        return Rollout("failed", reason, *update)
+    name, started_by_ms = job.info.name, now_ms - job.info.update.healthy_ms
+    instances = registry.jobs.instances.get(name, {})
+    tasks = (serving_task(registry, name, number) for number in range(job.info.count))
+    is_complete = (
+        not (job.is_updating or name in registry.jobs.surging)
+        and len(instances) == job.info.count
+        and all(
+            t and t.fence > job.restart_before and t.launched_at_ms <= started_by_ms for t in tasks
+        )
+    )
+    return Rollout("complete" if is_complete else "progressing", "", *update)
+
+
+def _find_failure(registry: RegistryState, job: JobRecord) -> str:
+    name = job.info.name
+    if job.cancelled or job.held:
+        return f"it was cancelled: {job.cancelled}" if job.cancelled else f"it is held: {job.held}"
+    if job.is_updating:
+        return ""
+    if job.update_error:
+        is_back = job.version != job.newest_version and not job.update_error.endswith("stopped")
+        return job.update_error + f"; version {job.version} is running again" * is_back
+    for each in job.failures:
+        if each.number < job.info.count:
+            return f"instance {each.number}: {each.message}, which is a final exit code"
+    for number in registry.jobs.failing.get(name, ()):
+        instance = registry.jobs.instances[name][number]
+        if not instance.is_running and number < job.info.count:
+            return f"instance {number}: {instance.last_failure}"
+    return ""

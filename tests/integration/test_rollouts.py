@@ -1,0 +1,99 @@
+"""A deployment script learns the outcome of a rollout, and clients do not notice it."""
+
+import asyncio
+import json
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from tests.integration.conftest import StartCluster
+from tests.integration.joined_cluster import until
+from tests.integration.test_service_names import SERVER, again_and_again
+from trimast.jobs import Job, submit
+from trimast.jobs.connections import connect
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, start_one
+
+pytestmark = pytest.mark.long
+
+
+def begin(cluster: ClusterFile, *arguments: str) -> "subprocess.Popen[str]":
+    command = [sys.executable, "-m", "trimast.cli", *arguments, "--dir", str(cluster.directory)]
+    return subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
+
+
+def finish(process: "subprocess.Popen[str]") -> tuple[int, str]:
+    errors = process.communicate(timeout=60)[1]
+    return process.returncode, errors
+
+
+def deploy(cluster: ClusterFile, directory: Path, command: str) -> "subprocess.Popen[str]":
+    (directory / "web.toml").write_text(
+        f'name = "web"\nservice = true\nports = 1\ncommand = "{command}"\n'
+        'health = {http = "/", interval = "200ms", delay = "0s"}\n'
+        'update = {min_healthy_time = "3s"}\n'
+    )
+    options = ["--dir", str(cluster.directory), "--wait", str(directory / "web.toml")]
+    arguments = [sys.executable, "-m", "trimast.cli", "submit", *options]
+    return subprocess.Popen(arguments, stderr=subprocess.PIPE, text=True)
+
+
+def kill_leader(cluster: ClusterFile) -> None:
+    leader = asyncio.run(leader_of(cluster, 20)).id
+    kill_member(cluster_in(cluster.directory), leader)
+    start_one(cluster_in(cluster.directory), leader)
+
+
+def test_one_instance_is_updated_and_drained_without_a_failed_request(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(masters=3, agents=2)
+    client, program = connect(cluster.master_addresses), f"exec {sys.executable} {SERVER} $PORT"
+    code, errors = finish(deploy(cluster, tmp_path, "echo broken >&2; exit 3"))
+    assert (code, "exit 3: broken" in errors) == (1, True), errors
+    assert finish(deploy(cluster, tmp_path, f"{program} {tmp_path}/lives 1"))[0] == 0
+    addresses, responses = client.show("web")["addresses"], list[str]()
+
+    def look_up() -> None:
+        with suppress(Exception):  # A load balancer keeps what it knows.
+            addresses[:] = client.show("web")["addresses"]
+
+    def request() -> None:
+        try:
+            with urlopen(f"http://127.0.0.1:{addresses[0].rpartition(':')[2]}", timeout=5) as reply:
+                responses.append(reply.read().decode())
+        except (OSError, IndexError) as error:
+            responses.append(repr(error))
+
+    def is_surging() -> bool:
+        return any("keep running until" in line for line in client.explain("web"))
+
+    with again_and_again(look_up, 0.5), again_and_again(request, 0.03):
+        update = deploy(cluster, tmp_path, f"{program} {tmp_path}/lives 2")
+        assert until(is_surging)
+        kill_leader(cluster)
+        assert finish(update)[0] == 0
+        code, errors = finish(deploy(cluster, tmp_path, "exit 1"))
+        assert (code, "version 3 is running again" in errors) == (1, True), errors
+        agent_id = client.show("web")["instances"][0]["agent_id"]
+        drain = begin(cluster, "agent", "drain", agent_id, "--wait")
+        assert until(is_surging)
+        kill_leader(cluster)
+        assert finish(drain)[0] == 0
+    assert list(dict.fromkeys(responses)) == ["1", "2"]
+    for count in (2, 0):
+        assert finish(begin(cluster, "job", "scale", "web", str(count), "--wait"))[0] == 0
+        assert len(client.show("web")["addresses"]) == count
+
+
+def test_a_busy_service_grows(start_cluster: StartCluster) -> None:
+    cluster = start_cluster(masters=1, agents=1)
+    masters = cluster.master_addresses
+    submit("while :; do :; done", name="busy", service=True, scale={"max": 2}, masters=masters)
+    assert until(lambda: Job("busy", tuple(masters)).progress.running == 2, 90)
+    assert "the target is 60%" in json.dumps(connect(masters).explain("busy"))

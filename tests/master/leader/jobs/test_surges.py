@@ -1,0 +1,151 @@
+"""New instances of a service start before the old ones stop, where there is room."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from master.leader.jobs.surges import NO_ROOM_MS
+from master.registry.agents import DrainAgent
+from master.registry.jobs.records import JobState
+from master.registry.jobs.submission import JobAction, ScaleJob
+from master.registry.records import Drain
+from master.views.rollouts import describe_rollout
+from master.views.service_addresses import serving_task
+from tests.master.job_cluster import an_agent
+from tests.master.leader.jobs.test_rolling_updates import HEALTHY_MS, Service
+from tests.master.led_cluster import WALL_OFFSET_MS
+from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.task_lifecycle import TaskState
+
+WEB, A1, A2 = JobName("web"), AgentId("a1"), AgentId("a2")
+
+
+class SurgingService(Service):
+    surge = "auto"
+
+    def serve(self, ms: int, *, fails: str = "") -> list[str]:
+        """Let time pass, and return the tasks that have served. There must always be one."""
+        served: dict[str, None] = {}
+        for _ in range(ms // 100):
+            self.settle(100, fails=fails)
+            task = serving_task(self.registry, WEB, 0)
+            assert task is not None
+            served[task.info.task_id] = None
+        return list(served)
+
+    @property
+    def rollout(self) -> tuple[str, str]:
+        found = describe_rollout(self.registry, self.job(WEB), self.now_ms + WALL_OFFSET_MS)
+        return found.state, found.reason
+
+
+def start(cpus: int = 2, **fields: Any) -> SurgingService:
+    cluster = SurgingService()
+    cluster.connect(A1, an_agent(cpus=cpus))
+    cluster.deploy(**{"count": 1, **fields})
+    cluster.settle()
+    return cluster
+
+
+def test_the_old_instance_stops_only_after_the_new_one_has_been_healthy() -> None:
+    cluster = start()
+    assert cluster.rollout == ("progressing", "")
+    cluster.settle(HEALTHY_MS)
+    assert cluster.rollout == ("complete", "")
+    cluster.deploy("v2", count=1)
+    assert cluster.serve(HEALTHY_MS) == ["web.0.0", "web.0.1"]
+    assert (cluster.all_running, cluster.rollout[0]) == (["web.0.0", "web.0.1"], "progressing")
+    cluster.serve(5_000)
+    assert (cluster.programs(), cluster.rollout[0]) == ([("v2", "web.0.1")], "complete")
+    assert [each.reason for each in cluster.registry.jobs.attempts.earlier[WEB]] == ["updated"]
+
+
+def test_a_bad_version_never_touches_the_old_instance() -> None:
+    cluster = start()
+    cluster.deploy("v2", count=1)
+    assert cluster.serve(3 * HEALTHY_MS, fails="v2") == ["web.0.0"]
+    state, reason = cluster.rollout
+    assert (cluster.all_running, state) == (["web.0.0"], "failed")
+    assert reason.endswith("version 1 is running again")
+    cluster.deploy("v3", count=1)
+    first, second = cluster.serve(2 * HEALTHY_MS)
+    assert (first, cluster.programs()) == ("web.0.0", [("v3", second)])
+
+
+def test_a_drain_surges_through_a_failover() -> None:
+    cluster = start()
+    cluster.connect(A2, an_agent())
+    cluster.decide(DrainAgent(A1, Drain(None)))
+    cluster.serve(3_000)
+    cluster.elect("m2")
+    for agent_id in (A1, A2):
+        cluster.connect(agent_id, an_agent(cpus=2))
+    assert cluster.serve(2 * HEALTHY_MS) == ["web.0.1"]
+    assert (list(cluster.running[A1]), list(cluster.running[A2])) == ([], ["web.0.1"])
+
+
+@pytest.mark.parametrize("fields", [{"cpus": 2}, {"max_per_agent": 1}, {"max_parallel": 1}])
+def test_without_room_the_old_instance_stops_first(fields: dict[str, Any]) -> None:
+    cluster = start(**fields)
+    cluster.deploy("v2", count=1, **fields)
+    for _ in range(30):
+        cluster.settle(100)
+        assert len(cluster.all_running) <= 1
+    assert cluster.programs() == [("v2", "web.0.1")]
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_stopping_the_service_stops_both_attempts(is_cancelled: bool) -> None:
+    cluster = start()
+    cluster.deploy("v2", count=1)
+    cluster.settle(3_000)
+    cluster.order(WEB, JobAction.CANCEL) if is_cancelled else cluster.decide(ScaleJob(WEB, 0))
+    cluster.settle(3_000)
+    state = JobState.CANCELLED if is_cancelled else JobState.WAITING
+    assert (cluster.all_running, cluster.state(WEB)) == ([], state)
+
+
+def test_a_surge_whose_room_is_gone_is_reverted_and_done_in_place() -> None:
+    cluster = start(cpus=1)
+    cluster.connect(A2, an_agent(cpus=1))
+    cluster.deploy("v2", count=1)
+    cluster.wait(2_000)
+    cluster.decide(DrainAgent(A2, Drain(0)))
+    assert cluster.serve(NO_ROOM_MS) == ["web.0.0"]
+    cluster.settle(2 * HEALTHY_MS)
+    assert (cluster.count("v2"), len(cluster.all_running)) == (1, 1)
+
+
+def test_losing_the_old_agent_does_not_replace_the_new_attempt() -> None:
+    cluster = start(cpus=1, update={"min_healthy_time": "5m"})
+    cluster.connect(A2, an_agent(cpus=1))
+    cluster.deploy("v2", count=1, update={"min_healthy_time": "5m"})
+    cluster.settle(3_000)
+    cluster.disconnect(A1)
+    cluster.wait(20_000)
+    assert (cluster.killed, cluster.registry.jobs.surging) == (set(), {})
+    assert cluster.registry.task_of_instance(WEB, 0).info.task_id == "web.0.1"
+
+
+def test_a_service_is_scaled_to_zero_and_back_without_a_new_version() -> None:
+    cluster = start(cpus=4)
+    for count in (3, 0, 2):
+        cluster.decide(ScaleJob(WEB, count))
+        cluster.settle(HEALTHY_MS + 1_000)
+        assert (len(cluster.all_running), cluster.rollout[0]) == (count, "complete")
+        assert (cluster.job(WEB).version, cluster.job(WEB).ended_at_ms) == (1, None)
+    cluster.submit()
+    assert "it is not a service" in str(cluster.decide(ScaleJob(JobName("job"), 2)))
+
+
+@pytest.mark.parametrize("fields", [{"service": True}, {"retries": 5}])
+def test_a_final_exit_code_is_not_retried(fields: dict[str, Any]) -> None:
+    cluster = SurgingService()
+    cluster.connect(A1)
+    cluster.submit(count=2, final_exit_codes=[42], **fields)
+    for number, exit_code in enumerate((42, 1)):
+        update = cluster.ended(TaskId(f"job.{number}.0"), TaskState.FAILED, A1)
+        cluster.report_from(A1, replace(update, exit_code=exit_code))
+    cluster.wait(5_000)
+    assert (cluster.all_running, cluster.job().number_failed) == (["job.1.1"], 1)

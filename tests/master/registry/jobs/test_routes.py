@@ -1,0 +1,58 @@
+"""Only its owner can claim a route."""
+
+import pytest
+
+from master.registry.command import Commit
+from master.registry.jobs.routes import validate_routes
+from master.registry.jobs.submission import SubmitJob
+from master.registry.state import RegistryState
+from trimast.model.access import Grant, Level
+from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.parser import job_from_fields
+
+RULE = "traefik.http.routers.other.rule"
+
+
+@pytest.fixture(autouse=True)
+def developers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(type(RegistryState().access), "grant_of", lambda *_: Grant(Level.DEVELOPER))
+
+
+def a_service(name: str, labels: dict[str, str]) -> JobInfo:
+    return job_from_fields({"name": name, "command": "x", "service": True, "labels": labels})
+
+
+def claim(user: str, labels: dict[str, str], name: str = "mine") -> str | None:
+    state = RegistryState()
+    first = a_service("web", {"traefik.http.routers.site.rule": "Host(`a.example.org`)"})
+    SubmitJob(first).apply(state, Commit(1, 0, by="user-a", is_enrolled=True))
+    return validate_routes(state, a_service(name, labels), Commit(2, 0, by=user, is_enrolled=True))
+
+
+@pytest.mark.parametrize(
+    ("labels", "what"),
+    [
+        ({RULE: "Host(`a.example.org`) && PathPrefix(`/b`)"}, "host name a.example.org"),
+        ({RULE: "Host(`b.example.org`) || Host(`A.example.org`)"}, "host name a.example.org"),
+        ({"traefik.http.routers.site.priority": "9"}, "Traefik name routers.site"),
+        ({"traefik.http.services.web.loadbalancer.sticky": "true"}, "Traefik name services.web"),
+        ({"traefik.http.routers.other.service": "web"}, "Traefik name services.web"),
+    ],
+)
+def test_a_name_belongs_to_its_first_user(labels: dict[str, str], what: str) -> None:
+    assert f"the {what} belongs to the service web of user-a" in str(claim("user-b", labels))
+    assert claim("user-a", labels) is None
+
+
+@pytest.mark.parametrize(
+    ("rule", "is_allowed"),
+    [
+        ("Host(`b.example.org`)", True),
+        ("(Host(`b.example.org`) || Host(`c.example.org`)) && !PathPrefix(`/x`)", True),
+        ("PathPrefix(`/`)", False),
+        ("Host(`b.example.org`) || PathPrefix(`/`)", False),
+        ("Host(`b.example.org`", False),
+    ],
+)
+def test_the_rules_of_developers_name_their_hosts(rule: str, is_allowed: bool) -> None:
+    assert (claim("user-b", {RULE: rule}) is None) is is_allowed
