@@ -256,7 +256,7 @@ class JobRoutes:
         return Submission(
             job.name,
             stored.index,
-            stored.newest_version,
+            stored.version,
             is_changed,
             warnings_about(state, job.name),
         )
@@ -423,9 +423,7 @@ class JobRoutes:
         name = job.info.name
         response = await call.commit(ScaleJob(name, body.count))
         is_changed = not isinstance(response.outcome, Refused)
-        return Submission(
-            name, job.index, job.newest_version, is_changed, warnings_about(state, name)
-        )
+        return Submission(name, job.index, job.version, is_changed, warnings_about(state, name))
 
     @route("POST", "/v1/jobs/{name}/forget", Verb.CONTROL)
     async def forget_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:

@@ -4,17 +4,18 @@ from dataclasses import dataclass
 from typing import Literal
 
 from master.registry.jobs.records import JobRecord
+from master.registry.jobs.submission import UPDATE_STOPPED
 from master.registry.state import RegistryState
 from master.views.service_addresses import serving_task
 
 
 @dataclass(frozen=True, slots=True)
 class Rollout:
-    """The progress of a service towards its newest version and count.
+    """The progress of a service towards its current version and count.
 
     Attributes:
         state: `complete` once exactly `count` instances are healthy and have run for
-            `min_healthy_time`. `failed` once a rollback is over, while an instance is down after a
+            `min_healthy_time`. `failed` if a rollback has failed, while an instance is down after a
             failure, or if the service is held or cancelled.
         reason: Why it has failed, or "".
         is_updating: Whether some instances run another version, or are not yet proven healthy.
@@ -53,9 +54,8 @@ def _find_failure(registry: RegistryState, job: JobRecord) -> str:
         return f"it was cancelled: {job.cancelled}" if job.cancelled else f"it is held: {job.held}"
     if job.is_updating:
         return ""
-    if job.update_error:
-        is_back = job.version != job.newest_version and not job.update_error.endswith("stopped")
-        return job.update_error + f"; version {job.version} is running again" * is_back
+    if job.update_error.endswith(UPDATE_STOPPED):
+        return job.update_error
     for each in job.failures:
         if each.number < job.info.count:
             return f"instance {each.number}: {each.message}, which is a final exit code"

@@ -77,15 +77,16 @@ def test_one_instance_is_updated_and_drained_without_a_failed_request(
         update = deploy(cluster, tmp_path, f"{program} {tmp_path}/lives 2")
         assert until(is_surging)
         kill_leader(cluster)
-        assert finish(update)[0] == 0
+        assert (done := finish(update))[0] == 0, done
         code, errors = finish(deploy(cluster, tmp_path, "exit 1"))
-        assert (code, "version 3 is running again" in errors) == (1, True), errors
+        assert (code, "version 3 runs again" in errors) == (1, True), errors
         agent_id = client.show("web")["instances"][0]["agent_id"]
         drain = begin(cluster, "agent", "drain", agent_id, "--wait")
         assert until(is_surging)
         kill_leader(cluster)
-        assert finish(drain)[0] == 0
+        assert (done := finish(drain))[0] == 0, done
     assert list(dict.fromkeys(responses)) == ["1", "2"]
+    assert finish(deploy(cluster, tmp_path, f"{program} {tmp_path}/lives 2"))[0] == 0
     for count in (2, 0):
         assert finish(begin(cluster, "job", "scale", "web", str(count), "--wait"))[0] == 0
         assert len(client.show("web")["addresses"]) == count

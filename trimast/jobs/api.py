@@ -56,7 +56,9 @@ class JobApi:
             shown = self._find(name)
             if shown is None or shown["request_id"] != request_id:
                 return False
-            return _as_submission(shown)
+            is_rolled_back = shown["rollout"] and shown["rollout"]["error"]
+            newest = {"version": shown["rollout"]["newest_version"]} if is_rolled_back else {}
+            return _as_submission(shown) | newest
 
         return self.api.write(
             "POST", "/v1/jobs", body, find_outcome=find_outcome, request_id=request_id
@@ -122,17 +124,23 @@ class JobApi:
             JobFailed: The rollout has failed, or another version was submitted meanwhile.
             ValueError: The job is not a service.
         """
-        index = None
+        first: tuple[int, int] | None = None
         for shown in self.api.watch(_path(self._resolve(name)), wait_ms=ROLLOUT_POLL_MS):
             job, rollout = shown["job"], shown["rollout"]
             if rollout is None:
                 raise ValueError(f"{job['name']} is not a service, so it has no rollout")
-            version, index = version or rollout["newest_version"], index or job["index"]
-            if (version, index) != (rollout["newest_version"], job["index"]):
+            newest, failed = rollout["newest_version"], f"the rollout of {job['name']} has failed"
+            version, first = version or newest, first or (job["index"], newest)
+            is_replaced = job["version"] != version and newest != version
+            if is_replaced or first != (job["index"], newest):
                 raise JobFailed(f"{job['name']} was submitted again before its rollout was over")
             yield shown
             if rollout["state"] == "failed":
-                raise JobFailed(f"the rollout of {job['name']} has failed: {rollout['reason']}")
+                raise JobFailed(f"{failed}: {rollout['reason']}")
+            if job["version"] != version and not rollout["is_updating"]:
+                raise JobFailed(
+                    f"{failed}: {rollout['error']}; version {job['version']} runs again"
+                )
             if rollout["state"] == "complete":
                 return
 
@@ -224,9 +232,7 @@ class JobApi:
 
 
 def _as_submission(shown: Document) -> Document:
-    job, rollout = shown["job"], shown["rollout"]
-    version = job["version"] if rollout is None else rollout["newest_version"]
-    identity = {"name": job["name"], "index": job["index"], "version": version}
+    identity = {key: shown["job"][key] for key in ("name", "index", "version")}
     return {**identity, "is_changed": True, "warnings": []}
 
 

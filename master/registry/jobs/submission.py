@@ -293,6 +293,7 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
 # leader replaces instances of other versions a few at a time. A newer specification therefore takes
 # effect immediately, regardless of how the previous update went.
 
+UPDATE_STOPPED = "the update has stopped"
 _FIXED = {
     "is_service": "service",
     "is_gang": "gang",
@@ -395,7 +396,7 @@ class FinishUpdate(JobCommand):
             job = replace(job, is_updating=False, good=None)
         elif job.good is None:
             error = f"{job.update_error or f'version {job.version}'}; {self.error}, too"
-            job = replace(job, is_updating=False, update_error=f"{error}: the update has stopped")
+            job = replace(job, is_updating=False, update_error=f"{error}: {UPDATE_STOPPED}")
         else:
             error = f"version {job.version} has failed: {self.error}"
             good = job.good

@@ -131,7 +131,7 @@ def scale(
         for warning in result["warnings"]:
             click.echo(f"trimast: {printable(warning)}", err=True)
         if waits:
-            sys.exit(JobWatch(masters, client, result["name"]).wait_for_rollout())
+            sys.exit(JobWatch(masters, client, result["name"]).wait_for_rollout(result["version"]))
 
 
 def parse_instance(text: str) -> tuple[str, int | None]:

@@ -65,9 +65,8 @@ def test_a_bad_version_never_touches_the_old_instance() -> None:
     cluster = start()
     cluster.deploy("v2", count=1)
     assert cluster.serve(3 * HEALTHY_MS, fails="v2") == ["web.0.0"]
-    state, reason = cluster.rollout
-    assert (cluster.all_running, state) == (["web.0.0"], "failed")
-    assert reason.endswith("version 1 is running again")
+    assert (cluster.all_running, cluster.job(WEB).version) == (["web.0.0"], 1)
+    assert cluster.rollout == ("complete", "")  # For those who wait for version 1.
     cluster.deploy("v3", count=1)
     first, second = cluster.serve(2 * HEALTHY_MS)
     assert (first, cluster.programs()) == ("web.0.0", [("v3", second)])
