@@ -34,6 +34,7 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
             state.epoch_seen,
             is_short,
             can_bridge=state.rules.can_bridge,
+            volume_roots=state.rules.volume_roots,
             broken_gpus=state.broken_gpus,
         )
     ]

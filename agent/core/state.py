@@ -51,6 +51,7 @@ class AgentRules(Value):
     has_gpus: bool = False
     """True if the machine has GPUs, even if they belong to other agents."""
     can_bridge: bool = False
+    volume_roots: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)

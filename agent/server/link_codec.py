@@ -170,6 +170,7 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
                 inventory_digest=message.digest,
                 is_short_of_space=message.is_short_of_space,
                 can_bridge=message.can_bridge,
+                volume_roots=message.volume_roots,
                 broken_gpus=map(_broken_gpu, message.broken_gpus),
             )
             yield pb.AgentMessage(hello=hello)

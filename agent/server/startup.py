@@ -100,6 +100,7 @@ def rules_of(config: AgentConfig) -> AgentRules:
         gpus=gpus,
         has_gpus=bool(gpus or detect_gpus()),
         can_bridge=not validate_bridge_support(),
+        volume_roots=tuple(map(os.path.normpath, config.volume_host_roots)),
     )
 
 

@@ -10,10 +10,10 @@ from trimast.model.encodable import validate_storable
 from trimast.model.ids import ID_CHARS_MAX, AgentId
 from trimast.model.jobs.info import JobInfo, run_info, task_of
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.validation import sample_ports
 from trimast.model.task import TaskInfo
 
 ATTEMPT_MAX: Final = 10**9
-PORT_MAX: Final = 65_535
 
 
 def parse_job(description: str, default_store: str = "") -> JobInfo:
@@ -50,7 +50,7 @@ def _largest_task(job: JobInfo) -> TaskInfo:
     number = max(
         range(len(job.items)), key=lambda n: len(job.items[n]), default=max(0, job.count - 1)
     )
-    ports = tuple(range(PORT_MAX - job.ports + 1, PORT_MAX + 1))
+    ports = sample_ports(job)
     task = task_of(job, number, ATTEMPT_MAX, AgentId("x" * ID_CHARS_MAX), ports)
     return run_info(job, number, ATTEMPT_MAX, task)
 

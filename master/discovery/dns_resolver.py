@@ -153,7 +153,11 @@ class ServiceName:
     def matches(self, job: JobRecord) -> bool:
         """Return whether the job is unfinished and has this instance and this port."""
         is_open = job.ended_at_ms is None
-        return is_open and (self.number or 0) < job.info.count and (self.port or 0) < job.info.ports
+        return (
+            is_open
+            and (self.number or 0) < job.info.count
+            and (self.port or 0) < job.info.port_count
+        )
 
 
 def parse_service_name(labels: Sequence[str]) -> ServiceName | None:

@@ -17,6 +17,7 @@ from master.registry.jobs.records import JobRecord
 from master.views.service_addresses import InstanceAddress, services_of
 from trimast.model.access import Verb
 from trimast.model.ids import JobName
+from trimast.model.jobs.choices import PORTS_MAX
 from trimast.net.http_server import json_error
 from trimast.process.clock import monotonic_ms
 
@@ -190,7 +191,9 @@ def marathon_app(job: JobRecord, addresses: Iterable[InstanceAddress]) -> Docume
         "labels": dict(job.info.template.labels),
         "tasksRunning": len(tasks),
         "tasks": tasks,
-        "portDefinitions": [{"port": 0, "labels": {}} for _ in range(job.info.ports)],
+        "portDefinitions": [
+            {"port": 0, "labels": {}} for _ in range(min(PORTS_MAX, job.info.port_count))
+        ],
         "requirePorts": False,
     }
 

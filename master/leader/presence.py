@@ -34,6 +34,7 @@ class AgentLink:
         ip_address: The address that it connected from, or "" if unknown.
         is_new: Whether it has just been assigned its id.
         can_bridge: Whether tasks without an image can have their own IP address there.
+        volume_roots: The directories that images may mount there.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
         unknown_tasks, missing_tasks: The fences of the tasks that only the agent has, and of those
@@ -52,6 +53,7 @@ class AgentLink:
     ip_address: str = ""
     is_new: bool = False
     can_bridge: bool = False
+    volume_roots: tuple[str, ...] = ()
     broken_gpus: tuple[BrokenGpu, ...] = ()
     samples: dict[TaskId, TaskSample] = field(default_factory=dict)
     unknown_tasks: dict[TaskKey, int] = field(default_factory=dict)

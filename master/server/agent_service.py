@@ -429,6 +429,7 @@ def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agen
         ip_address,
         hello.can_bridge,
         _broken_gpus(hello.broken_gpus),
+        tuple(hello.volume_roots),
     )
 
 

@@ -21,7 +21,9 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
     info, task, scale = job.info, job.info.template, job.info.scale
     amounts = {name: milli / 1000 for name, milli in task.resources.amounts.scalars}
     cpus, memory, gpus = (amounts.pop(name, 0) for name in ("cpus", "mem", "gpus"))
-    image = task.container and task.container.image
+    image, mappings = (
+        (task.container.image, task.container.port_mappings) if task.container else (None, ())
+    )
     grace_ms = None if task.kill_grace_ms == KILL_GRACE_S * 1000 else task.kill_grace_ms
     fields = {
         **(_describe_command(info) if may_read_output else {}),
@@ -34,7 +36,12 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         "oom_policy": info.oom_policy is not OomPolicy.KILL and info.oom_policy,
         "gpus": round(gpus),
         "resources": amounts,
-        "ports": info.ports,
+        "ports": info.ports - sum(not each.host_port for each in mappings),
+        "publish": [f"{e.host_port or ''}:{e.container_port}".lstrip(":") for e in mappings],
+        "volumes": [
+            f"{each.host_path}:{each.container_path}{':ro' * each.read_only}"
+            for each in (image.volumes if image else ())
+        ],
         "count": info.count,
         "calls": info.calls,
         "max_parallel": info.max_parallel < info.count and info.max_parallel,
@@ -67,7 +74,9 @@ def _describe_command(info: JobInfo) -> dict[str, Any]:
     probe = check and check.check.probe
     health = probe and {"http": probe.path, "command": probe.command and probe.command.value}
     return {
-        "command": command.value if command.shell else list(command.arguments),
+        "command" if command.value else "args": command.value
+        if command.shell
+        else list(command.arguments),
         "cwd": info.cwd,
         "env": sorted(name for name, _ in command.environment),
         "items": [item[:CHARS_MAX] for item in info.items[:ITEMS_SHOWN]],

@@ -52,8 +52,7 @@ from master.views.job_report import started_at_ms
 from master.views.rollouts import Rollout, describe_rollout
 from master.views.service_addresses import InstanceAddress, address_of, serving_task
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, task_id_of
-from trimast.model.ports import ports_in
+from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, ports_of, task_id_of
 from trimast.model.resources import Resources, milli_text
 from trimast.model.status import FailureKind
 from trimast.model.task import TaskInfo
@@ -144,7 +143,7 @@ class InstanceRow:
             or cancelled.
         agent_id: The agent that runs the instance, or "".
         message: The message of the latest status update.
-        ports: The assigned ports, as in the environment variables PORT, PORT1 and so on.
+        ports: The ports of its agent that lead to its PORT, PORT1 and so on.
         exit_code: The exit code, once the instance has exited.
         agent_http: The agent's `host:port`, or "" if it has no HTTP server.
         gpus: The numbers of the instance's GPUs.
@@ -576,7 +575,7 @@ def _open_row(
         state = _health_of(task)
     message = task.latest.message if task.latest is not None else ""
     agent_http = _http_of(registry, task.agent_id)
-    ports = ports_in(task.info.resources) if job.info.ports else ()
+    ports = ports_of(task.info)
     address = address_of(registry, job.info.name, number)
     return InstanceRow(
         number,

@@ -8,8 +8,7 @@ from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.addresses import join_host_port
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, task_id_of
-from trimast.model.ports import ports_in
+from trimast.model.jobs.info import JOBS, ports_of, task_id_of
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -19,7 +18,7 @@ class InstanceAddress(NamedTuple):
     Attributes:
         number: The instance number.
         host: The hostname that its agent reports.
-        ports: The values of PORT, PORT1, ... in the instance. There is at least one.
+        ports: The ports of its agent that lead to its PORT, PORT1, ... There is at least one.
     """
 
     number: int
@@ -37,14 +36,14 @@ class InstanceAddress(NamedTuple):
 def numbers_of(registry: RegistryState, name: JobName) -> list[int]:
     """Return the sorted numbers of the instances that may have an address."""
     job = registry.jobs.records.get(name)
-    has_ports = job is not None and job.info.ports
+    has_ports = job is not None and job.info.port_count
     return sorted(registry.jobs.instances.get(name, ())) if has_ports else []
 
 
 def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceAddress | None:
     """Return the address of an instance, or None if it cannot serve requests."""
     task = serving_task(registry, name, number)
-    ports = () if task is None else ports_in(task.info.resources)
+    ports = () if task is None else ports_of(task.info)
     if task is None or not ports:  # It may run a version of the job that had no ports.
         return None
     hostname = registry.agents[task.agent_id].info.hostname
@@ -81,5 +80,7 @@ def services_of(registry: RegistryState) -> list[JobRecord]:
     """Return the unfinished services that have ports."""
     records = registry.jobs.records.values()
     return [
-        job for job in records if job.info.is_service and job.info.ports and job.ended_at_ms is None
+        job
+        for job in records
+        if job.info.is_service and job.info.port_count and job.ended_at_ms is None
     ]

@@ -4,6 +4,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from master.leader import effects as fx
 from master.leader import events as ev
 from master.leader.dispatch import Leader
@@ -173,7 +175,7 @@ class LedCluster:
         epoch_seen: int = 0,
     ) -> list[fx.LeaderEffect]:
         hello = agent_link.Hello(link_id, agent_id, info, inventory_digest(holding), epoch_seen)
-        return self.feed(hello)
+        return self.feed(replace(hello, volume_roots=("/srv",)))
 
     def framework_subscribes(
         self,

@@ -22,14 +22,16 @@ class BadDescription(ValueError):
     """A job description is invalid. The message names the field and the remedy."""
 
 
-def new_name(command: str | Sequence[str]) -> str:
+def new_name(command: str | Sequence[str] | None, image: Any = None) -> str:
     """Generate a job name, with enough random digits to be unique among thousands of jobs.
 
     Raises:
         BadDescription: the command names no program.
     """
+    if not command and image:
+        command = [str(image).partition("@")[0].rpartition("/")[2].partition(":")[0] or "image"]
     _check_command(command)
-    words = command.split() if isinstance(command, str) else command
+    words = command.split() if isinstance(command, str) else command or ()
     name = Path(words[0]).stem
     stem = "".join(c for c in name if c.isascii() and (c.isalnum() or c in "_-")) or "job"
     return f"{stem[:40]}-{os.urandom(5).hex()}"
@@ -43,9 +45,10 @@ def check_description(fields: Mapping[str, Any]) -> None:
     """
     for name, value in fields.items():
         _check(name, value)
-    if fields.get("command") is None:
+    if fields.get("command") is not None:
+        _check_command(fields["command"])
+    elif not fields.get("image"):
         raise BadDescription(_describe_missing_command(fields))
-    _check_command(fields["command"])
     for name, (is_valid, expected) in _CLIENT_RULES.items():
         value = fields.get(name)
         if value is not None and not is_valid(value):

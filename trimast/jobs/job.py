@@ -378,7 +378,7 @@ def _to_attempts(rows: Iterable[Mapping[str, Any]]) -> list[Attempt]:
 
 
 def submit(
-    command: str | Sequence[str],
+    command: str | Sequence[str] | None = None,
     *,
     name: str = "",
     masters: str | Sequence[str] = "",
@@ -387,7 +387,8 @@ def submit(
     """Submit a job without waiting. Warns with NeverStarts if no agent can ever run it.
 
     Args:
-        command: a string is a shell command; a list is a program and its arguments.
+        command: a string is a shell command; a list is a program and its arguments. Without one,
+            an `image` runs its entrypoint.
         name: The job's name; by default, the program's name and a random suffix.
         masters: gRPC addresses; default: those that the command line would use.
         fields: as in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
@@ -418,11 +419,11 @@ submit.__signature__ = _derive_signature()  # type: ignore[attr-defined]
 
 
 def description(
-    command: str | Sequence[str], *, name: str = "", **fields: Any
+    command: str | Sequence[str] | None, *, name: str = "", **fields: Any
 ) -> Mapping[str, Any]:
     """Return the fields of a job, generating a name if there is none."""
-    what = list(command) if _is_collection(command) else command
-    name = name or new_name(what)
+    what = list(command or ()) if _is_collection(command) else command
+    name = name or new_name(what, fields.get("image"))
     if fields.get("items") is not None:
         fields["items"] = _list_items(fields["items"])
     return {"name": name, "command": what, **fields}

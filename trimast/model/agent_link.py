@@ -199,6 +199,7 @@ class Hello(Value):
         ip_address: Its source address as the master sees it; "" if unknown.
         can_bridge: Whether it supports bridge networking for tasks without an image.
         broken_gpus: See `BrokenGpus`.
+        volume_roots: The directories that images may mount.
     """
 
     link_id: LinkId
@@ -210,6 +211,7 @@ class Hello(Value):
     ip_address: str = ""
     can_bridge: bool = False
     broken_gpus: tuple[BrokenGpu, ...] = ()
+    volume_roots: tuple[str, ...] = ()
 
 
 class BrokenGpus(Value):

@@ -17,7 +17,7 @@ from agent.runtime.uids import IMAGE_UIDS
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Rlimit, Volume
 from trimast.model.ids import LaunchId
-from trimast.model.jobs.info import STDIN
+from trimast.model.jobs.info import STDIN, WORKDIR
 from trimast.model.resource_kind import volumes_in
 
 SANDBOX: Final = "/mnt/mesos/sandbox"
@@ -78,7 +78,7 @@ def run_arguments(
     container = order.task.container
     assert container is not None
     assert container.image is not None
-    image = container.image
+    image, workdir = container.image, dict(order.task.command.environment).get(WORKDIR, SANDBOX)
     return [
         *_global_options(layout, rules),
         "run",
@@ -114,7 +114,7 @@ def run_arguments(
             for name, value in _environment(order)
             if not _fits_env_file(name, value)
         ),
-        f"--workdir={SANDBOX}",
+        *([f"--workdir={os.path.join(SANDBOX, workdir)}"] if workdir else []),
         *(["--tty", "--interactive"] if container.terminal is not None else []),
         *(["--interactive"] if dict(order.task.command.environment).get(STDIN) else []),
         *rules.run_args,

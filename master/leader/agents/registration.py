@@ -53,6 +53,7 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
     link.is_new = not event.agent_id
     link.ip_address = event.ip_address
     link.can_bridge = event.can_bridge
+    link.volume_roots = event.volume_roots
     link.broken_gpus = event.broken_gpus
     effects: list[LeaderEffect] = []
     former = state.agents.connect(link)

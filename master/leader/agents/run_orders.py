@@ -15,9 +15,8 @@ from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName, TaskKey
-from trimast.model.jobs.info import JOBS, JobInfo, outputs_of, run_info, task_id_of
+from trimast.model.jobs.info import JOBS, JobInfo, outputs_of, ports_of, run_info, task_id_of
 from trimast.model.jobs.results import JobInput, ResultPlan
-from trimast.model.ports import ports_in
 
 _INPUTS_CACHED: Final = 200
 
@@ -131,7 +130,7 @@ def peers_of(
             found.append("")
             continue
         host = host_of(registry.agents[task.agent_id])
-        ports = ports_in(task.info.resources) if job.info.ports else ()
+        ports = ports_of(task.info)
         if ports:
             host = join_host_port(host, ports[0])
         found.append(host)

@@ -17,6 +17,7 @@ class Capacity(NamedTuple):
 
     total: Resources
     can_bridge: bool
+    volume_roots: tuple[str, ...]
 
 
 @dataclass(slots=True)

@@ -248,6 +248,10 @@ _TEXTS = {
     UnschedulableReason.UNREACHABLE: (_ARE, "unreachable"),
     UnschedulableReason.DRAINING: (_ARE, "draining"),
     UnschedulableReason.CONSTRAINT: (("does", "do"), "not match `constraints`"),
+    UnschedulableReason.NO_VOLUME: (
+        ("does", "do"),
+        "not allow its volumes: see --volume-host-roots",
+    ),
     UnschedulableReason.NO_BRIDGE: (
         _HAVE,
         "no `bridge` network, which needs root and the Debian package containernetworking-plugins",
@@ -306,6 +310,10 @@ def _missing(job: JobInfo, found: Resources, which: str) -> str:
     needed = job.template.resources.scalars
     amounts = ((name, found.scalar_milli(name), milli) for name, milli in needed)
     short = [f"{name}:{milli_text(has)}" for name, has, milli in amounts if has < milli]
+    static = {name: spans for name, spans in job.template.resources.ranges if name == PORTS}
+    if not found.covers(Resources.of(ranges=static)):
+        remedy = "; add it to the agent's --ports" if which == "total" else ""
+        return f"a static port is not {'among its ports' if remedy else which}{remedy}"
     if number_of_ports(found) < job.ports:
         short.append(f"{PORTS}:{number_of_ports(found)}")
     return f"{', '.join(short) or 'ranges or sets'} {which}"

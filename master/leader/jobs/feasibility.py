@@ -23,7 +23,7 @@ from trimast.model.attributes import Attribute
 from trimast.model.container import Network
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId
-from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.jobs.info import JOBS, JobInfo, host_volumes_of
 from trimast.model.ports import number_of_ports
 from trimast.model.resources import NOTHING, Resources
 
@@ -55,6 +55,8 @@ class UnschedulableReason(StrEnum):
     """The agent's attributes do not match `constraints`."""
     NO_BRIDGE = "no_bridge"
     """The agent cannot give tasks their own IP address."""
+    NO_VOLUME = "no_volume"
+    """The agent does not allow a volume of the job."""
     TOO_SMALL = "too_small"
     """The agent could not run the instance even if it were idle."""
     SHORT_OF_SPACE = "short_of_space"
@@ -72,6 +74,7 @@ class UnschedulableReason(StrEnum):
         return self in {
             UnschedulableReason.CONSTRAINT,
             UnschedulableReason.NO_BRIDGE,
+            UnschedulableReason.NO_VOLUME,
             UnschedulableReason.TOO_SMALL,
         }
 
@@ -92,6 +95,7 @@ class Room:
         running: The number of instances of the job that run or are starting there.
         is_failing: Whether every instance of the job fails there.
         can_bridge: Whether tasks without an image can have their own address. True if unknown.
+        volume_roots: The directories that images may mount. All of them, if unknown.
         withheld: The free resources that are reserved for other jobs.
         owed: The reserved resources that are still in use.
         ports: The ports that were picked for the job and are no longer free.
@@ -105,6 +109,7 @@ class Room:
     is_connected: bool = True
     is_short_of_space: bool = False
     can_bridge: bool = True
+    volume_roots: tuple[str, ...] = ("/",)
     withheld: Resources = NOTHING
     owed: Resources = NOTHING
     ports: list[int] = field(default_factory=list)
@@ -157,6 +162,7 @@ class Snapshot:
             is_connected=link is not None,
             is_short_of_space=link is not None and link.is_short_of_space,
             can_bridge=link is None or link.can_bridge,
+            volume_roots=("/",) if link is None else link.volume_roots,
         )
         if agent_id in state.jobs.reservations.by_agent:
             room.free, room.owed = NOTHING, state.jobs.reservations.on(agent_id, self.job)
@@ -277,7 +283,8 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
     """Return groups of agents, each with the number of instances that one of them could run."""
     update_agent_index(state)
     index = state.jobs.agents
-    key = job.template.resources, job.ports, job.constraints, needs_bridge(job)
+    volumes = tuple(host_volumes_of(job.template))
+    key = job.template.resources, job.ports, job.constraints, needs_bridge(job), volumes
     found = index.eligible.get(key)
     unseen: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = {}
     if found is None:
@@ -303,7 +310,7 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
     agent = room.agent
     if not job.accepts(agent.info.attributes):
         return UnschedulableReason.CONSTRAINT
-    if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge)):
+    if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
         return reason
     if agent.state is not AgentState.ACTIVE or not room.is_connected:
         return UnschedulableReason.UNREACHABLE
@@ -333,6 +340,10 @@ def count_placeable(job: JobInfo, room: Room, limit: int) -> int:
 def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason | None:
     if not capacity.can_bridge and needs_bridge(job):
         return UnschedulableReason.NO_BRIDGE
+    for volume in host_volumes_of(job.template):
+        roots = (f"{root.rstrip('/')}/" for root in capacity.volume_roots)
+        if not f"{volume.host_path}/".startswith(tuple(roots)):
+            return UnschedulableReason.NO_VOLUME
     return None if is_enough(job, capacity.total) else UnschedulableReason.TOO_SMALL
 
 
@@ -344,7 +355,7 @@ def needs_bridge(job: JobInfo) -> bool:
 
 def is_enough(job: JobInfo, resources: Resources) -> bool:
     """Return whether the resources suffice for one instance."""
-    has_ports = not job.ports or number_of_ports(resources) >= job.ports
+    has_ports = not job.ports or number_of_ports(resources) >= job.port_count
     return has_ports and resources.covers(job.template.resources)
 
 

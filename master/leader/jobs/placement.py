@@ -5,9 +5,12 @@ from heapq import heapify, heappop, heappush
 from typing import Final
 
 from master.leader.jobs.feasibility import Room, count_placeable, unschedulable_reason
+from master.leader.state import LeaderState
+from master.registry.jobs.attempts import EndReason
+from master.registry.jobs.records import StopReason
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
-from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.info import JobInfo, has_writable_volume
 from trimast.model.ports import PortPicker, as_resources
 from trimast.model.resources import Resources
 
@@ -47,6 +50,15 @@ class Placer:
             count -= taken
         return placed
 
+    def place_on(self, agent_id: AgentId) -> bool:
+        """Place one instance on this agent, and return False if it has no room."""
+        found = next((each for each in self._fitting if each[1].agent_id == agent_id), None)
+        if found is not None:
+            self._fitting.remove(found)
+            heapify(self._fitting)
+            self._take(found[1], 1)
+        return found is not None
+
     def place_again(self, avoid: Sequence[AgentId], *, may_return: bool) -> AgentId | None:
         """Choose an agent for an instance that has left the agents in `avoid`, oldest first.
 
@@ -78,6 +90,26 @@ class Placer:
             heappush(self._fitting, (score(self._job.strategy, room), room))
 
 
+def find_home(state: LeaderState, job: JobInfo, number: int) -> AgentId | None:
+    """Return the agent with the data of an instance that has a writable volume, or None.
+
+    The instance returns there if there is room, unless a user has moved it.
+    """
+    if not has_writable_volume(job.template):
+        return None
+    registry = state.registry
+    instance, latest = (
+        registry.jobs.instance(job.name, number),
+        registry.jobs.attempts.latest(job.name, number),
+    )
+    if instance is not None and instance.is_running:
+        is_moved = instance.stopping is StopReason.MOVED
+        return None if is_moved else registry.task_of_instance(job.name, number).agent_id
+    is_known = latest is not None and latest.agent_id in registry.agents
+    return latest.agent_id if latest and is_known and latest.reason not in _LEFT else None
+
+
+_LEFT: Final = (EndReason.MOVED, EndReason.NEVER_STARTED)
 Score = tuple[int, int, AgentId]
 """The agent id breaks ties, so that placement is deterministic."""
 

@@ -28,6 +28,8 @@ def update_agent_index(state: LeaderState) -> None:
             if link is None or agent is None or agent_id not in state.allocator.agents:
                 state.jobs.agents.remove(agent_id)
             else:
-                capacity = Capacity(usable_total(state, agent_id), link.can_bridge)
+                capacity = Capacity(
+                    usable_total(state, agent_id), link.can_bridge, link.volume_roots
+                )
                 state.jobs.agents.add(agent_id, capacity, agent.info.attributes)
         changed.clear()

@@ -5,6 +5,7 @@ Rolling updates, rolling restarts, drains and moves all use this.
 
 from collections import Counter
 from collections.abc import Sequence
+from itertools import islice
 from typing import Final
 
 from master.leader.effects import LeaderEffect, propose
@@ -19,7 +20,7 @@ from master.leader.jobs.feasibility import (
     unschedulable_reason,
 )
 from master.leader.jobs.health import is_instance_up
-from master.leader.jobs.placement import Placer
+from master.leader.jobs.placement import Placer, find_home
 from master.leader.jobs.reserved import Purpose, Reservation
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord, StopReason
@@ -114,8 +115,10 @@ def find_replaceable(
             snapshot, fitting = trial, fitting + gained
             chosen.append(number)
     count = assess(snapshot, info.count if info.is_gang else len(pending) + len(chosen)).instances
-    agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count)
-    return chosen, Counter(agents)
+    placer = Placer(info, snapshot.rooms.values(), PortPicker())
+    homes = filter(None, (find_home(state, info, number) for number in (*pending, *chosen)))
+    agents = Counter(islice(filter(placer.place_on, homes), count))
+    return chosen, agents + Counter(placer.place(count - agents.total()))
 
 
 def can_move(state: LeaderState, job: JobRecord, number: int) -> bool:

@@ -22,7 +22,7 @@ from master.leader.jobs.feasibility import (
     jobs_of,
     unschedulable_reason,
 )
-from master.leader.jobs.placement import Placer
+from master.leader.jobs.placement import Placer, find_home
 from master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
 from master.leader.jobs.scheduler import Pace, Round
 from master.leader.state import LeaderState
@@ -119,6 +119,8 @@ def try_to_start(
         state.jobs.backing_off[info.name] = None
         return Obstacle.BUSY
     _search(snapshot, allowed)
+    for home in filter(None, (find_home(state, info, number) for number in numbers)):
+        snapshot.add(home)
     if not snapshot.rooms:
         return Obstacle.BUSY
     if info.is_gang:
@@ -151,7 +153,11 @@ def _place(
     placer = Placer(job, snapshot.rooms.values(), state.jobs.ports)
     for number in numbers:
         instance = state.registry.jobs.instance(job.name, number)
-        if instance is None or not instance.avoid:
+        home = find_home(state, job, number)
+        if home is not None and limit > 0 and placer.place_on(home):
+            placed.setdefault(home, []).append(number)
+            limit -= 1
+        elif instance is None or not instance.avoid:
             new.append(number)
         elif limit > 0:
             may_return = state.wall_ms(now_ms) >= avoids_until_ms(state, job, instance)
@@ -242,7 +248,8 @@ def on_instances_started(
         started.setdefault(task.agent_id, []).append(task)
     for on in command.starts:
         kept = started.get(on.agent_id, [])
-        used = [port for task in kept if on.ports for port in ports_in(task.info.resources)]
+        taken = (port for task in kept if on.ports for port in ports_in(task.info.resources))
+        used = [port for port in taken if port in on.ports]
         if kept:
             state.ledger.commit_promise(on.agent_id, _times(needed, len(kept), used))
         if len(kept) < len(on.numbers):

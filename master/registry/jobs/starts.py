@@ -231,7 +231,7 @@ def _ports_with_room(
     for position in range(count):
         ports = assignment.ports[position * job.ports :][: job.ports]
         needed = resources_of(job, ports)
-        if number_of_ports(needed) < job.ports or not free.covers(needed):
+        if number_of_ports(needed) < job.port_count or not free.covers(needed):
             return
         free -= needed
         yield ports
@@ -308,7 +308,7 @@ def can_prefetch(job: JobInfo) -> bool:
     """
     container = job.template.container
     has_image = container is not None and container.image is not None
-    has_own = bool(job.ports or job.template.resources.scalar_milli("gpus"))
+    has_own = bool(job.port_count or job.template.resources.scalar_milli("gpus"))
     return not (job.is_service or job.is_gang or job.is_at_most_once or has_own or has_image)
 
 

@@ -269,6 +269,7 @@ class Hello(_message.Message):
     IS_SHORT_OF_SPACE_FIELD_NUMBER: _builtins.int
     CAN_BRIDGE_FIELD_NUMBER: _builtins.int
     BROKEN_GPUS_FIELD_NUMBER: _builtins.int
+    VOLUME_ROOTS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
     boot_id: _builtins.str
@@ -289,6 +290,10 @@ class Hello(_message.Message):
     def broken_gpus(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokenGpu]:
         """As in BrokenGpus."""
 
+    @_builtins.property
+    def volume_roots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The directories that images may mount."""
+
     def __init__(
         self,
         *,
@@ -301,10 +306,11 @@ class Hello(_message.Message):
         is_short_of_space: _builtins.bool = ...,
         can_bridge: _builtins.bool = ...,
         broken_gpus: _abc.Iterable[Global___BrokenGpu] | None = ...,
+        volume_roots: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

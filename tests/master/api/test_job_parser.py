@@ -43,7 +43,7 @@ def text_of(**fields: Any) -> str:
         (text_of(name="../../etc"), "name: may contain only letters, digits"),
         (text_of(name="x" * 201), "name: must have at most 200 characters"),
         (text_of(name="a\u202eb"), "name: may contain only letters, digits"),
-        (text_of(count=1_000_001), "count: must be an integer from 1 to 1000000"),
+        (text_of(count=1_000_001), "count: must be an integer from 0 to 1000000"),
         (text_of(count=True), "count: must be an integer"),
         (text_of(cpus=float("nan")), "cpus: must be a number"),
         (text_of(cpus=1e308), "cpus: must be a number"),

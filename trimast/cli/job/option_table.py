@@ -9,6 +9,14 @@ from trimast.cli.job.options import JobOption
 
 JOB_OPTIONS: Final = (
     JobOption(
+        "--arg",
+        "args",
+        "Arguments for the entrypoint of the image, in the place of its default ones. Can be "
+        "repeated.",
+        kind="list",
+        metavar="ARGUMENT",
+    ),
+    JobOption(
         "--name",
         "name",
         "Name of the job. Submitting under the name of a service or cron job updates it.  "
@@ -61,10 +69,26 @@ JOB_OPTIONS: Final = (
     ),
     JobOption("--image", "image", "Container image to run in.", metavar="IMAGE"),
     JobOption(
+        "--volume",
+        "volumes",
+        "Directories of the agent to mount into the image, as HOST:CONTAINER or "
+        "HOST:CONTAINER:ro. Its operator must allow them. Can be repeated.",
+        kind="list",
+        metavar="HOST:CONTAINER",
+    ),
+    JobOption(
+        "--publish",
+        "publish",
+        "Fixed ports on which an instance listens: CONTAINER is reached at an allocated port of"
+        " the agent, and HOST:CONTAINER at a static one. Can be repeated.",
+        kind="list",
+        metavar="[HOST:]CONTAINER",
+    ),
+    JobOption(
         "--network",
         "network",
         "Network of each instance: that of the host, its own address on a bridge, or none.  "
-        "[default: host]",
+        "[default: host; with publish, usually bridge]",
         kind="choice",
         choices=("host", "none", "bridge"),
     ),

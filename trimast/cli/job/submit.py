@@ -64,7 +64,13 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
             target[option.field] = option.to_field_value(value)
     if error := validate_job_name(fields.get("name", "job")):
         raise click.BadParameter(error, param_hint="--name")
-    return {"name": new_name(command), "command": list(command), **fields}
+    if not (command or fields.get("image")):
+        raise click.UsageError("Missing argument '-- CMD ...', which only --image can replace.")
+    return {
+        "name": new_name(command, fields.get("image")),
+        "command": list(command) or None,
+        **fields,
+    }
 
 
 @add_job_options()
@@ -82,7 +88,7 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
     help="Wait for the job, or for the rollout of a service, and return its exit code.",
 )
 @masters_options
-@click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- CMD ...")
+@click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- CMD ...")
 def submit(
     master: str | None,
     directory: Path | None,
@@ -125,6 +131,8 @@ def submit(
 
 def _prepare_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     """Apply `with_script`, and warn about the `#SBATCH` lines of the script."""
+    if fields["command"] is None:
+        return dict(fields)
     if warning := describe_directives(fields["command"], list_options(submit)):
         click.echo(f"trimast: {printable_lines(warning)}", err=True)
     return with_script(fields, is_local=is_local)
@@ -210,7 +218,7 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
 @click.option("-n", "--no-stdin", "ignores_stdin", is_flag=True, help="Do not read from stdin.")
 @masters_options
 @click.option("--json", "as_json", is_flag=True, help="Print the result of the job as JSON.")
-@click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- CMD ...")
+@click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- CMD ...")
 def run(
     master: str | None,
     directory: Path | None,

@@ -17,6 +17,7 @@ ROTATED: Final = ".rotated."
 LOST_MAX: Final = 2_000
 """The most lost results in one request to retry a job."""
 PORTS_MAX: Final = 20
+VOLUMES_MAX: Final = 20
 MEMORY_MIB: Final = 128
 """The memory request of a job that names none."""
 KILL_GRACE_S: Final = 30

@@ -5,6 +5,7 @@ A job has `count` instances, numbered from 0. Each attempt to run an instance is
 
 import glob
 import posixpath
+from itertools import islice
 from shlex import quote
 from typing import Any, Final
 
@@ -12,13 +13,13 @@ from msgspec.structs import replace
 
 from trimast.model.attributes import Attribute
 from trimast.model.command import CommandInfo
-from trimast.model.container import ContainerInfo, Network, PortMapping
+from trimast.model.container import ContainerInfo, Network, PortMapping, Volume
 from trimast.model.ids import JOBS as JOBS
 from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.jobs.choices import OomPolicy, Strategy
+from trimast.model.jobs.choices import PORTS_MAX, OomPolicy, Strategy
 from trimast.model.jobs.cron import Cron
 from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
-from trimast.model.ports import as_resources, ports_in, variable_of
+from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo, network_of
 from trimast.model.value import Value
@@ -37,6 +38,8 @@ CALLS: Final = "TRIMAST_CALLS"
 """The variable with the job's number of calls. It tells the agent that the task counts calls."""
 SERVICE: Final = "TRIMAST_SERVICE"
 """The variable that marks a task of a service. Its agent reports its CPU use."""
+WORKDIR: Final = "TRIMAST_WORKDIR"
+"""The variable with the directory of an image's entrypoint; "" for the image's own."""
 OUTPUT: Final = "TRIMAST_OUTPUT"
 ERROR: Final = "TRIMAST_ERROR"
 """The variables that tell the agent to which files it copies the output of a task."""
@@ -122,7 +125,7 @@ class JobInfo(Value):
         constraints: constraints on agents; all of them must hold.
         max_per_agent: how many instances may run on one agent; None is without limit.
         after: jobs that must end before this one starts.
-        ports: how many ports of its agent each instance gets.
+        ports: how many ports of its agent are allocated to each instance, besides static ones.
         is_gang: all instances start at the same time, or none does; and if one has to be
             started again, all are.
         cron: when to start the job; None: now, and once.
@@ -188,6 +191,11 @@ class JobInfo(Value):
         """The fewest instances that can start at a time: all of a gang, and otherwise one."""
         return self.count if self.is_gang else 1
 
+    @property
+    def port_count(self) -> int:
+        """The number of allocated and static ports of an instance."""
+        return self.ports + number_of_ports(self.template.resources)
+
     def runs_like(self, other: "JobInfo") -> bool:
         """Return whether both jobs have the same tasks, so that none has to be replaced."""
         return _task_fields(self) == _task_fields(other)
@@ -236,7 +244,43 @@ def task_of(
         name=f"{job.name}.{number}",
         agent_id=agent_id,
         resources=resources_of(job, ports),
+        container=_assign_ports(job.template.container, ports),
     )
+
+
+def _assign_ports(container: ContainerInfo | None, ports: tuple[int, ...]) -> ContainerInfo | None:
+    if container is None or not container.port_mappings:
+        return container
+    free = iter(sorted(ports))
+    mappings = (replace(e, host_port=e.host_port or next(free)) for e in container.port_mappings)
+    return replace(container, port_mappings=tuple(mappings))
+
+
+def ports_of(task: TaskInfo) -> tuple[int, ...]:
+    """Return the ports of the agent at which an instance is reached: the published ones first."""
+    return tuple(_map_ports(task))
+
+
+def _map_ports(task: TaskInfo) -> dict[int, int]:
+    """Return the port on which a task listens for each of its agent's ports."""
+    if not task.resources.ranges:
+        return {}
+    mappings = () if task.container is None else task.container.port_mappings
+    published = {each.host_port: each.container_port for each in mappings}
+    spans = dict(task.resources.ranges).get(PORTS, ())
+    others = (n for first, last in spans for n in range(first, last + 1) if n not in published)
+    return published | {port: port for port in islice(others, PORTS_MAX)}
+
+
+def host_volumes_of(task: TaskInfo) -> list[Volume]:
+    """Return the volumes of a task that are outside its sandbox."""
+    image = None if task.container is None else task.container.image
+    return [] if image is None else [e for e in image.volumes if e.host_path.startswith("/")]
+
+
+def has_writable_volume(task: TaskInfo) -> bool:
+    """Return whether a task can keep data on its agent."""
+    return not all(each.read_only for each in host_volumes_of(task))
 
 
 def run_info(
@@ -247,13 +291,14 @@ def run_info(
     Args:
         peers: For a gang, the addresses of all instances, by number.
     """
-    ports = ports_in(task.resources) if job.ports else ()
+    mapped = _map_ports(task)
+    ports = tuple(mapped.values())
     command = _command_of(job, number, attempt, task.command, ports)
     if peers:
         own = (("TRIMAST_COUNT", str(job.count)), ("TRIMAST_PEER_0", peers[0]))
         variables = (*command.environment, *own, (PEERS, ",".join(peers)))
         command = replace(command, environment=variables)
-    task = replace(task, command=command, container=_with_ports(task, ports))
+    task = replace(task, command=command, container=_with_ports(task, mapped))
     if job.health_port is None or task.health_check is None or job.health_port >= len(ports):
         return task
     check = task.health_check.check
@@ -262,12 +307,14 @@ def run_info(
     return replace(task, health_check=health_check)
 
 
-def _with_ports(task: TaskInfo, ports: tuple[int, ...]) -> ContainerInfo | None:
-    """Return the container with each port mapped to itself, if it uses a bridge network."""
-    if task.container is None or network_of(task) is not Network.BRIDGE:
-        return task.container
-    mappings = (PortMapping(port, port, protocol) for port in ports for protocol in ("tcp", "udp"))
-    return replace(task.container, port_mappings=tuple(mappings))
+def _with_ports(task: TaskInfo, mapped: dict[int, int]) -> ContainerInfo | None:
+    """Return the container with all of its ports mapped if it has a bridge, and otherwise none."""
+    if task.container is None:
+        return None
+    pairs = mapped.items() if network_of(task) is Network.BRIDGE else ()
+    mappings = (PortMapping(*pair, protocol) for pair in pairs for protocol in ("tcp", "udp"))
+    container = replace(task.container, port_mappings=tuple(mappings))
+    return None if container == ContainerInfo() else container
 
 
 def _command_of(
@@ -282,7 +329,9 @@ def _command_of(
         own.append((ITEM, job.items[number]))
     if job.is_filled_in:
         command = substitute_item(command, _item_of(job, number))
-    if job.cwd:
+    if not command.value:
+        own.append((WORKDIR, _fill_in(job, number, job.cwd)))
+    elif job.cwd:
         command = _in_directory(job, command, _fill_in(job, number, job.cwd))
     if job.has_stdin:
         own.append((STDIN, "1"))

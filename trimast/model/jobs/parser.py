@@ -5,12 +5,20 @@ from typing import Any, Final
 
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo, Uri
-from trimast.model.container import ContainerInfo, ImageInfo, Network
+from trimast.model.container import ContainerInfo
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, Surge
+from trimast.model.jobs.containers import build_container
 from trimast.model.jobs.cron import Cron, check_cron
-from trimast.model.jobs.info import Constraint, Dependency, JobInfo, Scale, UpdatePace
+from trimast.model.jobs.info import (
+    Constraint,
+    Dependency,
+    JobInfo,
+    Scale,
+    UpdatePace,
+    has_writable_volume,
+)
 from trimast.model.jobs.names import ANY_END
 from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
@@ -23,10 +31,9 @@ from trimast.model.jobs.spec import (
     UriSpec,
     parse_duration_or_never,
     parse_signal,
-    parse_terminal_size,
 )
 from trimast.model.jobs.validation import check_job
-from trimast.model.ports import variable_of
+from trimast.model.ports import as_resources, ports_in, variable_of
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import Resources
 from trimast.model.specs import field_errors, load_spec
@@ -49,8 +56,10 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         ValueError: names the field that is unknown or invalid, and the remedy.
     """
     spec = load_spec(JobSpec, fields)
-    health, health_port = _build_health(spec.health, spec.ports) if spec.health else (None, None)
-    template = _build_template(spec, health)
+    container, ports = build_container(spec), len(spec.publish) + spec.ports
+    health, health_port = _build_health(spec.health, ports) if spec.health else (None, None)
+    template = _build_template(spec, container, health)
+    allocated = sum(not each.host_port for each in container.port_mappings) if container else 0
     with field_errors("constraints"):
         constraints = tuple(map(constraint_from_text, spec.constraints))
     with field_errors("outputs"):
@@ -85,7 +94,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
             Dependency(JobName(text.removesuffix(ANY_END)), text.endswith(ANY_END))
             for text in (*after, *input_from)
         ),
-        ports=spec.ports,
+        ports=spec.ports + allocated,
         health_port=health_port,
         is_gang=spec.gang,
         is_at_most_once=spec.at_most_once,
@@ -112,11 +121,10 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
 
 
 def _build_update(spec: JobSpec, template: TaskInfo) -> UpdatePace:
-    image = None if template.container is None else template.container.image
-    update, volumes = spec.update, () if image is None else image.volumes
+    update = spec.update
     if spec.gang and update.surge is Surge.ALWAYS:
         raise ValueError("update.surge: a gang is replaced as a whole, so it must be auto or never")
-    is_exclusive = spec.gang or not all(each.read_only for each in volumes)
+    is_exclusive = spec.gang or has_writable_volume(template)
     surges = update.surge is Surge.ALWAYS or (update.surge is Surge.AUTO and not is_exclusive)
     return UpdatePace(update.max_parallel, duration_ms(update.min_healthy_time), surges)
 
@@ -137,12 +145,24 @@ def _build_items(spec: JobSpec) -> tuple[tuple[str, ...], int | None]:
     return tuple(map(str, indexes)), limit
 
 
-def _build_template(spec: JobSpec, health: HealthCheck | None) -> TaskInfo:
-    arguments = () if isinstance(spec.command, str) else tuple(spec.command)
-    program = spec.command if isinstance(spec.command, str) else spec.command[0]
-    if not program:
+def _build_template(
+    spec: JobSpec, container: ContainerInfo | None, health: HealthCheck | None
+) -> TaskInfo:
+    if spec.command is None and not spec.image:
+        raise ValueError("command: is required, and must be a string, or a list of strings")
+    if spec.args and spec.command is not None:
+        raise ValueError("args: are for the entrypoint of an image; add them to `command` instead")
+    is_shell = isinstance(spec.command, str)
+    words = [spec.command] if isinstance(spec.command, str) else spec.command or [""]
+    if spec.command is not None and not words[0]:
         raise ValueError("command: the program must not be empty")
     resources, limits = _build_resources(spec)
+    if static := [
+        e.host_port for e in (container.port_mappings if container else ()) if e.host_port
+    ]:
+        if ports_in(resources):
+            raise ValueError("publish: cannot be combined with ports in `resources`")
+        resources += as_resources(static)
     return TaskInfo(
         task_id=_TEMPLATE,
         name="",
@@ -150,16 +170,16 @@ def _build_template(spec: JobSpec, health: HealthCheck | None) -> TaskInfo:
         resources=resources,
         limits=limits,
         command=CommandInfo(
-            program,
-            shell=not arguments,
-            arguments=arguments,
+            words[0],
+            shell=is_shell,
+            arguments=tuple(spec.args if spec.command is None else () if is_shell else words),
             environment=tuple(spec.env.items()),
             user=spec.user or "",
             uris=tuple(map(_build_uri, spec.uris)),
         ),
         kill_grace_ms=duration_ms(spec.kill_grace),
         labels=tuple(spec.labels.items()),
-        container=_build_container(spec),
+        container=container,
         health_check=health,
         max_completion_ms=None if spec.time_limit is None else duration_ms(spec.time_limit),
     )
@@ -192,15 +212,6 @@ def _build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
             f" not {limit:.10g} MiB"
         )
     return resources, (("mem", limit_milli),)
-
-
-def _build_container(spec: JobSpec) -> ContainerInfo | None:
-    terminal = None if spec.terminal is None else parse_terminal_size(spec.terminal)
-    if spec.image:
-        return ContainerInfo(image=ImageInfo(spec.image, network=spec.network), terminal=terminal)
-    if spec.network is Network.HOST and terminal is None:
-        return None
-    return ContainerInfo(network=spec.network, terminal=terminal)
 
 
 def _build_uri(given: str | UriSpec) -> Uri:
@@ -246,7 +257,7 @@ def _resolve_port(spec: HealthSpec, ports: int) -> tuple[int, int | None]:
         if spec.command:
             return 0, None
         if not ports:
-            raise ValueError("health.port: is required, unless the job has `ports`")
+            raise ValueError("health.port: is required, unless the job has `ports` or `publish`")
         return _OWN_PORT, 0
     names = [variable_of(position) for position in range(ports)]
     if spec.port not in names:

@@ -23,6 +23,7 @@ from trimast.model.jobs.choices import (
     KILL_SIGNALS,
     MEMORY_MIB,
     PORTS_MAX,
+    VOLUMES_MAX,
     Network,
     OomPolicy,
     Overlap,
@@ -213,13 +214,22 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     # What runs
 
     command: Annotated[
-        Annotated[str, Meta(min_length=1)] | Annotated[list[str], Meta(min_length=1)],
+        Annotated[str, Meta(min_length=1)] | Annotated[list[str], Meta(min_length=1)] | None,
         doc(
             "A program and its arguments as a list, or a shell command as a string.",
             option=None,
+            unset="required, except with `image`: its entrypoint",
             example=["./simulate", "--steps", "100"],
         ),
-    ]
+    ] = None
+    args: Annotated[
+        list[str],
+        doc(
+            "Arguments for the entrypoint of the image, in the place of its default ones.",
+            option="arg",
+            metavar="ARGUMENT",
+        ),
+    ] = []
     name: Annotated[
         Name | None,
         doc(
@@ -274,13 +284,33 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         doc("Files and archives to download into the sandbox.", option="uri", metavar="URL"),
     ] = []
     image: Annotated[str, doc("Container image to run in.", metavar="IMAGE")] = ""
+    volumes: Annotated[
+        Annotated[list[str], Meta(max_length=VOLUMES_MAX)],
+        doc(
+            "Directories of the agent to mount into the image, as `HOST:CONTAINER` or"
+            " `HOST:CONTAINER:ro`. Its operator must allow them.",
+            option="volume",
+            metavar="HOST:CONTAINER",
+            example=["/srv/redis:/data"],
+        ),
+    ] = []
+    publish: Annotated[
+        Annotated[list[str | int], Meta(max_length=PORTS_MAX)],
+        doc(
+            "Fixed ports on which an instance listens: `CONTAINER` is reached at an allocated port"
+            " of the agent, and `HOST:CONTAINER` at a static one.",
+            metavar="[HOST:]CONTAINER",
+            example=["6379", "8080:80"],
+        ),
+    ] = []
     network: Annotated[
-        Network,
+        Network | None,
         doc(
             "Network of each instance: that of the `host`, its own address on a `bridge`, or"
-            " `none`."
+            " `none`.",
+            unset="`host`; with `publish`, usually `bridge`",
         ),
-    ] = Network.HOST
+    ] = None
 
     # Results
 

@@ -1,15 +1,17 @@
 """Rules for jobs that involve several fields, or that a JSON schema cannot express."""
 
+from itertools import islice
 from typing import Final
 
 from trimast.model.command import URIS_MAX, validate_uri
 from trimast.model.container import Network
 from trimast.model.framework import ROLE_CHARS_MAX, validate_role
+from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import CALLERS_MAX
-from trimast.model.jobs.info import ITEM, JobInfo, output_path
+from trimast.model.jobs.info import ITEM, JobInfo, output_path, run_info, task_of
 from trimast.model.jobs.names import NAME_CHARS_MAX, TIME_CHARS, validate_job_name
 from trimast.model.jobs.placeholders import substitute_item
-from trimast.model.ports import PORTS
+from trimast.model.ports import ports_in
 from trimast.model.strings import ARGUMENT_BYTES_MAX, validate_argument
 from trimast.model.task import network_of, validate_task_settings
 
@@ -58,7 +60,8 @@ def check_job(job: JobInfo) -> None:
     _check_ports(job)
     _check_command(job)
     _check_paths(job)
-    error = validate_task_settings(job.template)
+    ports = sample_ports(job)
+    error = validate_task_settings(run_info(job, 0, 0, task_of(job, 0, 0, AgentId(""), ports)))
     if error is not None:
         raise ValueError(error)
 
@@ -77,6 +80,12 @@ def _check_scale(job: JobInfo) -> None:
         raise ValueError(f"count: must be {scale.min} to {scale.max}, as in `scale`; or omit it")
 
 
+def sample_ports(job: JobInfo) -> tuple[int, ...]:
+    """Return the highest ports that could be allocated to an instance."""
+    taken = set(ports_in(job.template.resources)) if job.ports else ()
+    return tuple(islice((port for port in range(65_535, 0, -1) if port not in taken), job.ports))
+
+
 def _check_schedule(job: JobInfo) -> None:
     if job.is_service:
         raise ValueError("cron: cannot be combined with `service`")
@@ -91,7 +100,8 @@ def _check_ports(job: JobInfo) -> None:
         return
     if network_of(job.template) is Network.NONE:
         raise ValueError("ports: cannot be combined with the network `none`")
-    if any(name == PORTS for name, _ in job.template.resources.ranges):
+    container = job.template.container
+    if job.port_count > job.ports and not (container and container.port_mappings):
         raise ValueError("ports: cannot be combined with fixed ports in `resources`")
 
 

@@ -14,9 +14,10 @@ from master.registry.jobs.reports import StopInstances
 from master.registry.jobs.starts import StartInstances
 from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
+from trimast.model.container import Network
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.choices import Strategy
-from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
+from trimast.model.jobs.info import JOBS, JobInfo, has_writable_volume, host_volumes_of, task_id_of
 from trimast.model.ports import number_of_ports
 from trimast.model.resources import Resources, total_of
 
@@ -124,8 +125,15 @@ def room_on(
     attributes = state.registry.agents[agent_id].info.attributes
     if not all(each.accepts(attributes) for each in job.constraints):
         return 0
+    link = state.agents.link_of[agent_id]
+    container = job.template.container
+    if (host_volumes_of(job.template) and not link.volume_roots) or (
+        container is not None and container.network is Network.BRIDGE and not link.can_bridge
+    ):
+        return 0
     most = (job.max_per_agent or 999) - running
-    most = min(most, number_of_ports(free) // job.ports) if job.ports else most
+    static = job.port_count - job.ports
+    most = min(most, (number_of_ports(free) - static) // job.ports) if job.ports else most
     return max(0, free.times_covered(job.template.resources, most))
 
 
@@ -158,6 +166,8 @@ def check_strategy(
     """
     registry = state.registry
     job = registry.jobs.records[start.job].info
+    if has_writable_volume(job.template):
+        return  # Its instances return to their data.
     running = Counter(task.agent_id for task in of_job(holding(registry), job))
     for on in (on for each in (*earlier, start) if each.job == job.name for on in each.starts):
         running[on.agent_id] += len(on.numbers)

@@ -11,7 +11,7 @@ from trimast.model.jobs.parser import job_from_fields
 
 ROLES: Final = ("*", "eng/a", "eng/b", "ml")
 CHOICES: Final[Mapping[str, Sequence[Any]]] = {
-    "command": (["a"], ["a"], ["b"]),
+    "command": (["a"], ["a"], ["b"], None),
     "env": (None, {"A": "{}"}),
     "cwd": (None, "/"),
     "output": (None, "out"),
@@ -23,7 +23,10 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "uris": (None, ["/data"]),
     "outputs": (None, None, ["out-{}"]),
     "results": (None, None, "s3://bucket"),
-    "image": (*[None] * 9, "debian"),
+    "image": (*[None] * 4, "debian"),
+    "args": (*[None] * 19, ["-v"]),
+    "volumes": (*[None] * 5, ["/srv/a:/data"]),
+    "publish": (*[None] * 9, ["3:3"], ["80"], ["3:80", "81"]),
     "network": (*[None] * 9, "host", "none"),
     "cpus": (0.5, 0.5, 1, 1, 2, 5),
     "memory": (None, 1, 100, 600),

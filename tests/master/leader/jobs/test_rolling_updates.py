@@ -37,7 +37,7 @@ class Service(JobCluster):
         for _ in range(ms // 100):
             self.end(*self.killed, state=TaskState.KILLED, wait_ms=0)
             for program, task_id in self.programs():
-                if program == fails:
+                if fails and program == fails:
                     self.end(task_id, state=TaskState.FAILED, wait_ms=0)
                 else:
                     self.run(task_id)

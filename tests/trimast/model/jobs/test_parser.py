@@ -91,13 +91,13 @@ def test_all_fields_are_read() -> None:
 @pytest.mark.parametrize(
     ("fields", "fault"),
     [
-        ({"command": None}, "command: is required, and must be a non-empty string or a non-empty"),
+        ({"command": None}, "command: is required, and must be a string, or a list"),
         ({"command": []}, "command: must be a non-empty string or a non-empty list of strings"),
         ({"command": [""]}, "command: the program must not be empty"),
         ({"cuont": 3}, "unknown field 'cuont'; did you mean 'count'?"),
         ({"mem_mib": 3}, "unknown field 'mem_mib'; "),
         ({"per_agent": 3}, "unknown field 'per_agent'; did you mean 'max_per_agent'?"),
-        ({"count": 0}, "count: must be an integer from 1 to 1000000, not 0"),
+        ({"count": 0}, "count: must be at least 1"),
         ({"count": True}, "count: must be an integer"),
         ({"gang": 1}, "gang: must be true or false, not 1"),
         ({"cpus": -1}, "cpus: must be a number from 0.001 to 999999999, not -1"),

@@ -1,0 +1,64 @@
+"""Builds the container of a job from its image, volumes and published ports."""
+
+import posixpath
+import re
+
+from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping, Volume
+from trimast.model.jobs.spec import JobSpec, parse_terminal_size
+from trimast.model.specs import field_errors
+
+
+def build_container(spec: JobSpec) -> ContainerInfo | None:
+    """Return the container of the job's template. Raises ValueError.
+
+    A port mapping with the host port 0 gets an allocated one; see `task_of`.
+    """
+    with field_errors("publish"):
+        mappings = tuple(_parse_port(str(each)) for each in spec.publish)
+        for ports in (
+            [e.host_port for e in mappings if e.host_port],
+            [e.container_port for e in mappings],
+        ):
+            if repeated := [port for port in ports if ports.count(port) > 1]:
+                raise ValueError(f"names the port {repeated[0]} twice")
+        network = _choose_network(spec, mappings)
+    with field_errors("volumes"):
+        volumes = tuple(map(_parse_volume, spec.volumes))
+        if volumes and not spec.image:
+            raise ValueError("needs `image`; other tasks see the agent's directories anyway")
+        if len({each.container_path for each in volumes}) < len(volumes):
+            raise ValueError("mounts two directories at the same path")
+    terminal = None if spec.terminal is None else parse_terminal_size(spec.terminal)
+    if spec.image:
+        image = ImageInfo(spec.image, network=network, volumes=volumes)
+        return ContainerInfo(image=image, terminal=terminal, port_mappings=mappings)
+    container = ContainerInfo(network=network, terminal=terminal, port_mappings=mappings)
+    return None if container == ContainerInfo() else container
+
+
+def _parse_port(text: str) -> PortMapping:
+    found = re.fullmatch("(?:([1-9][0-9]{0,4}):)?([1-9][0-9]{0,4})", text)
+    if found is None or max(int(each or 0) for each in found.groups()) > 65_535:
+        raise ValueError(f"{text[:40]!r} is not a valid port (examples: 6379, 8080:80)")
+    return PortMapping(int(found[1] or 0), int(found[2]))
+
+
+def _choose_network(spec: JobSpec, mappings: tuple[PortMapping, ...]) -> Network:
+    is_translated = any(each.host_port != each.container_port for each in mappings)
+    if spec.network is None:
+        return Network.BRIDGE if is_translated or (mappings and spec.image) else Network.HOST
+    if spec.network is Network.NONE and mappings:
+        raise ValueError("cannot be combined with the network `none`")
+    if spec.network is Network.HOST and is_translated:
+        raise ValueError("on the network `host`, both ports must be equal (example: 8080:8080)")
+    return spec.network
+
+
+def _parse_volume(text: str) -> Volume:
+    found = re.fullmatch("""([^:,"']{1,1000}):(/[^:,"']{1,1000})(?::(ro|rw))?""", text)
+    if found is None or not text.isprintable() or ".." in re.split("[/:]", text):
+        raise ValueError(
+            f"{text[:80]!r} is not a valid volume (examples: /srv/redis:/data, /etc/ssl:/ssl:ro)"
+        )
+    host_path, container_path = (posixpath.normpath(found[part]) for part in (1, 2))
+    return Volume(container_path, host_path, read_only=found[3] == "ro")
