@@ -34,6 +34,7 @@ from master.api.report_routes import ReportRoutes
 from master.api.role_routes import RoleRoutes
 from master.api.router import Router
 from master.api.sandbox_routes import SandboxRoutes
+from master.api.secret_routes import SecretRoutes
 from master.api.status_routes import StatusRoutes
 from master.api.task_routes import TaskRoutes
 from master.api.web.routes import WebUi, is_from_web_ui
@@ -41,6 +42,7 @@ from master.api.web.watch import WatchApi
 from master.api.web.watch_hub import WatchHub
 from master.auth.guard import MasterAccess
 from master.auth.interceptor import Caller, CallLimits
+from master.auth.secret_cipher import SecretCipher
 from master.config import MasterConfig
 from master.discovery.catalog import AddressReader
 from master.discovery.routes import ServiceRoutes
@@ -169,12 +171,15 @@ async def run_master(config: MasterConfig) -> None:
         access.identity,
     )
     leader_check = LeaderCheck(leadership, directory, replicated_log)
+    registry_key = None if access.signer is None else access.signer.registry_key
+    cipher = SecretCipher(registry_key, config.secrets_key, config.local_dir)
     backup_source = BackupSource(
         config,
         registry_log.state,
         lambda: _position(replicated_log),
-        None if access.signer is None else access.signer.registry_key,
+        registry_key,
         leadership,
+        cipher.find_key,
     )
     backup_sender = BackupSender(backup_source)
     add_backup_metrics(prometheus, registry_log.state)
@@ -258,6 +263,7 @@ async def run_master(config: MasterConfig) -> None:
             admission,
             cluster.describe_master,
             lambda: len(registry_log.state.agents),
+            cipher.decrypt_order,
         ),
         server,
     )
@@ -296,6 +302,7 @@ async def run_master(config: MasterConfig) -> None:
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
         RoleRoutes(),
+        SecretRoutes(cipher),
         TaskRoutes(registry_log.history),
         sandboxes,
         services,

@@ -79,6 +79,12 @@ class MasterConfig:
     raft_insecure: bool = False
     """Allow plaintext between masters beyond loopback. Every client that reaches the Raft port can
     then impersonate a master and control the cluster."""
+    secrets_key: Path | None = None
+    """File with 32 random bytes that encrypt secrets, the same on all masters.
+
+    Clusters from `trimast init` and `trimast up` have a key already.
+    """
+
     credentials: Path | None = None
     """File with one `principal secret` per line for HTTP Basic authentication.
 

@@ -21,6 +21,7 @@ from trimast.model.jobs.spec import (
     CronSpec,
     HealthSpec,
     ScaleSpec,
+    SecretSpec,
     UpdateSpec,
     UriSpec,
 )
@@ -35,6 +36,7 @@ _SPECS: Final[dict[str, type[Spec]]] = {
     "update": UpdateSpec,
     "scale": ScaleSpec,
     "uris": UriSpec,
+    "secrets": SecretSpec,
 }
 _HEADER: Final = '''"""The options of `trimast submit` and `trimast run`.
 

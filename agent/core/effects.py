@@ -15,7 +15,7 @@ from agent.core.records import Record
 from agent.core.tasks.task import ProbePurpose
 from trimast.model.access import AccessRules
 from trimast.model.agent import VolumeRecord
-from trimast.model.agent_link import AgentMessage, LinkId
+from trimast.model.agent_link import AgentMessage, LinkId, TaskSecret
 from trimast.model.checks import Probe
 from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
 from trimast.model.jobs.results import JobInput, ResultPlan
@@ -72,6 +72,7 @@ class StartProcess(Value):
     outputs: tuple[str, ...] = ()
     owner: str = ""
     inputs: tuple[JobInput, ...] = ()
+    secrets: tuple[TaskSecret, ...] = ()
 
 
 class FindProcess(Value):

@@ -15,11 +15,11 @@ from agent.runtime.command_line import CannotStart, user_of_sandbox
 from agent.runtime.containerizer import ContainerEvent
 from agent.runtime.errors import report_internal_error
 from agent.runtime.preparation import LaunchPreparer, Prepared
+from agent.runtime.secrets import TaskSecrets
 from agent.sandbox.call_counts import read_call_counts
 from agent.sandbox.contents import delete_partial_input, record_input
 from agent.sandbox.fetcher.fetcher import Fetcher
 from agent.sandbox.fetcher.settings import FetchFailed
-from agent.sandbox.last_line import read_last_line
 from agent.sandbox.sandboxes import Sandboxes, owner_of
 from agent.sandbox.volumes import VolumeMissing
 from trimast.model.command import Uri
@@ -186,10 +186,12 @@ def started_event(run: LaunchId, report: TaskReport) -> ev.ProcessStarted:
     return ev.ProcessStarted(*run, report.pid, report.start_ticks, stop_reason)
 
 
-def termination_event(run: LaunchId, report: TaskReport, sandbox: str) -> ContainerEvent:
+def termination_event(
+    run: LaunchId, report: TaskReport, sandbox: str, secrets: TaskSecrets
+) -> ContainerEvent:
     match report.phase:
         case LaunchPhase.ENDED:
-            memory, summary = _memory_exceeded(report), _summarize(report, sandbox)
+            memory, summary = _memory_exceeded(report), _summarize(report, sandbox, secrets)
             return ev.ProcessExited(*run, report.exit_code, report.signal, memory, summary)
         case LaunchPhase.FAILED:
             return start_failed(run, report.reason)
@@ -202,11 +204,12 @@ def termination_event(run: LaunchId, report: TaskReport, sandbox: str) -> Contai
             return ev.ProcessMissing(*run)
 
 
-def _summarize(report: TaskReport, sandbox: str) -> RunSummary:
+def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> RunSummary:
     if report.launch.key.framework_id != JOBS:
         return NO_SUMMARY
     has_succeeded = report.exit_code == 0 and not report.mark and not report.memory
-    line = "" if has_succeeded else read_last_line(f"{sandbox}/stderr")[:ERROR_LINE_CHARS_MAX]
+    line = "" if has_succeeded else secrets.read_last_line(report.launch, f"{sandbox}/stderr")
+    line = line[:ERROR_LINE_CHARS_MAX]
     totals, calls = report.totals, read_call_counts(sandbox)
     return RunSummary(totals.run_ms, totals.peak_bytes, totals.cpu_ms, line, calls=calls)
 

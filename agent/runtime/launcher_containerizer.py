@@ -36,6 +36,7 @@ from agent.runtime.podman.orders import PodmanOrders
 from agent.runtime.podman.records import ContainerRecords
 from agent.runtime.podman.settings import NO_PODMAN, PodmanRules
 from agent.runtime.preparation import LaunchPreparer, Prepared, watch_order
+from agent.runtime.secrets import TaskSecrets
 from agent.runtime.terminals import Terminals
 from agent.runtime.usage import TaskUsage, UsageQuery
 from agent.sandbox.fetcher.fetcher import Fetcher
@@ -115,6 +116,7 @@ class LauncherContainerizer:
         )
         self._bridges = Bridges(directory, isolation.bridge_subnet, on_event)
         self.terminals = Terminals(directory)
+        self._secrets = TaskSecrets(directory)
         preparer = LaunchPreparer(
             sandboxes,
             isolation,
@@ -122,6 +124,7 @@ class LauncherContainerizer:
             podman_orders.for_container,
             self._bridges.order,
             self.terminals,
+            self._secrets,
             volumes,
             lambda: self.link.can_close_devices,
         )
@@ -172,6 +175,8 @@ class LauncherContainerizer:
 
     def start(self, order: StartProcess) -> None:
         self._prefetch_queue.begin(LaunchId(order.key, order.fence))
+        if order.secrets:
+            self._secrets.expect(LaunchId(order.key, order.fence))
         self._preparer_pool.add(order)
 
     def cancel_start(self, key: TaskKey, fence: int) -> None:
@@ -193,11 +198,13 @@ class LauncherContainerizer:
         self._held[run] = HeldTask(watch)
         self._containers.keep(run)
         self._bridges.keep(run)
+        self._secrets.keep(run)
         self.link.send(watch)
 
     def end_unknown(self) -> None:
         self.link.send(msg.ListTasks())
         self._containers.end_unknown()
+        self._secrets.delete_unknown()
 
     def terminate(
         self, key: TaskKey, fence: int, *, by_order: bool, number: int = signal.SIGTERM
@@ -232,6 +239,7 @@ class LauncherContainerizer:
         self._held.pop(LaunchId(key, fence), None)
         self._containers.forget(LaunchId(key, fence))
         self._bridges.forget(LaunchId(key, fence))
+        self._secrets.forget(LaunchId(key, fence))
         self.terminals.forget(LaunchId(key, fence))
         if not self._to_forget:
             # Send in the next event loop iteration, so that all tasks of this one share a message.
@@ -261,6 +269,8 @@ class LauncherContainerizer:
         await self.link.close(msg.Shutdown() if end else msg.Detach())
         await self._containers.close(end=end)
         await self._bridges.close(end=end)
+        if end:
+            self._secrets.delete_all()
 
     def _signal(
         self, run: LaunchId, number: signal.Signals, stop_reason: StopReason | None
@@ -320,6 +330,7 @@ class LauncherContainerizer:
 
     def _fail(self, event: StartFailed) -> None:
         """Report a failed start, and revoke the prefetched task that waits for this one."""
+        self._secrets.forget(LaunchId(event.key, event.fence))
         self._on_event(event)
         successor = self._prefetch_queue.release(LaunchId(event.key, event.fence))
         if successor is not None:
@@ -377,7 +388,7 @@ class LauncherContainerizer:
             self._submit_end(run, held, report)
 
     def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
-        end = termination_event(run, report, held.order.directory)
+        end = termination_event(run, report, held.order.directory, self._secrets)
         if held.is_reported or not report.pid:
             self._submit(run, end)
             return

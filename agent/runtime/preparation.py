@@ -30,6 +30,7 @@ from agent.runtime.command_line import (
 from agent.runtime.isolation import IsolationSettings, cgroup_name
 from agent.runtime.job_size import NO_SIZE, size_of
 from agent.runtime.podman.records import ContainerRecord
+from agent.runtime.secrets import TaskSecrets
 from agent.runtime.terminals import Terminals
 from agent.sandbox.contents import TMP, record_outputs
 from agent.sandbox.sandboxes import OPEN, PRIVATE, Sandboxes, open_to_container
@@ -62,7 +63,7 @@ class ContainerSpec(Value):
 
 
 Prepared = tuple[StartTask, ContainerSpec | None]
-ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds], Prepared]
+ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds, list[str]], Prepared]
 ForBridge = Callable[[LaunchId, tuple[PortMapping, ...]], Bridge]
 
 
@@ -91,11 +92,13 @@ class LaunchPreparer:
         for_container: ForContainer,
         for_bridge: ForBridge,
         terminals: Terminals,
+        secrets: TaskSecrets,
         volumes: Volumes | None = None,
         can_close_devices: Callable[[], bool] = lambda: False,
     ) -> None:
         self._can_close_devices = can_close_devices
         self._terminals = terminals
+        self._secrets = secrets
         self._for_container = for_container
         self._for_bridge = for_bridge
         self._sandboxes = sandboxes
@@ -128,6 +131,9 @@ class LaunchPreparer:
         if order.outputs:
             record_outputs(sandbox, order.outputs)
         stdout, stderr = (_create_file(f"{sandbox}/{name}", user) for name in ("stdout", "stderr"))
+        options: list[str] = []
+        if order.secrets:
+            order, options = self._secrets.deliver(order, user)
         variables = environment(order, sandbox, user)
         if peers := variables.get(PEERS):
             hostfile = _create_file(f"{sandbox}/hostfile", user)
@@ -178,7 +184,7 @@ class LaunchPreparer:
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
-        return self._for_container(order, start, shared, bounds)
+        return self._for_container(order, start, shared, bounds, options)
 
     def _streams(
         self, launch: LaunchId, variables: dict[str, str], *, has_image: bool

@@ -24,6 +24,7 @@ from trimast.model.addresses import join_host_port
 from trimast.model.checks import CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.ids import LaunchId
+from trimast.model.jobs import secrets
 from trimast.model.resources import NOTHING
 from trimast.model.task import TaskInfo
 from trimast.process.fatal import start_critical_task
@@ -185,13 +186,18 @@ async def _run_command(order: RunProbe, directory: Path, exec_processes: ExecPro
             directory,
             environment(as_task, directory, user),
             None if user is None else (user.uid, user.gid, user.groups),
-            inherited=GPU_VARIABLES,
+            inherited=(*GPU_VARIABLES, *_secret_variables(order)),
         )
     )
     try:
         return await process.ended
     finally:
         await exec_processes.end(process)
+
+
+def _secret_variables(order: RunProbe) -> list[str]:
+    """Return the variables with secrets, which are not recorded with the task's environment."""
+    return [secrets.DIRECTORY, *dict(order.environment).get(secrets.VARIABLES, "").split(",")]
 
 
 def _as_task(order: RunProbe, command: CommandInfo) -> StartProcess:

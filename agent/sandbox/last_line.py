@@ -2,26 +2,59 @@
 
 import os
 import re
+from base64 import b64encode
+from collections.abc import Iterator, Sequence
 from typing import Final
+from urllib.parse import quote
 
 _TAIL_BYTES: Final = 4096
+_PART_BYTES_MIN: Final = 4
 _ESCAPE_SEQUENCE: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 
 
-def read_last_line(path: str) -> str:
-    """Return the last line that is not blank, without colors and control characters, or ""."""
+def read_last_line(path: str, secrets: Sequence[bytes] = ()) -> str:
+    """Return the last line that is not blank, without colors and control characters, or "".
+
+    Args:
+        secrets: Values to replace with REDACTED.
+    """
+    hidden = {form for value in secrets for form in _forms_of(value) if form}
+    size = _TAIL_BYTES + max(map(len, hidden), default=0)  # A secret may begin before the tail.
     try:
         file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             info = os.fstat(file)
             if info.st_nlink != 1:
                 return ""  # The task may have linked a file that only the agent can read.
-            tail = os.pread(file, _TAIL_BYTES, max(0, info.st_size - _TAIL_BYTES))
+            tail = os.pread(file, size, max(0, info.st_size - size))
         finally:
             os.close(file)
     except OSError:
         return ""
+    if hidden:
+        tail = _redact_tail(tail, hidden)
     for line in reversed(_ESCAPE_SEQUENCE.sub("", tail.decode("utf-8", "replace")).splitlines()):
         if printable := "".join(each if each.isprintable() else " " for each in line).strip():
             return printable
     return ""
+
+
+def _forms_of(value: bytes) -> Iterator[bytes]:
+    """Yield the forms in which programs commonly print a value, or one of its lines."""
+    bare = value.strip()
+    yield from (bare, repr(bare)[2:-1].encode(), quote(bare, safe="").encode(), bare.hex().encode())
+    yield from (b64encode(each).rstrip(b"=") for each in (value, bare))
+    yield from (x for x in map(bytes.strip, bare.splitlines()) if len(x) >= _PART_BYTES_MIN)
+
+
+def _redact_tail(data: bytes, hidden: set[bytes]) -> bytes:
+    """Return the tail of the data, with REDACTED for each run of bytes that belong to secrets."""
+    begin = max(0, len(data) - _TAIL_BYTES)
+    is_secret = bytearray(len(data))
+    for form in hidden:
+        position = max(0, begin - len(form))
+        while (found := data.find(form, position)) >= 0:
+            position = found + len(form)
+            is_secret[found:position] = b"\1" * len(form)
+    runs = re.compile(b"\0+|\1+").finditer(is_secret, begin)
+    return b"".join(b"REDACTED" if x[0][0] else data[x.start() : x.end()] for x in runs)

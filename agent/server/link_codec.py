@@ -42,6 +42,7 @@ from trimast.model.agent_link import (
     Pong,
     RunTask,
     StatusReports,
+    TaskSecret,
     VolumesDestroyed,
     Welcome,
 )
@@ -60,6 +61,7 @@ from trimast.net.messages import BadMessage, check_text, in_batches, valid_text
 LINK_TIMEOUT_MS_MIN: Final = 100
 
 _RESULTS: Final = MessageMap(ResultPlan, pb.ResultPlan)
+_SECRET: Final = MessageMap(TaskSecret, agent_link_pb2.TaskSecret)
 _INPUT: Final = MessageMap(JobInput, pb.JobInput)
 
 MessageT = TypeVar("MessageT")
@@ -278,6 +280,7 @@ def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
         TaskId(message.predecessor) if message.HasField("predecessor") else None,
         results=_RESULTS.read(message.results) if message.HasField("results") else None,
         inputs=tuple(map(_INPUT.read, message.inputs)),
+        secrets=tuple(map(_SECRET.read, message.secrets)),
     )
 
 

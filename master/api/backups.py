@@ -65,6 +65,7 @@ class BackupSource:
     Attributes:
         position: Returns the current log position of the registry.
         seal_key: The key that unseals the authority, or None.
+        find_secrets_key: Returns the key of the secrets, or None. It is `seal_key` if that is set.
     """
 
     config: MasterConfig
@@ -72,6 +73,7 @@ class BackupSource:
     position: Callable[[], LogPosition]
     seal_key: bytes | None
     leadership: Leadership
+    find_secrets_key: Callable[[], bytes | None]
 
     async def begin(self) -> tuple[BackupHeader, RegistrySnapshot, ArchiveWriter]:
         """Capture the registry. Raises BackupRefused."""
@@ -86,7 +88,8 @@ class BackupSource:
             self.config.id,
             (await asyncio.to_thread(count, snapshot)).as_fields(),
         )
-        writer = ArchiveWriter(header, snapshot, self.seal_key, self.config.data_dir)
+        key = self.seal_key if snapshot.access.has_authority else self.find_secrets_key()
+        writer = ArchiveWriter(header, snapshot, key, self.config.data_dir)
         return header, snapshot, writer
 
     def record(self, command: Command) -> None:

@@ -1,8 +1,8 @@
 """The contents of a backup, and their order in its file.
 
 The chunks in the file (`replication/recovery/backup_file.py`) are those of the registry's snapshot,
-followed by attachments: the key that unseals the certificate authority, and the files of jobs. If
-the cluster has a recovery key, the whole file is encrypted.
+followed by attachments: the key that unseals the certificate authority and the secrets, and the
+files of jobs. If the cluster has a recovery key, the whole file is encrypted.
 """
 
 from collections.abc import Iterable, Iterator
@@ -21,6 +21,10 @@ from trimast.model.value import Value
 
 CONTENT_DIRECTORY: Final = "content"
 """The directory in a master's data directory that has the files of jobs."""
+NO_SECRETS_KEY: Final = (
+    "the backup has secrets but not their key: give the restored masters the same key file"
+    " (--secrets-key), or set the secrets again"
+)
 _PIECE_BYTES: Final = 1024 * 1024
 _NAMED_MAX: Final = 20
 
@@ -43,7 +47,7 @@ class ArchiveWriter:
     """Produces the bytes of one backup.
 
     Args:
-        seal_key: The key that unseals the authority, or None if this master has none.
+        seal_key: The key that unseals the authority and the secrets, or None if there is none.
 
     Attributes:
         recipient: The key for which the backup is encrypted, or "".
@@ -62,7 +66,9 @@ class ArchiveWriter:
     ) -> None:
         self._header = header
         self._snapshot = snapshot
-        self._seal_key = seal_key if snapshot.access.has_authority else None
+        is_needed = snapshot.access.has_authority or snapshot.secrets
+        # In a backup that is not encrypted, the key would reveal the secrets.
+        self._seal_key = seal_key if is_needed and snapshot.backups.recipient else None
         self._content = data_dir / CONTENT_DIRECTORY
         self.recipient: Final = snapshot.backups.recipient
         self.incomplete_jobs: list[JobName] = []

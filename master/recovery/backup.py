@@ -14,6 +14,7 @@ from typing import Final
 import click
 
 from master.api.content_store import is_name_of
+from master.auth.secret_cipher import SecretCipher
 from master.recovery.archive import (
     ArchiveWriter,
     FilePiece,
@@ -59,6 +60,7 @@ class VerifiedBackup:
         files: The digests of the files of jobs that are in the backup and intact.
         incomplete_jobs: The unfinished jobs that need other files.
         registry_chunks: The number of chunks before the attachments.
+        seal_key: The key that unseals the secrets of `state`, or b"" if the backup lacks it.
     """
 
     file: BackupFile
@@ -69,6 +71,7 @@ class VerifiedBackup:
     files: frozenset[str]
     incomplete_jobs: list[JobName]
     registry_chunks: int
+    seal_key: bytes
 
     def read_files(self) -> Iterator[FilePiece]:
         """Yield the pieces of the files of jobs."""
@@ -125,7 +128,7 @@ def _verify(path: Path, file: BackupFile, *, is_age: bool) -> VerifiedBackup:
     incomplete = sorted({job for name, jobs in needed.items() if name not in files for job in jobs})
     authorities = _unseal(str(path), state.access.authorities, seal_key)
     return VerifiedBackup(
-        file, info, is_age, state, authorities, files, incomplete, registry_chunks
+        file, info, is_age, state, authorities, files, incomplete, registry_chunks, seal_key
     )
 
 
@@ -173,7 +176,10 @@ def back_up_directory(
         raise Failed(f"{found.path} is damaged, or holds no log; see: trimast inspect {found.path}")
     header, state = _header_and_state(findings, found.path)
     try:
-        seal_key = Seal.in_directory(identity).key if state.access.has_authority else None
+        if state.access.has_authority:
+            seal_key: bytes | None = Seal.in_directory(identity).key
+        else:
+            seal_key = SecretCipher(None, None, found.path.absolute().parent).find_key()
         _unseal(str(identity), state.access.authorities, seal_key or b"")
         writer = ArchiveWriter(header, capture(state), seal_key, found.path)
         write_backup(out, writer.parts(), overwrite=overwrite, on_progress=_show_progress)

@@ -131,6 +131,8 @@ def backup_fields(path: str, backup: VerifiedBackup) -> dict[str, Any]:
         "is_encrypted": backup.is_encrypted,
         "authority_expires": expires,
         "files": len(backup.files),
+        "secrets": len(backup.state.secrets),
+        "has_secrets_key": bool(backup.seal_key),
         "incomplete_jobs": backup.incomplete_jobs,
         "cluster_id": header.cluster_id,
         "configuration": as_fields(header.configuration),
@@ -145,6 +147,7 @@ def backup_fields(path: str, backup: VerifiedBackup) -> dict[str, Any]:
 def backup_lines(fields: dict[str, Any]) -> list[str]:
     made = format_time(fields["made_at_ms"])
     verdict = "incomplete" if fields["incomplete_jobs"] else "intact"
+    lacks_key = bool(fields["secrets"]) and not fields["has_secrets_key"]
     expires = fields["authority_expires"]
     authority = f"can sign until {expires}" if expires else "none: the cluster has no certificates"
     return [
@@ -157,6 +160,7 @@ def backup_lines(fields: dict[str, Any]) -> list[str]:
         f"  encryption   {'the recovery key is right' if fields['is_encrypted'] else 'none'}",
         f"  authority    {authority}",
         f"  job files    {fields['files']}",
+        f"  secrets      {fields['secrets']}{'; keep their key, which it lacks' * lacks_key}",
     ]
 
 

@@ -18,7 +18,7 @@ from typing import Final
 import click
 from msgspec.structs import replace
 
-from master.recovery.archive import CONTENT_DIRECTORY, format_incomplete
+from master.recovery.archive import CONTENT_DIRECTORY, NO_SECRETS_KEY, format_incomplete
 from master.recovery.backup import VerifiedBackup, open_backup
 from master.recovery.data_directories import Failed, InvalidUsage, count_records
 from master.recovery.description import format_time
@@ -97,9 +97,20 @@ _peers_option = click.option(
     metavar="SECONDS",
     help="Unix time at which this restore began. It must be equal for all masters.",
 )
+@click.option(
+    "--secrets-key",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Where to write the key of the secrets, if the backup is encrypted and has secrets.",
+)
 @key_option
 def restore_command(
-    file: Path, data_dir: Path, own_id: str, peers: str, started_at_s: int | None, key_file: str
+    file: Path,
+    data_dir: Path,
+    own_id: str,
+    peers: str,
+    started_at_s: int | None,
+    secrets_key: Path | None,
+    key_file: str,
 ) -> None:
     """Make a master's data directory from the backup of a cluster without certificates.
 
@@ -123,6 +134,7 @@ def restore_command(
                 f"--started-at {now_s} for each of them"
             )
         _check_clock(backup, started_at_s * 1000)
+        _write_secrets_key(backup, secrets_key)
         configuration = _write_data(backup, data_dir, own_id, masters, started_at_s * 1000)
     _warn_if_incomplete(backup)
     click.echo(
@@ -168,6 +180,9 @@ def first_master_command(
             replace(record, sealed_key=seal.close(authority.key_pem))
             for record, authority in zip(access.authorities, backup.authorities, strict=True)
         )
+        for key, secret in list(backup.state.secrets.items()):
+            sealed = seal.close(Seal(backup.seal_key).open(secret.sealed))
+            backup.state.secrets[key] = replace(secret, sealed=sealed)
         revoke_lost_masters(access)
         own_id = chosen_id or access.new_master_id()
         if own_id in access.retired_masters:
@@ -318,6 +333,22 @@ def _write_data(
     return configuration
 
 
+def _write_secrets_key(backup: VerifiedBackup, path: Path | None) -> None:
+    if not backup.seal_key:
+        return
+    if path is None:
+        raise InvalidUsage(
+            "the backup has secrets: pass --secrets-key FILE, where their key is written, and start"
+            " the master with the same option"
+        )
+    try:
+        if path.exists() and path.read_bytes() != backup.seal_key:
+            raise InvalidUsage(f"{path} contains another key; move it away, or name another file")
+        write_private(path, backup.seal_key)
+    except OSError as error:
+        raise Failed(f"{path}: {error.strerror}") from error
+
+
 def _write_files(backup: VerifiedBackup, directory: Path) -> None:
     directory.mkdir(mode=0o700)
     for name, pieces in groupby(backup.read_files(), attrgetter("name")):
@@ -331,6 +362,8 @@ def _describe(backup: VerifiedBackup) -> str:
 
 
 def _warn_if_incomplete(backup: VerifiedBackup) -> None:
+    if backup.state.secrets and not backup.seal_key:
+        click.echo(f"warning: {NO_SECRETS_KEY}", err=True)
     if backup.incomplete_jobs:
         click.echo(f"warning: {format_incomplete(backup.incomplete_jobs)}", err=True)
 

@@ -12,6 +12,7 @@ from master.registry import (
     maintenance,
     reservations,
     roles,
+    secrets,
     tasks,
     versions,
 )
@@ -20,7 +21,7 @@ from master.registry.jobs import cron, reports, starts, submission, surges
 
 _SUBJECTS: Final = (
     *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, backups),
-    *(submission, starts, reports, surges, cron, auth, failovers, versions),
+    *(submission, starts, reports, surges, cron, auth, secrets, failovers, versions),
 )
 
 

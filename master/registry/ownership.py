@@ -15,6 +15,7 @@ from master.registry.jobs.command import validate_start
 from master.registry.jobs.records import StopReason
 from master.registry.jobs.reports import StopInstances
 from master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
+from master.registry.secrets import DeleteSecret, SetSecret, validate_secret_access
 from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Verb, validate_permission, validate_run
@@ -28,6 +29,8 @@ OWNED_COMMANDS: Final = (
     StopInstances,
     RequestKill,
     RemoveFramework,
+    SetSecret,
+    DeleteSecret,
 )
 """The commands with which users change work that has an owner."""
 _STARTING: Final = {JobAction.RELEASE, JobAction.RETRY, JobAction.RESTART}
@@ -63,6 +66,9 @@ def validate_access(
         case RemoveFramework():
             owner = owner_of_framework(state, command.framework_id)
             return validate_permission(user, grant, Verb.CONTROL, owner)
+        case SetSecret() | DeleteSecret():
+            error = validate_permission(user, grant, Verb.RUN)
+            return error or validate_secret_access(state, user, command.key)
         case _:
             return None
 

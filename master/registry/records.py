@@ -336,3 +336,32 @@ class RestoreRecord(Value):
     def protects(self, task: TaskRecord) -> bool:
         """Return whether the hold keeps the masters from stopping this task on their own."""
         return self.is_held and task.fence <= self.base_index
+
+
+class SecretKey(Value):
+    """The name of a secret, and its owner: a role, or else a user."""
+
+    name: str
+    user: str = ""
+    role: str = ""
+
+    def __str__(self) -> str:
+        owner = f"the role {self.role}" if self.role else self.user
+        return f"secret {self.name} of {owner}" if owner else f"secret {self.name}"
+
+
+class SecretRecord(Value):
+    """A secret.
+
+    Attributes:
+        sealed: Its value, encrypted with a key that is not in the registry.
+        is_text: Whether a variable can hold the value.
+        version: How often it has been set.
+    """
+
+    key: SecretKey
+    sealed: bytes
+    is_text: bool
+    version: int
+    set_at_ms: int
+    set_by: str

@@ -13,6 +13,7 @@ from master.registry.records import (
     OperationRecord,
     RestoreRecord,
     RoleRecord,
+    SecretRecord,
     TaskRecord,
 )
 from master.registry.state import RegistryState
@@ -48,6 +49,7 @@ class RegistrySnapshot:
     backups: BackupRecord = field(default_factory=BackupRecord)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
     attempts: list[JobAttempts] = field(default_factory=list)
+    secrets: list[SecretRecord] = field(default_factory=list)
 
 
 def capture(state: RegistryState) -> RegistrySnapshot:
@@ -77,6 +79,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         state.backups,
         state.restore,
         [state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
+        list(state.secrets.values()),
     )
 
 

@@ -30,6 +30,8 @@ from master.registry.records import (
     Participant,
     RestoreRecord,
     RoleRecord,
+    SecretKey,
+    SecretRecord,
     TaskRecord,
     visible_state,
 )
@@ -96,6 +98,7 @@ class RegistryState:
     tasks_of_executor: dict[AgentExecutorKey, dict[TaskKey, None]] = field(default_factory=dict)
     roles: dict[str, RoleRecord] = field(default_factory=dict)
     machines: dict[MachineId, MachineRecord] = field(default_factory=dict)
+    secrets: dict[SecretKey, SecretRecord] = field(default_factory=dict)
     usage: Usage = field(default_factory=dict)
     at_ms: int = field(default=0, repr=False, compare=False)
     extra_bytes: Counter[FrameworkId] = field(default_factory=Counter)

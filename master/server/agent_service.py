@@ -75,6 +75,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
     Args:
         describe_master: Returns what this master knows about the others and the leader.
         cluster_size: Returns the number of agents in the registry.
+        decrypt: Decrypts the secrets in an order.
     """
 
     def __init__(
@@ -85,7 +86,9 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         admission: Admission,
         describe_master: Callable[[], cluster_pb2.GetLeaderReply],
         cluster_size: Callable[[], int],
+        decrypt: Callable[[Order], Order],
     ) -> None:
+        self._decrypt = decrypt
         self._leader_check = leader_check
         self._links = links
         self._idle_streams = idle_streams
@@ -149,7 +152,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         self, leader: ActiveLeader, link_id: LinkId, orders: list[Order]
     ) -> list[agent_link_pb2.MasterMessage]:
         return messages_from_orders(
-            orders,
+            map(self._decrypt, orders),
             epoch=leader.state.epoch,
             on_unsendable=partial(_on_unsendable, leader, link_id),
         )

@@ -26,6 +26,7 @@ from master.registry.records import (
     OperationRecord,
     RestoreRecord,
     RoleRecord,
+    SecretRecord,
     TaskRecord,
 )
 from master.registry.snapshot import RegistrySnapshot
@@ -139,6 +140,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "volumes": list[tuple[AgentId, tuple[VolumeRecord, ...]]],
     "roles": list[RoleRecord],
     "machines": list[MachineRecord],
+    "secrets": list[SecretRecord],
     "usage": list[tuple[int, UsageKey, Resources]],
     "identities": list[IdentityRecord],
     "tokens": list[TokenRecord],
@@ -200,6 +202,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "volumes": snapshot.volumes,
         "roles": snapshot.roles,
         "machines": snapshot.machines,
+        "secrets": snapshot.secrets,
         "usage": snapshot.usage,
         "identities": access.identities.values(),
         "tokens": access.tokens.values(),
@@ -294,6 +297,8 @@ class SnapshotDecoder:
                 state.roles[record.name] = record
             case "machines":
                 state.machines[record.machine] = record
+            case "secrets":
+                state.secrets[record.key] = record
             case "usage":
                 day, use, seconds = record
                 state.usage.setdefault(day, {})[use] = seconds

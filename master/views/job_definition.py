@@ -79,6 +79,10 @@ def _describe_command(info: JobInfo) -> dict[str, Any]:
         else list(command.arguments),
         "cwd": info.cwd,
         "env": sorted(name for name, _ in command.environment),
+        "secrets": [
+            {"name": use.name, "env": use.variable or None, "file": use.file or None}
+            for use in info.secrets
+        ],
         "items": [item[:CHARS_MAX] for item in info.items[:ITEMS_SHOWN]],
         "health": health and ({key: each for key, each in health.items() if each} or "tcp"),
     }

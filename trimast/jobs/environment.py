@@ -49,11 +49,27 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
     """
     is_long_lived = fields.get("service") or fields.get("cron")
     variables = {"PATH": os.environ.get("PATH", os.defpath)} if is_long_lived else _environment()
-    inherited = {name: _escape(fields, value) for name, value in variables.items()}
+    # A variable from which a secret was set would store its value in the job.
+    hidden = _names_in_secrets(fields)
+    inherited = {
+        name: _escape(fields, value) for name, value in variables.items() if name not in hidden
+    }
     job = {**fields, "env": {**inherited, **(fields.get("env") or {})}}
     if not fields.get("cwd") and any(fields.get(name) for name in _SANDBOX_FIELDS):
         return job
     return {**job, "cwd": resolve_cwd(fields)}
+
+
+def _names_in_secrets(fields: Mapping[str, Any]) -> set[str]:
+    """Return the names of the job's secrets and of their variables. Masters validate the field."""
+    given = fields.get("secrets")
+    names: set[str] = set()
+    for each in given if isinstance(given, list | tuple) else ():
+        if isinstance(each, Mapping):
+            names.update(str(each.get(key)) for key in ("name", "env"))
+        else:
+            names.update(str(each).partition(":file=")[0].split(":env="))
+    return names
 
 
 def resolve_cwd(fields: Mapping[str, Any]) -> str:

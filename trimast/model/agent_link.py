@@ -45,6 +45,24 @@ class Welcome(Value):
     distrusted: str = ""
 
 
+class TaskSecret(Value):
+    """A secret of a task; see `SecretUse`.
+
+    Attributes:
+        value: It is encrypted in the leader's core, and is decrypted when the order is sent.
+        error: Why the task cannot have the secret and must fail, or "".
+    """
+
+    name: str
+    variable: str
+    file: str
+    value: bytes
+    error: str = ""
+
+    def __repr__(self) -> str:
+        return f"TaskSecret({self.name!r})"
+
+
 class RunTask(Value):
     """An order to launch a task.
 
@@ -75,6 +93,7 @@ class RunTask(Value):
     predecessor: TaskId | None = None
     results: ResultPlan | None = None
     inputs: tuple[JobInput, ...] = ()
+    secrets: tuple[TaskSecret, ...] = ()
 
     @property
     def key(self) -> TaskKey:

@@ -61,6 +61,7 @@ def on_run_tasks(
         metadata = _metadata(state, run, gpus)
         task = Task(key, run.fence, Phase.ACCEPTED, metadata=metadata, info=run.task, user=run.user)
         task.role, task.owner, task.inputs = run.role, run.owner, run.inputs
+        task.secrets = run.secrets
         task.predecessor = (
             None if run.predecessor is None else TaskKey(key.framework_id, run.predecessor)
         )
@@ -130,10 +131,16 @@ def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
     predecessor = None if before is None else LaunchId(before.key, before.fence)
     order = (state.agent_id, task.key, task.fence, task_info, task.user, group, predecessor)
     inputs, task.inputs = task.inputs, ()
+    secrets, task.secrets = task.secrets, ()
     outputs = task.metadata.results.outputs if task.metadata.results else ()
     return [
         fx.StartProcess(
-            *order, owner=task.owner, inputs=inputs, gpus=task.metadata.gpus, outputs=outputs
+            *order,
+            owner=task.owner,
+            inputs=inputs,
+            gpus=task.metadata.gpus,
+            outputs=outputs,
+            secrets=secrets,
         )
     ]
 

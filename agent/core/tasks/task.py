@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.model.agent_link import TaskSecret
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
 from trimast.model.jobs.results import JobInput, ResultPlan
@@ -257,6 +258,7 @@ class Task:
     role: str = ""
     owner: str = field(default="", compare=False)
     inputs: tuple[JobInput, ...] = field(default=(), compare=False)
+    secrets: tuple[TaskSecret, ...] = field(default=(), compare=False)
     exit: Exit | None = None
     predecessor: TaskKey | None = None
     is_revoked: bool = False

@@ -64,6 +64,7 @@ def run_arguments(
     bounds: Bounds,
     rules: PodmanRules,
     new_privileges: bool,
+    options: Iterable[str] = (),
     rss_bytes: int = 0,
     oom_score_adj: int = 0,
 ) -> list[str]:
@@ -71,6 +72,7 @@ def run_arguments(
 
     Args:
         shared: The task group's directory, mounted at the same path in the container.
+        options: The options that deliver the task's secrets.
         rss_bytes, oom_score_adj: See `StartTask`.
 
     Raises CannotStart, OSError.
@@ -118,6 +120,7 @@ def run_arguments(
         *(["--tty", "--interactive"] if container.terminal is not None else []),
         *(["--interactive"] if dict(order.task.command.environment).get(STDIN) else []),
         *rules.run_args,
+        *options,
         *_program(order.task.command, image),
     ]
 

@@ -47,7 +47,12 @@ class PodmanOrders:
         self._new_privileges = new_privileges
 
     def for_container(
-        self, order: StartProcess, start: StartTask, shared: Path | None, bounds: Bounds
+        self,
+        order: StartProcess,
+        start: StartTask,
+        shared: Path | None,
+        bounds: Bounds,
+        options: list[str],
     ) -> Prepared:
         """Return the order to run podman, and the container's spec. Raises CannotStart, OSError."""
         assert order.task.container is not None
@@ -80,6 +85,7 @@ class PodmanOrders:
             bounds=bounds,
             rules=self._rules,
             new_privileges=self._new_privileges,
+            options=options,
             rss_bytes=start.rss_bytes,
             oom_score_adj=start.oom_score_adj,
         )

@@ -10,13 +10,15 @@ from master.registry.jobs.dependencies import locate_input
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentRecord, TaskRecord
 from master.registry.retention import truncate_framework_info
+from master.registry.secrets import find_secret, validate_use
 from master.registry.state import RegistryState
 from trimast.model.addresses import address_in, join_host_port
-from trimast.model.agent_link import LinkId, RunTask
+from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, outputs_of, ports_of, run_info, task_id_of
 from trimast.model.jobs.results import JobInput, ResultPlan
+from trimast.model.task import TaskInfo
 
 _INPUTS_CACHED: Final = 200
 
@@ -69,6 +71,7 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
     job = state.registry.jobs.records.get(name)
     info, role, owner = task.info, DEFAULT_ROLE, ""
     results, inputs = None, tuple[JobInput, ...]()
+    secrets = tuple[TaskSecret, ...]()
     # Otherwise the task was replaced, and is about to be killed. A later job may have its name.
     if job is not None and job.index < task.fence:
         instance = state.registry.jobs.instance(name, number)
@@ -76,6 +79,8 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
         described = job.good.info if is_old and job.good is not None else job.info
         info = run_info(described, number, attempt, info, _peers(state, job, task))
         role, owner = job.info.role, job.owner
+        if described.secrets:
+            secrets = _select_secrets(state.registry, job, described, task.info)
         results = _plan_results(job, described, number, attempt)
         inputs = tuple(_locate_input(state, job, each) for each in job.info.input_from)
     order = RunTask(
@@ -88,8 +93,28 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
         predecessor=task.behind,
         results=results,
         inputs=inputs,
+        secrets=secrets,
     )
     return SendOrder(link_id, order)
+
+
+def _select_secrets(
+    registry: RegistryState, job: JobRecord, info: JobInfo, task: TaskInfo
+) -> tuple[TaskSecret, ...]:
+    """Return the encrypted secrets of a task, or for each of them why the task cannot have it."""
+    # The task may be of a replaced version, which another user has submitted without secrets.
+    is_current = all(
+        getattr(task, name) == getattr(info.template, name)
+        for name in ("command", "container", "health_check")
+    )
+    secrets: list[TaskSecret] = []
+    for use in info.secrets:
+        error = validate_use(registry, job.owner, info.role, use)
+        error = error if is_current else "the job has been updated since the task was created"
+        record = None if error else find_secret(registry, job.owner, info.role, use.name)
+        sealed = b"" if record is None else record.sealed
+        secrets.append(TaskSecret(use.name, use.variable, use.file, sealed, error or ""))
+    return tuple(secrets)
 
 
 def _plan_results(job: JobRecord, info: JobInfo, number: int, attempt: int) -> ResultPlan | None:

@@ -305,10 +305,11 @@ def can_prefetch(job: JobInfo) -> bool:
 
     They must all need the same resources, with no ports or GPUs of their own. Containers start too
     slowly to benefit. If an agent is lost, nobody knows which prefetched instances had started.
+    A prefetched instance would miss a change of its secrets.
     """
     container = job.template.container
     has_image = container is not None and container.image is not None
-    has_own = bool(job.port_count or job.template.resources.scalar_milli("gpus"))
+    has_own = bool(job.port_count or job.secrets or job.template.resources.scalar_milli("gpus"))
     return not (job.is_service or job.is_gang or job.is_at_most_once or has_own or has_image)
 
 

@@ -18,6 +18,7 @@ from master.registry.jobs.state import JobsState
 from master.registry.jobs.surges import revert_surge
 from master.registry.outcome import APPLIED, Applied, Outcome, refused
 from master.registry.records import TaskRecord
+from master.registry.secrets import validate_secrets
 from master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JOBS, JobInfo
@@ -61,6 +62,8 @@ class SubmitJob(JobCommand):
             return refused(RefusalReason.OVERLOADED, error)
         if error := validate_routes(state, self.info, commit):
             return refused(RefusalReason.JOB_EXISTS, f"labels: {error}")
+        if error := validate_secrets(state, self.info, commit.by):
+            return refused(RefusalReason.INVALID, f"secrets: {error}")
         if known is None:
             if error := validate_inputs(state.jobs, self.info, commit.by):
                 return refused(RefusalReason.INVALID, f"input_from: {error}")

@@ -514,6 +514,7 @@ class RunTask(_message.Message):
     PREDECESSOR_FIELD_NUMBER: _builtins.int
     RESULTS_FIELD_NUMBER: _builtins.int
     INPUTS_FIELD_NUMBER: _builtins.int
+    SECRETS_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     fence: _builtins.int
     """The log index of the launch. A task is started only once for each fence."""
@@ -543,6 +544,10 @@ class RunTask(_message.Message):
     def inputs(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobInput]:
         """The results of other jobs, to download into the sandbox."""
 
+    @_builtins.property
+    def secrets(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSecret]:
+        """The secrets of a job. Agents keep them only in memory and on a tmpfs."""
+
     def __init__(
         self,
         *,
@@ -558,16 +563,51 @@ class RunTask(_message.Message):
         predecessor: _builtins.str | None = ...,
         results: Global___ResultPlan | None = ...,
         inputs: _abc.Iterable[Global___JobInput] | None = ...,
+        secrets: _abc.Iterable[Global___TaskSecret] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "framework", b"framework", "predecessor", b"predecessor", "results", b"results", "task", b"task"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "secrets", b"secrets", "task", b"task", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__predecessor: _TypeAlias = _typing.Literal["predecessor"]  # noqa: Y015
     _WhichOneofArgType__predecessor: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__predecessor) -> _WhichOneofReturnType__predecessor | None: ...
 
 Global___RunTask: _TypeAlias = RunTask  # noqa: Y015
+
+@_typing.final
+class TaskSecret(_message.Message):
+    """A secret, which the task gets in a variable, in a file, or in both."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    VARIABLE_FIELD_NUMBER: _builtins.int
+    FILE_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    variable: _builtins.str
+    file: _builtins.str
+    value: _builtins.bytes
+    error: _builtins.str
+    """Why the task cannot have the secret and must fail."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        variable: _builtins.str = ...,
+        file: _builtins.str = ...,
+        value: _builtins.bytes = ...,
+        error: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "file", b"file", "name", b"name", "value", b"value", "variable", b"variable"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TaskSecret: _TypeAlias = TaskSecret  # noqa: Y015
 
 @_typing.final
 class ResultPlan(_message.Message):

@@ -33,7 +33,7 @@ def prepared(
 ) -> StartTask:
     boxes = Sandboxes(directory)
     none = cast("Any", None)
-    orders = LaunchPreparer(boxes, settings, lambda: False, none, none, Terminals(directory))
+    orders = LaunchPreparer(boxes, settings, lambda: False, none, none, Terminals(directory), none)
     task = replace(task_info(KEY), command=CommandInfo("true", **command))
     return orders.prepare(StartProcess(AGENT, KEY, 7, task, user))[0]
 
@@ -52,7 +52,15 @@ def test_other_gpus_are_closed_or_the_log_says_why(tmp_path: Path, but: str) -> 
     settings = IsolationSettings(Isolation.CGROUP, gpus=gpus, share_gpu_devices=but == "shared")
     boxes, none = Sandboxes(tmp_path), cast("Any", None)
     orders = LaunchPreparer(
-        boxes, settings, lambda: True, none, none, none, None, lambda: but != "launcher cannot"
+        boxes,
+        settings,
+        lambda: True,
+        none,
+        none,
+        none,
+        none,
+        None,
+        lambda: but != "launcher cannot",
     )
     own = {"counted": (), "no file": ("1", "2")}.get(but, ("1",))
     task = replace(task_info(KEY), resources=resources_from_text("cpus:1;mem:32;gpus:1"))
@@ -108,6 +116,7 @@ def test_images_have_uids_of_their_own_unless_they_share_a_directory(
         for_container,
         cast("Any", None),
         Terminals(tmp_path),
+        cast("Any", None),
     )
     task = replace(task_info(KEY), container=ContainerInfo(image=ImageInfo("alpine")))
     start, _ = orders.prepare(StartProcess(AGENT, KEY, 7, task, f"{CLIENT}ann", group=group))

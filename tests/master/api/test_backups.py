@@ -45,7 +45,9 @@ class FakeLeadership:
 def a_source(registry: RegistryState, data_dir: Path = Path("/none")) -> BackupSource:
     config = MasterConfig(data_dir=data_dir, cluster="prod", backups_kept=2, disk_reserve_bytes=0)
     leadership = cast(Any, FakeLeadership(registry))
-    return BackupSource(config, registry, lambda: LogPosition(9, 2, THREE), None, leadership)
+    return BackupSource(
+        config, registry, lambda: LogPosition(9, 2, THREE), None, leadership, lambda: None
+    )
 
 
 def a_service(registry: RegistryLog) -> BackupSender:

@@ -34,13 +34,14 @@ from master.registry.jobs.starts import (
 from master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction, ScaleJob, SubmitJob
 from master.registry.jobs.surges import SurgeInstances, SurgeStep
 from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
-from master.registry.records import Drain, MachineId, MachineRecord
+from master.registry.records import Drain, MachineId, MachineRecord, SecretKey
 from master.registry.reservations import (
     AcknowledgeOperation,
     ConvertResources,
     RemoveDestroyedVolumes,
 )
 from master.registry.roles import RoleChange, SetRoles
+from master.registry.secrets import DeleteSecret, SetSecret
 from master.registry.tasks import (
     AcknowledgeStatusUpdate,
     LaunchGroup,
@@ -86,6 +87,7 @@ FULL_JOB: Final = job_from_fields(
         "strategy": "balance",
         "after": ["first", "second:any"],
         "ports": 2,
+        "secrets": [{"name": "PASSWORD", "env": "PW", "file": "pw"}],
         "gang": True,
         "update": {"max_parallel": 3, "min_healthy_time": "1m"},
         "health": {"http": "/", "port": "PORT1"},
@@ -202,4 +204,6 @@ EVERY_COMMAND: Final[list[Command]] = [
     RecordBackup(MasterId("m1"), "age1recipient", "/backups/prod.backup"),
     RecordBackupFailure(MasterId("m1"), "the disk is full"),
     ReleaseHold((JobName("train"),), is_last=True),
+    SetSecret(SecretKey("PASSWORD", user="alice"), b"sealed", is_text=True),
+    DeleteSecret(SecretKey("PASSWORD", role="eng")),
 ]

@@ -73,6 +73,7 @@ class Master:
             Admission(lambda: True, CollectorRegistry()),
             GetLeaderReply,
             lambda: 1,
+            lambda order: order,
         )
 
     async def talk(

@@ -23,8 +23,16 @@ from master.registry.jobs.starts import AgentAssignment, StartInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from master.registry.jobs.surges import SurgeInstances, SurgeStep
 from master.registry.outcome import Applied
-from master.registry.records import Drain, MachineId, MachineRecord, RoleRecord, TaskRecord
+from master.registry.records import (
+    Drain,
+    MachineId,
+    MachineRecord,
+    RoleRecord,
+    SecretKey,
+    TaskRecord,
+)
 from master.registry.reservations import ConvertResources
+from master.registry.secrets import SetSecret
 from master.registry.snapshot import RegistrySnapshot, capture
 from master.registry.state import RegistryState
 from master.registry.tasks import LaunchGroup, LaunchTask, RequestKill, UpdateTaskStatus
@@ -63,6 +71,7 @@ from trimast.model.agent_link import (
     ReportsTaken,
     RunTask,
     ShutDownExecutor,
+    TaskSecret,
 )
 from trimast.model.attributes import Attribute
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
@@ -104,6 +113,7 @@ ORDERS: Final[list[Order]] = [
         role="web",
         owner="ann",
     ),
+    RunTask(JOBS, a_task(), 5, "", secrets=(TaskSecret("PASSWORD", "PW", "pw", b"value", "why"),)),
     KillTask(FRAMEWORK, TASK, None),
     KillTask(FRAMEWORK, TASK, 0),
     PauseTask(FRAMEWORK, TASK, paused=True),
@@ -249,6 +259,7 @@ def a_full_registry() -> RegistryState:
         RunCronJob(JobName("each"), 60_000),
         MarkAgentUnreachable(AgentId("a3")),
         DrainAgent(AgentId("a2"), Drain(5)),
+        SetSecret(SecretKey("PASSWORD", role="eng"), b"sealed", is_text=True),
     ]
     state = RegistryState()
     for index, each in enumerate(story, 1):

@@ -26,7 +26,13 @@ from master.server.registry_codec import command_from_bytes
 from tests.master.leader.jobs import invariants
 from tests.master.leader.jobs import test_invariants as variants
 from tests.master.leader.jobs.monitors import MonitoredLeader, RegistryMonitor, shorten_delays
-from tests.master.leader.jobs.random_jobs import ROLES, change_fields, draw_fields, parse
+from tests.master.leader.jobs.random_jobs import (
+    ROLES,
+    SET_SECRET,
+    change_fields,
+    draw_fields,
+    parse,
+)
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.masters import SETTINGS
@@ -123,7 +129,7 @@ class RandomJobs(Story):
     def _act(self) -> None:
         leader, registry = self.masters.newest, self.masters.registry_log.state
         if self.world.now_ms < TROUBLE_MS:
-            commands = [self._draw_command()]
+            commands = [*([] if registry.secrets else [SET_SECRET]), self._draw_command()]
         else:
             commands = [DrainAgent(name, None) for name, a in registry.agents.items() if a.drain]
             for name, job in registry.jobs.records.items():

@@ -31,6 +31,15 @@ JOB_OPTIONS: Final = (
         metavar="NAME[=VALUE]",
     ),
     JobOption(
+        "--secret",
+        "secrets",
+        "Secrets from trimast secret set. NAME becomes a variable of that name, "
+        "NAME:env=VARIABLE another variable, and NAME:file=FILE a file in the directory "
+        "$TRIMAST_SECRETS. Can be repeated.",
+        kind="list",
+        metavar="NAME",
+    ),
+    JobOption(
         "--cwd",
         "cwd",
         "Working directory on the agent.  [default: the sandbox; on a local cluster, your "

@@ -19,6 +19,7 @@ from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.choices import PORTS_MAX, OomPolicy, Strategy
 from trimast.model.jobs.cron import Cron
 from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
+from trimast.model.jobs.secrets import VARIABLES as SECRET_VARIABLES
 from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo, network_of
@@ -109,6 +110,14 @@ class Scale(Value):
         return max(self.min, min(self.max, count))
 
 
+class SecretUse(Value):
+    """A secret that the tasks of a job get in a variable, in a file, or in both; "" for neither."""
+
+    name: str
+    variable: str
+    file: str
+
+
 class JobInfo(Value):
     """A validated job. `JobSpec` defines the fields that users write, and their defaults.
 
@@ -181,6 +190,7 @@ class JobInfo(Value):
     calls: int
     final_exit_codes: tuple[int, ...]
     scale: Scale | None
+    secrets: tuple[SecretUse, ...]
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""
@@ -207,7 +217,8 @@ class JobInfo(Value):
 def _task_fields(job: JobInfo) -> dict[str, Any]:
     names = ("template", "items", "is_filled_in", "ports", "health_port", "kill_signal")
     of_process = ("cwd", "output", "error", "has_stdin", "outputs", "store", "is_default_store")
-    return {name: getattr(job, name) for name in (*names, *of_process, "oom_policy", "calls")}
+    others = ("oom_policy", "calls", "secrets")
+    return {name: getattr(job, name) for name in (*names, *of_process, *others)}
 
 
 class InstanceId(Value):
@@ -341,6 +352,8 @@ def _command_of(
         own.append((SURVIVES_OOM, "1"))
     if job.is_service:
         own.append((SERVICE, "1"))
+    if variables := [use.variable for use in job.secrets if use.variable]:
+        own.append((SECRET_VARIABLES, ",".join(variables)))
     if job.calls:
         own.append((CALLS, str(job.calls)))
     for name, path in ((OUTPUT, job.output), (ERROR, job.error)):

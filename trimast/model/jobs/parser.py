@@ -16,6 +16,7 @@ from trimast.model.jobs.info import (
     Dependency,
     JobInfo,
     Scale,
+    SecretUse,
     UpdatePace,
     has_writable_volume,
 )
@@ -23,11 +24,13 @@ from trimast.model.jobs.names import ANY_END
 from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
 from trimast.model.jobs.results import NO_STORE, normalize_store
+from trimast.model.jobs.secrets import validate_secret_name, validate_variable
 from trimast.model.jobs.spec import (
     MAX_DELAY_MIN,
     CronSpec,
     HealthSpec,
     JobSpec,
+    SecretSpec,
     UriSpec,
     parse_duration_or_never,
     parse_signal,
@@ -115,6 +118,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         calls=spec.calls or 0,
         final_exit_codes=tuple(sorted(set(spec.final_exit_codes))),
         scale=scale,
+        secrets=_build_secrets(spec),
     )
     check_job(job)
     return job
@@ -212,6 +216,41 @@ def _build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
             f" not {limit:.10g} MiB"
         )
     return resources, (("mem", limit_milli),)
+
+
+def _build_secrets(spec: JobSpec) -> tuple[SecretUse, ...]:
+    with field_errors("secrets"):
+        uses = tuple(dict.fromkeys(map(_build_secret, spec.secrets)))
+        for names in ([use.variable for use in uses], [use.file for use in uses]):
+            if twice := next((name for name in names if name and names.count(name) > 1), None):
+                raise ValueError(f"{twice} is given twice; choose another variable or file")
+        if both := next((use.variable for use in uses if use.variable in spec.env), None):
+            raise ValueError(f"{both} is also in `env`; remove it there")
+    return uses
+
+
+def _build_secret(given: str | SecretSpec) -> SecretUse:
+    if isinstance(given, str):
+        name, colon, target = given.partition(":")
+        kind, equals, value = target.partition("=")
+        if "=" in name or (colon and not (equals and kind in ("env", "file"))):
+            raise ValueError(
+                "each must look like NAME, NAME:env=VARIABLE or NAME:file=FILE; values are set"
+                " with: trimast secret set NAME"
+            )
+        given = SecretSpec(name=name, **({kind: value} if colon else {}))
+    name, file = given.name, given.file
+    if error := validate_secret_name(name):
+        raise ValueError(f"a name {error}")
+    if file is not None and validate_secret_name(file):
+        raise ValueError(
+            f"the file of {name} must be a name without a directory, and is created in"
+            f" $TRIMAST_SECRETS (example: {name}:file=tls.key)"
+        )
+    variable = name if given.env is None and file is None else given.env
+    if variable is not None and (error := validate_variable(variable)):
+        raise ValueError(f"{name}: {error} (example: {name}:env=DB_PASSWORD)")
+    return SecretUse(name, variable or "", file or "")
 
 
 def _build_uri(given: str | UriSpec) -> Uri:

@@ -32,6 +32,7 @@ from trimast.model.jobs.choices import (
 )
 from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
 from trimast.model.jobs.results import OUTPUTS_MAX
+from trimast.model.jobs.secrets import USES_MAX
 from trimast.model.jobs.validation import AFTER_MAX, GANG_MAX, SERVICE_COUNT_MAX
 from trimast.model.specs import Spec, doc, string_format
 from trimast.model.units import (
@@ -208,6 +209,19 @@ class UriSpec(Spec, frozen=True, kw_only=True):
     ] = None
 
 
+class SecretSpec(Spec, frozen=True, kw_only=True):
+    """A secret, and how the tasks get it."""
+
+    name: Annotated[str, doc("Name of a secret of the job's owner, or else of its role.")]
+    env: Annotated[
+        str | None, doc("Variable with the value.", unset="`name`, unless `file` is given")
+    ] = None
+    file: Annotated[
+        str | None,
+        doc("Name of a file with the value, in the directory `$TRIMAST_SECRETS`.", unset="no file"),
+    ] = None
+
+
 class JobSpec(Spec, frozen=True, kw_only=True):
     """A job. A field that is null counts as absent."""
 
@@ -242,6 +256,17 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         dict[str, str],
         doc("Environment variables.", metavar="NAME[=VALUE]", example={"DEBUG": "1"}),
     ] = {}
+    secrets: Annotated[
+        Annotated[list[str | SecretSpec], Meta(max_length=USES_MAX)],
+        doc(
+            "Secrets from `trimast secret set`. `NAME` becomes a variable of that name,"
+            " `NAME:env=VARIABLE` another variable, and `NAME:file=FILE` a file in the directory"
+            " `$TRIMAST_SECRETS`.",
+            option="secret",
+            metavar="NAME",
+            example=["DB_PASSWORD"],
+        ),
+    ] = []
     cwd: Annotated[
         str | None,
         doc(

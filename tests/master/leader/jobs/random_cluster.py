@@ -17,7 +17,13 @@ from master.registry.records import Drain
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.leader.jobs import invariants
 from tests.master.leader.jobs.monitors import MonitoredLeader, RegistryMonitor
-from tests.master.leader.jobs.random_jobs import ROLES, change_fields, draw_fields, parse
+from tests.master.leader.jobs.random_jobs import (
+    ROLES,
+    SET_SECRET,
+    change_fields,
+    draw_fields,
+    parse,
+)
 from tests.master.led_cluster import FRAMEWORK_INFO, SETTINGS, STREAM
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import RunTask
@@ -78,6 +84,7 @@ class RandomRun:
         settings = dataclasses.replace(SETTINGS, preempt=self._random.random() < 0.5)
         self.cluster = CheckedCluster(settings=settings)
         self.cluster.set_role("tiny", limit="cpus:0.9")
+        self.cluster.decide(SET_SECRET)
         self._agents = {AgentId(f"a{number}"): self._draw_agent() for number in range(AGENTS)}
         self._jobs: dict[JobName, dict[str, Any]] = {}
         self._framework_role = self._random.choice((None, None, None, *ROLES[2:]))

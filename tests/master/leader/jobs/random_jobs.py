@@ -6,13 +6,18 @@ from random import Random
 from typing import Any, Final
 
 from master.api.job_parser import check_launchable
+from master.registry.records import SecretKey
+from master.registry.secrets import SetSecret
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 
 ROLES: Final = ("*", "eng/a", "eng/b", "ml")
+SET_SECRET: Final = SetSecret(SecretKey("TOKEN"), b"sealed", is_text=True)
+"""Creates the secret that some jobs use."""
 CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "command": (["a"], ["a"], ["b"], None),
     "env": (None, {"A": "{}"}),
+    "secrets": (*[None] * 7, ["TOKEN", "TOKEN:file=token"]),
     "cwd": (None, "/"),
     "output": (None, "out"),
     "error": (None, "err"),

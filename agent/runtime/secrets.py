@@ -1,0 +1,189 @@
+"""Keeps the secrets of tasks on a tmpfs, where they outlive the agent but never reach a disk.
+
+Each launch with secrets has a directory there. It contains `files/`, which the task reads, and
+`values`, with which the agent redacts the task's last error. A file in the launcher's directory
+records the path.
+"""
+
+import ctypes
+import fcntl
+import os
+import shlex
+import shutil
+import stat
+from base64 import b64decode, b64encode
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from agent.core.effects import StartProcess
+from agent.runtime.command_line import CannotStart, User
+from agent.runtime.podman.records import container_name, owner_of
+from agent.sandbox.last_line import read_last_line
+from trimast.model.ids import LaunchId
+from trimast.model.jobs.secrets import DIRECTORY, to_variable
+
+IN_IMAGE: Final = "/run/secrets"
+"""The directory of the files in a container."""
+_SCRIPT: Final = f'#!/bin/sh\n. {IN_IMAGE}/.env || exit\nshift\nexec "$@"\n'
+"""Sets the variables inside of a container, since podman stores those that it is given on disk.
+
+It takes the place of podman's init process, which is called with `--` and the image's command.
+"""
+_MS_NOSUID_NODEV: Final = 2 | 4
+
+
+class TaskSecrets:
+    """The secrets of this agent's tasks.
+
+    Args:
+        directory: The launcher's directory.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self._records = directory.absolute() / "secrets"
+        self._owner = owner_of(directory)
+        self._known: dict[LaunchId, Path] = {}
+
+    def expect(self, launch: LaunchId) -> None:
+        """Note that a launch is about to get secrets."""
+        self._known[launch] = self._record_of(launch)
+
+    def keep(self, launch: LaunchId) -> None:
+        """Mark a task as still known to the agent after a restart."""
+        if self._record_of(launch).exists():
+            self.expect(launch)
+
+    def deliver(self, order: StartProcess, user: User | None) -> tuple[StartProcess, list[str]]:
+        """Write a task's secrets. Runs in a worker thread. Raises CannotStart, OSError.
+
+        Returns:
+            The order with the variables that are safe to add, and the options of `podman run`.
+        """
+        if error := next((each.error for each in order.secrets if each.error), None):
+            raise CannotStart(f"secrets: {error}")
+        container, command = order.task.container, order.task.command
+        has_image = container is not None and container.image is not None
+        variables = {x.variable: to_variable(x.value) or "" for x in order.secrets if x.variable}
+        contents = {each.file: each.value for each in order.secrets if each.file}
+        if has_image and variables:
+            lines = (f"export {name}={shlex.quote(text)}\n" for name, text in variables.items())
+            contents[".env"] = "".join(lines).encode()
+        directory = self._create(LaunchId(order.key, order.fence))
+        _write(directory / "values", b"\n".join(b64encode(x.value) for x in order.secrets), 0o400)
+        files = directory / "files"
+        files.mkdir()
+        files.chmod(0o755)
+        for name, value in contents.items():
+            # An image may switch to any user. Its files are protected by their parent directory.
+            _write(files / name, value, 0o444 if has_image else 0o400)
+            if user is not None and not has_image:
+                os.chown(files / name, user.uid, user.gid)
+        options: list[str] = []
+        if has_image:
+            added = {DIRECTORY: IN_IMAGE}
+            options.append(f"--mount=type=bind,src={files},dst={IN_IMAGE},ro")
+            if variables:
+                options += ["--init", f"--init-path={self._write_script(directory.name)}"]
+            if user is not None and user.name.isdecimal():  # It may be the root of a namespace.
+                os.chown(directory, -1, user.gid)
+                directory.chmod(0o710)
+        else:
+            added = {DIRECTORY: str(files), **variables}
+            directory.chmod(0o711)
+        command = replace(command, environment=(*command.environment, *added.items()))
+        return replace(order, task=replace(order.task, command=command)), options
+
+    def read_last_line(self, launch: LaunchId, path: str) -> str:
+        """Return the last line of a task's output without its secrets, or "" if those are gone."""
+        if launch not in self._known:
+            return read_last_line(path)
+        try:
+            values = (Path(self._known[launch].read_text()) / "values").read_bytes()
+        except OSError:
+            return ""
+        return read_last_line(path, secrets=[b64decode(each) for each in values.split()])
+
+    def forget(self, launch: LaunchId) -> None:
+        if (record := self._known.pop(launch, None)) is not None:
+            _delete(record)
+
+    def delete_unknown(self) -> None:
+        """Delete the secrets of tasks that the agent does not know."""
+        for record in set(self._records.glob("*.path")) - set(self._known.values()):
+            _delete(record)
+
+    def delete_all(self) -> None:
+        self._known.clear()
+        self.delete_unknown()
+
+    def _record_of(self, launch: LaunchId) -> Path:
+        return self._records / f"{container_name(launch, self._owner)}.path"
+
+    def _create(self, launch: LaunchId) -> Path:
+        record = self._record_of(launch)
+        directory = _find_tmpfs() / record.stem
+        self._records.mkdir(exist_ok=True)
+        _write(record, os.fsencode(directory), 0o600)  # First, so that a crash leaves no orphan.
+        directory.mkdir(0o700)
+        return directory
+
+    def _write_script(self, name: str) -> Path:
+        """Write the script to the disk, since a tmpfs often forbids execution."""
+        path = self._records / f"{name}.sh"
+        _write(path, _SCRIPT.encode(), 0o555)
+        return path
+
+
+def _write(path: Path, content: bytes, mode: int) -> None:
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(content)
+        os.fchmod(file.fileno(), mode)
+
+
+def _delete(record: Path) -> None:
+    with suppress(OSError):
+        directory = Path(record.read_text())
+        if directory.name == record.stem:
+            shutil.rmtree(directory, ignore_errors=True)
+        record.with_suffix(".sh").unlink(missing_ok=True)
+        record.unlink()
+
+
+def _find_tmpfs() -> Path:
+    """Return a directory on a tmpfs that only this user can change. Raises CannotStart.
+
+    Tasks have their own /dev/shm if the agent may mount, so that is the last choice.
+    """
+    uid = os.geteuid()
+    for parent in ("/run", f"/run/user/{uid}", "/dev/shm"):
+        path = Path(parent, f"trimast-secrets-{uid}")
+        with suppress(OSError):
+            path.mkdir(0o711, exist_ok=True)
+            info = path.lstat()
+            if stat.S_ISDIR(info.st_mode) and info.st_uid == uid and _make_tmpfs(path):
+                path.chmod(0o711)
+                return path
+    raise CannotStart("secrets need a tmpfs, but the agent can use neither /run nor /dev/shm")
+
+
+def _make_tmpfs(path: Path) -> bool:
+    """Mount a tmpfs unless the directory is on one. Return False if that is not allowed."""
+    parent = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if _is_on_tmpfs(path):
+            return True
+        fcntl.flock(parent, fcntl.LOCK_EX)  # A second mount would hide the files in the first one.
+        arguments = (b"tmpfs", os.fsencode(path), b"tmpfs", _MS_NOSUID_NODEV, b"mode=711")
+        return _is_on_tmpfs(path) or ctypes.CDLL(None).mount(*arguments) == 0
+    finally:
+        os.close(parent)
+
+
+def _is_on_tmpfs(path: Path) -> bool:
+    device = path.stat().st_dev
+    number = f"{os.major(device)}:{os.minor(device)}".encode()
+    lines = Path("/proc/self/mountinfo").read_bytes().splitlines()
+    return any(line.split()[2] == number and b" - tmpfs " in line for line in lines)

@@ -1,0 +1,103 @@
+"""Encrypts the values of secrets for the registry, and decrypts them on their way to an agent."""
+
+import fcntl
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from trimast.auth.identity_directory import TlsFilesRefused, write_private
+from trimast.model.agent_link import Order, RunTask, TaskSecret
+
+if TYPE_CHECKING:  # A master without TLS imports `cryptography` only when a secret is used.
+    from trimast.auth.authority import Seal
+
+LOCAL_KEY_FILE: Final = "secrets.key"
+"""The key in the directory of `trimast up`, which all of its masters share."""
+KEY_BYTES: Final = 32
+
+
+class NoSecretsKey(Exception):
+    """This master has no usable key. The message gives the remedy."""
+
+
+class SecretCipher:
+    """The key of the secrets, which is never in the registry. The first source that is set wins.
+
+    Args:
+        registry_key: The key that a master has received when it joined, or None.
+        key_file: The setting `secrets_key`.
+        local_dir: The directory of `trimast up`, in which the first secret creates a key.
+    """
+
+    def __init__(
+        self, registry_key: bytes | None, key_file: Path | None, local_dir: Path | None
+    ) -> None:
+        self._key = registry_key
+        self._file = key_file or (local_dir and local_dir / LOCAL_KEY_FILE)
+        self._may_create = key_file is None
+
+    def find_key(self) -> bytes | None:
+        """Return the key, or None if this master has none."""
+        try:
+            return self._load_key(create=False)
+        except NoSecretsKey:
+            return None
+
+    def encrypt(self, value: bytes) -> bytes:
+        """Return the encrypted value. This may block. Raises NoSecretsKey."""
+        return self._seal(create=self._may_create).close(value)
+
+    def decrypt_order(self, order: Order) -> Order:
+        """Return the order with the plain values of its secrets, or with their errors."""
+        if not isinstance(order, RunTask) or not order.secrets:
+            return order
+        return replace(order, secrets=tuple(map(self._decrypt, order.secrets)))
+
+    def _decrypt(self, secret: TaskSecret) -> TaskSecret:
+        if secret.error:
+            return secret
+        try:
+            return replace(secret, value=self._seal(create=False).open(secret.value))
+        except NoSecretsKey as error:
+            reason = str(error)
+        except TlsFilesRefused:
+            reason = "it was encrypted with another key; give all masters that key, or set it again"
+        return replace(secret, value=b"", error=f"{secret.name} cannot be decrypted: {reason}")
+
+    def _seal(self, *, create: bool) -> "Seal":
+        key = self._load_key(create=create)
+        from trimast.auth.authority import Seal
+
+        return Seal(key)
+
+    def _load_key(self, *, create: bool) -> bytes:
+        if self._key is not None:
+            return self._key
+        if self._file is None:
+            raise NoSecretsKey(
+                "the masters have no key for secrets: create one with `head -c 32 /dev/urandom >"
+                " FILE`, and start every master with a copy of it as --secrets-key FILE"
+            )
+        try:
+            if create:
+                _create_key(self._file)
+            key = self._file.read_bytes()
+        except OSError as error:
+            raise NoSecretsKey(f"cannot read the key {self._file}: {error.strerror}") from error
+        if len(key) != KEY_BYTES:
+            raise NoSecretsKey(f"{self._file} must have {KEY_BYTES} bytes, not {len(key)}")
+        self._key = key
+        return key
+
+
+def _create_key(path: Path) -> None:
+    """Write a new key unless there is one. Two masters may believe that they lead."""
+    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(directory, fcntl.LOCK_EX)
+        if not path.exists():
+            write_private(path, os.urandom(KEY_BYTES))
+    finally:
+        os.close(directory)
