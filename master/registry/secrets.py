@@ -115,10 +115,10 @@ def validate_use(state: RegistryState, owner: str, role: str, use: SecretUse) ->
 def validate_secrets(state: RegistryState, info: JobInfo, user: str) -> str | None:
     """Return an error if the user may not submit this job with its secrets, or None."""
     known = state.jobs.records.get(info.name)
-    if info.secrets and known is not None and known.owner != user:
+    if known is not None and known.owner != user and (info.secrets or known.info.secrets):
         return (
-            f"only its owner {known.owner} may submit {info.name} with secrets, because a changed"
-            " job could reveal them; you can still scale, restart or cancel it"
+            f"only its owner {known.owner} may change the job {info.name}, because a changed"
+            " job could reveal secrets; you can still scale, restart or cancel it"
         )
     errors = (validate_use(state, user, info.role, use) for use in info.secrets)
     return next(filter(None, errors), None)

@@ -103,10 +103,7 @@ def _select_secrets(
 ) -> tuple[TaskSecret, ...]:
     """Return the encrypted secrets of a task, or for each of them why the task cannot have it."""
     # The task may be of a replaced version, which another user has submitted without secrets.
-    is_current = all(
-        getattr(task, name) == getattr(info.template, name)
-        for name in ("command", "container", "health_check")
-    )
+    is_current = _program_of(task) == _program_of(info.template)
     secrets: list[TaskSecret] = []
     for use in info.secrets:
         error = validate_use(registry, job.owner, info.role, use)
@@ -115,6 +112,11 @@ def _select_secrets(
         sealed = b"" if record is None else record.sealed
         secrets.append(TaskSecret(use.name, use.variable, use.file, sealed, error or ""))
     return tuple(secrets)
+
+
+def _program_of(task: TaskInfo) -> tuple[object, ...]:
+    """Return the parts of a task that decide which code runs. Its ports differ from its job's."""
+    return task.command, task.container and task.container.image, task.health_check
 
 
 def _plan_results(job: JobRecord, info: JobInfo, number: int, attempt: int) -> ResultPlan | None:
