@@ -1,97 +1,187 @@
-"""Passwords of tasks and tokens of executors are not visible to others."""
+"""A secret reaches its tasks through failovers and a restore, and is found nowhere else."""
 
-import asyncio
-import re
-import stat
+import json
+import secrets
+import subprocess
+import tarfile
+import tempfile
+from base64 import b64encode
+from collections.abc import Iterator
 from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
-from urllib.request import urlopen
+from typing import Final
 
-import psutil
+import pyrage
+import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.test_executors import executors_below
-from tests.integration.test_watched_tasks import Recorder
-from trimast.examples.run_by_executor import ECHO
-from trimast.framework import (
-    FrameworkInfo,
-    SchedulerDriver,
-    StatusReason,
-    TaskState,
-    command_task,
-    executor_task,
-)
-from trimast.local.cluster_file import ClusterFile
-from trimast.local.startup import SETTINGS_NAME
+from tests.agent.runtime.container_node import REAL_IMAGE, why_no_real_podman
+from tests.integration.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
+from trimast.local.processes import launchers_under
 
-PASSWORD = "correct-horse-battery"
-PAGES = ("state", "flags", "metrics", "containers", "tasks", "frameworks", "slaves")
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
-
-def pages_of(cluster: ClusterFile) -> dict[str, bytes]:
-    """The content of all existing pages."""
-    found: dict[str, bytes] = {}
-    for member in cluster.members:
-        for page in PAGES:
-            with suppress(OSError), urlopen(f"http://{member.http}/{page}") as answer:
-                found[f"{member.id}/{page}"] = answer.read()
-    return found
-
-
-def command_lines() -> dict[str, bytes]:
-    found: dict[str, bytes] = {}
-    for process in psutil.process_iter():
-        with suppress(psutil.Error):
-            found[f"ps {process.pid}"] = " ".join(process.cmdline()).encode()
-    return found
-
-
-def files_below(directory: Path) -> dict[str, bytes]:
-    """The files that other users can read."""
-    paths = [path for path in directory.rglob("*") if path.is_file() and not path.is_symlink()]
-    return {str(path): path.read_bytes() for path in paths if path.stat().st_mode & stat.S_IROTH}
+USES: Final = ("--secret", "PW", "--secret", "PW:file=pw", "--cpus", "0.1")
+DIGESTS: Final = 'printf %s "$PW" | $SUM; $SUM < "$TRIMAST_SECRETS/pw"'
+READ_API: Final = """
+import json, os, ssl, urllib.request
+identity = os.environ["TRIMAST_CLUSTERS"] + "/prod"
+context = ssl.create_default_context(cafile=identity + "/ca.pem")
+context.load_cert_chain(identity + "/cert.pem", identity + "/key.pem")
+context.check_hostname = False
+def read(address, path, call=None):
+    body = call and json.dumps({"type": call}).encode()
+    headers = {"Content-Type": "application/json", "Accept": "application/json"}
+    request = urllib.request.Request(f"https://{address}{path}", body, headers)
+    text = urllib.request.urlopen(request, context=context, timeout=10).read().decode()
+    print(text)
+    return text
+paths = "secrets jobs?completed=true tasks events audit audit/attempts agents timeline".split()
+for job in ("plain", "leaky"):
+    parts = ("", "/definition", "/attempts", "/instances", "/report", "/explanation")
+    paths += [f"jobs/{job}{part}" for part in parts]
+for path in paths:
+    read(MASTER, "/v1/" + path)
+[agent] = json.loads(read(MASTER, "/v1/agents"))["items"]
+for address in (MASTER, agent["http"]):
+    for path in ("/state", "/flags", "/metrics"):
+        read(address, path)
+    for call in ("GET_STATE", "GET_TASKS"):
+        read(address, "/api/v1", call)
+"""
 
 
-def test_secrets_are_in_no_page_log_or_command_line(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=1)
-    scheduler = Recorder(
-        [
-            command_task("t", "sleep 1000", environment={"PASSWORD": PASSWORD}),
-            executor_task("x", ECHO, data=b"wait"),
-        ]
+@pytest.fixture
+def cluster() -> Iterator[JoinedCluster]:
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory).chmod(0o755)  # Tasks have other users.
+        cluster = JoinedCluster(Path(directory))
+        yield cluster
+        cluster.close()
+
+
+def forms_of(value: bytes) -> list[bytes]:
+    """Return the value as it is, in hexadecimal, and in base64 at each alignment."""
+    shifted = (b64encode(b"x" * offset + value)[4:-4] for offset in range(3))
+    return [value, value.hex().encode(), value.hex().upper().encode(), *shifted]
+
+
+def read_files(*directories: Path) -> Iterator[tuple[str, bytes]]:
+    for file in (each for directory in directories for each in directory.rglob("*")):
+        with suppress(OSError):
+            if file.is_file():
+                yield str(file), file.read_bytes()
+
+
+def read_machine(has_podman: bool) -> Iterator[tuple[str, bytes]]:
+    """Yield the arguments of all processes, and the state of podman."""
+    yield "ps", subprocess.check_output(["ps", "axww"])
+    if has_podman:
+        store = subprocess.check_output(["podman", "info", "-f", "{{.Store.GraphRoot}}"], text=True)
+        root = Path(store.strip())
+        yield from read_files(root / "libpod", *root.glob("*-containers"))
+
+
+def test_a_secret_reaches_its_tasks_and_nothing_else(cluster: JoinedCluster) -> None:
+    root, value = cluster.directory, secrets.token_urlsafe(24).encode()
+    has_podman = not why_no_real_podman()
+    expected = f"{sha256(value).hexdigest()}  -\n" * 2
+    printed = cluster.set_up("init", "--cluster", "prod")
+    key = RECOVERY_KEY.findall(printed)[0]
+    for_masters, for_agents = TOKEN.findall(printed)
+    cluster.set_up("join", for_agents)
+    agent = cluster.machines[1]
+    cluster.log_in("alice", "developer")
+    cluster.log_in("olga", "operator")
+    seen: dict[str, bytes] = {}
+
+    def alice(*arguments: str, code: int = 0) -> str:
+        output = cluster.run(*arguments, user="alice", code=code)
+        seen[f"{len(seen)}: {arguments}"] = output.encode()
+        return output
+
+    def check_delivery() -> None:
+        assert alice("run", *USES, "--env", "SUM=sha256sum", "--", "sh", "-c", DIGESTS) == expected
+        if has_podman:
+            image = ("--image", REAL_IMAGE, "--env", "SUM=busybox sha256sum")
+            assert alice("run", *USES, *image, "--", "sh", "-c", DIGESTS) == expected
+
+    assert "trimast secret set PW" in alice("submit", *USES, "--", "true", code=2)
+    setter = cluster.begin("secret", "set", "PW", user="alice")
+    seen["set"] = "".join(setter.communicate(value.decode())).encode()
+    assert setter.returncode == 0
+    check_delivery()
+
+    # These masters join after the secret was set.
+    for _ in range(2):
+        cluster.set_up("join", for_masters)
+    (root / "plain.toml").write_text(
+        'name = "plain"\nservice = true\ncommand = "sleep 600"\nsecrets = ["PW", "PW:file=pw"]\n'
+        'update = {min_healthy_time = "1s"}\n[health]\ndelay = "1s"\ninterval = "1s"\n'
+        'command = \'test "$PW" && test "$PW" = "$(cat $TRIMAST_SECRETS/pw)"\'\n'
     )
+    alice("submit", "--wait", str(root / "plain.toml"))
+    if has_podman:
+        boxed = ("--name", "boxed", "--image", REAL_IMAGE, "--kill-grace", "1s")
+        alice("submit", *boxed, *USES, "--", "sleep", "600")
+    leak = f'until [ -e {root}/go ]; do sleep 0.1; done; echo "bad $PW" >&2; exit 1'
+    alice("submit", "--name", "leaky", *USES, "--", "sh", "-c", leak)
+    assert until(lambda: alice("tasks").lower().count("running") == 2 + has_podman)
 
-    async def main() -> None:
-        async with SchedulerDriver(scheduler, "secrets", cluster.master_addresses):
-            await scheduler.until(TaskState.RUNNING, "t", "x")
-            [executor] = executors_below(cluster.directory)
-            token = psutil.Process(executor).environ()["MESOS_EXECUTOR_AUTHENTICATION_TOKEN"]
-            pages = await asyncio.to_thread(pages_of, cluster)
-            assert {"m1/state", "a1/state", "a1/flags"} <= pages.keys()
-            for place, text in {
-                **pages,
-                **command_lines(),
-                **files_below(cluster.directory),
-            }.items():
-                assert re.search(f"{PASSWORD}|{token}".encode(), text) is None, place
+    assert json.loads(cluster.run("secret", "list", "--json", user="olga")) == []
+    stolen = cluster.run("submit", *USES, "--", "env", user="olga", code=2)
+    assert "olga has no secret PW" in stolen
+    change = ("submit", "--name", "plain", "--service", *USES, "--", "env")
+    assert "only its owner alice" in cluster.run(*change, user="olga", code=2)
+    assert "plain" in alice("secret", "delete", "PW", code=1)
 
-    asyncio.run(main())
+    lost = cluster.leader()
+    cluster.kill(lost)
+    cluster.kill(agent, "agent")
+    subprocess.run(["kill", "-9", *(str(each.pid) for each in launchers_under(agent))], check=True)
+    cluster.run("start", "agent", "--dir", str(agent))
+    check_delivery()
+    (root / "go").touch()
+    assert until(lambda: "bad REDACTED" in alice("job", "attempts", "leaky"))
+    assert "plain.0.0" in alice("tasks")
+    cluster.run("start", "master", "--dir", str(lost))
 
+    cluster.run("backup", "--out", str(root / "prod.backup"))
+    cluster.run("debug", "--output", str(root / "debug.tar.gz"))
+    with tarfile.open(root / "debug.tar.gz") as bundle:
+        seen |= {each.name: file.read() for each in bundle if (file := bundle.extractfile(each))}
+    address = f"MASTER = '{cluster.address(cluster.leader())}:5050'"
+    seen["api"] = cluster.python(address + READ_API, user="admin").encode()
+    seen |= read_machine(has_podman)
 
-def test_a_framework_learns_which_users_an_agent_allows(
-    start_cluster: StartCluster, tmp_path: Path
-) -> None:
-    (tmp_path / "cluster").mkdir()
-    (tmp_path / "cluster" / SETTINGS_NAME).write_text('[agent]\ntask_users = ["daemon"]\n')
-    cluster = start_cluster(masters=1, agents=1)
-    scheduler = Recorder([command_task("t", "true")])
+    for machine in cluster.machines:
+        if machine != agent:
+            cluster.kill(machine)
+    (root / "key").write_text(key)
+    restore = ("--restore", str(root / "prod.backup"), "--key-file", str(root / "key"))
+    _, for_agents = TOKEN.findall(cluster.set_up("init", *restore))
+    cluster.run("join", for_agents, "--dir", str(agent), "--address", cluster.address(agent))
+    alice("login", "--address", cluster.address(cluster.machines[-1]))
+    check_delivery()
 
-    async def main() -> None:
-        framework = FrameworkInfo("of-root", user="root")
-        async with SchedulerDriver(scheduler, framework, cluster.master_addresses):
-            await scheduler.until(TaskState.ERROR, "t")
+    alice("secret", "delete", "PW", "--force")
+    cluster.run("hold", "release", "--yes")
+    alice("job", "restart", "plain")
+    assert until(lambda: "alice has no secret PW" in alice("job", "show", "plain"))
+    on_tmpfs = [Path(record.read_text()) for record in agent.rglob("secrets/*.path")]
+    for job in ("plain", "boxed")[: 1 + has_podman]:
+        alice("cancel", job)
+    assert on_tmpfs
+    assert until(lambda: not any(each.exists() for each in on_tmpfs))
 
-    asyncio.run(main())
-    [update] = scheduler.updates["t"]
-    assert update.reason is StatusReason.TASK_UNAUTHORIZED
-    assert "user 'root' on this agent, only as daemon" in update.message
+    identity = pyrage.x25519.Identity.from_str(key)
+    seen |= {
+        f"{x}, plain": pyrage.decrypt(x.read_bytes(), [identity]) for x in root.rglob("*.backup")
+    }
+    seen |= read_files(root)
+    found = {name for name, data in seen.items() if any(x in data for x in forms_of(value))}
+    # The task that has printed the value shows that the search works.
+    assert {Path(name).resolve() for name in found} == set(
+        agent.glob("**/leaky.0.0/runs/[0-9]*/stderr")
+    )
+    assert found

@@ -19,7 +19,7 @@ from master.config import MasterConfig
 from master.recovery.archive import ArchiveWriter
 from master.recovery.data_directories import inspect_directory, registry_after
 from master.recovery.encryption import encrypt_parts
-from master.registry.records import BackupRecord
+from master.registry.records import BackupRecord, SecretKey, SecretRecord
 from master.registry.snapshot import capture
 from master.registry.state import RegistryState
 from replication.recovery.backup_file import BackupHeader, BackupRefused
@@ -35,6 +35,7 @@ from trimast.model.identity import Identity, IdentityKind
 
 KEY = new_recovery_key()
 SEAL = Seal(bytes(32))
+SECRET = SecretKey("PASSWORD", user="alice")
 CONTENT = os.urandom(1_500_000)
 SHA256 = hashlib.sha256(CONTENT).hexdigest()
 
@@ -52,6 +53,7 @@ def a_registry() -> RegistryState:
     state.access.put_token(TokenRecord(b"digest", IdentityKind.MASTER, "", 1, 1 << 60), 0)
     state.access.grants["viewer"] = Grant(Level.VIEWER)
     state.access.revoked_users["mallory"] = 1
+    state.secrets[SECRET] = SecretRecord(SECRET, SEAL.close(b"hunter2"), True, 1, 0, "alice")
     state.backups = BackupRecord(KEY.recipient)
     return state
 
@@ -107,6 +109,7 @@ def test_a_restore_has_the_authority_and_the_files_but_not_the_lost_masters(site
     seal = Seal.in_directory(new / "identity")
     assert seal.key != SEAL.key
     assert seal.open(state.access.authorities[0].sealed_key)
+    assert seal.open(state.secrets[SECRET].sealed) == b"hunter2"
     assert (new / "data/content" / SHA256).read_bytes() == CONTENT
     assert state.restore.is_held
     assert state.backups == BackupRecord(KEY.recipient)
@@ -201,3 +204,22 @@ def test_encryption_passes_errors_on_and_can_be_abandoned() -> None:
     with pytest.raises(OSError, match="unreadable"):
         list(encrypt_parts(parts(), KEY.recipient))
     assert next(encrypt_parts(parts(), KEY.recipient))
+
+
+@pytest.mark.parametrize("recipient", ["", KEY.recipient], ids=["plain", "encrypted"])
+def test_only_an_encrypted_backup_has_the_key_of_the_secrets(site: Site, recipient: str) -> None:
+    state, key, backup = a_registry(), os.urandom(32), site.root / "backup"
+    state.access.authorities, state.backups = (), BackupRecord(recipient)
+    header = BackupHeader("prod", THREE, 9, 2, 1_000, "m1", {})
+    writer = ArchiveWriter(header, capture(state), key, site.root / "lost")
+    backup.write_bytes(b"".join(writer.parts()))
+    assert key not in backup.read_bytes()
+    restore = ("restore", backup, "--data-dir", site.root / "new", "--id", "m1")
+    peers, key_file = ("--peers", "m1=h:1/h:2/h:3"), site.root / "secrets.key"
+    done = run(*restore, *peers, stdin=KEY.secret)
+    if not recipient:
+        assert (done.code, "not their key" in done.err) == (0, True)
+        return
+    site.assert_refused(done, "pass --secrets-key FILE")
+    assert run(*restore, *peers, "--secrets-key", key_file, stdin=KEY.secret).code == 0
+    assert key_file.read_bytes() == key

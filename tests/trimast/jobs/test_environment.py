@@ -59,3 +59,8 @@ def test_a_service_does_not_change_with_the_environment() -> None:
 def test_the_number_of_threads_is_not_inherited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OMP_NUM_THREADS", "64")
     assert "OMP_NUM_THREADS" not in inherit_environment({"command": "run"})["env"]
+
+
+@pytest.mark.parametrize("use", ["MINE", "MINE:file=f", "A:env=MINE", {"name": "A", "env": "MINE"}])
+def test_the_variable_of_a_secret_is_not_inherited(use: object) -> None:
+    assert "MINE" not in inherit_environment({"command": "x", "secrets": [use]})["env"]

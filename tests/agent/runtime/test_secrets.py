@@ -1,0 +1,55 @@
+"""The secrets of a task are on a tmpfs from its start until the agent forgets it."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from agent.core.effects import StartProcess
+from agent.runtime.command_line import CannotStart
+from agent.runtime.secrets import TaskSecrets
+from tests.agent.one_agent import AGENT, KEY, task_info
+from trimast.model.agent_link import TaskSecret
+from trimast.model.container import ContainerInfo, ImageInfo
+from trimast.model.ids import LaunchId
+
+LAUNCH = LaunchId(KEY, 7)
+SECRET = TaskSecret("PASSWORD", "PW", "pw", b"hunter2\n")
+ORDER = StartProcess(AGENT, KEY, 7, task_info(KEY), "", secrets=(SECRET,))
+
+
+@pytest.fixture
+def secrets(tmp_path: Path) -> Iterator[TaskSecrets]:
+    secrets = TaskSecrets(tmp_path)
+    secrets.expect(LAUNCH)
+    yield secrets
+    secrets.delete_all()
+
+
+def test_a_restarted_agent_keeps_only_known_secrets(secrets: TaskSecrets, tmp_path: Path) -> None:
+    variables = dict(secrets.deliver(ORDER, None)[0].task.command.environment)
+    file = Path(variables["TRIMAST_SECRETS"], "pw")
+    assert (variables["PW"], file.read_bytes()) == ("hunter2", b"hunter2\n")
+    assert file.stat().st_mode & 0o777 == 0o400
+    (stderr := tmp_path / "stderr").write_text("bad hunter2")
+    restarted = TaskSecrets(tmp_path)
+    restarted.keep(LAUNCH)
+    restarted.delete_unknown()
+    assert restarted.read_last_line(LAUNCH, str(stderr)) == "bad REDACTED"
+    TaskSecrets(tmp_path).delete_unknown()
+    assert not file.parent.parent.exists()
+    assert restarted.read_last_line(LAUNCH, str(stderr)) == ""
+
+
+def test_podman_never_gets_a_value(secrets: TaskSecrets, tmp_path: Path) -> None:
+    task = replace(ORDER.task, container=ContainerInfo(image=ImageInfo("redis")))
+    order, options = secrets.deliver(replace(ORDER, task=task), None)
+    assert "--init" in options
+    on_disk = [file.read_text() for file in tmp_path.rglob("*") if file.is_file()]
+    assert "hunter2" not in repr((order, options, on_disk))
+
+
+def test_a_task_does_not_start_without_its_secret(secrets: TaskSecrets) -> None:
+    with pytest.raises(CannotStart, match="secrets: why"):
+        secrets.deliver(replace(ORDER, secrets=(replace(SECRET, error="why"),)), None)

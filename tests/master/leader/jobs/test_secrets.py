@@ -1,0 +1,127 @@
+"""Secrets reach only the tasks of their owner or role, and are encrypted until they are sent."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from master.auth.secret_cipher import NoSecretsKey, SecretCipher
+from master.leader.agents.run_orders import run_task
+from master.leader.events import CommandRequested
+from master.registry.auth import GrantAccess
+from master.registry.command import Command
+from master.registry.jobs.submission import SubmitJob
+from master.registry.records import SecretKey
+from master.registry.secrets import DeleteSecret, SetSecret
+from tests.master.job_cluster import JobCluster, an_agent
+from tests.master.registry.commands import FOUND
+from tests.master.registry.test_ownership import Cluster
+from trimast.model.access import Grant, Level
+from trimast.model.agent_link import LinkId, RunTask, TaskSecret
+from trimast.model.jobs.info import JOBS, SecretUse
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import Refused
+
+OF_CARL = SecretKey("PW", user="carl")
+OF_ROLE = SecretKey("PW", role="eng")
+MEMBER = GrantAccess("carl", Grant(Level.DEVELOPER, ("eng",)))
+
+
+def a_job(**fields: Any) -> SubmitJob:
+    defaults = {"name": "db", "command": "serve", "service": True, "secrets": ["PW"]}
+    return SubmitJob(job_from_fields(defaults | fields))
+
+
+def error_of(cluster: Cluster, command: Command, by: str) -> str:
+    outcome = cluster.decide(command, by)
+    return outcome.detail if isinstance(outcome, Refused) else ""
+
+
+def test_each_form_names_a_variable_or_a_file() -> None:
+    given = ["A", "A:env=B", "a.b:file=c", {"name": "A", "env": "D", "file": "e"}, "A"]
+    assert a_job(secrets=given).info.secrets == (
+        SecretUse("A", "A", ""),
+        SecretUse("A", "B", ""),
+        SecretUse("a.b", "", "c"),
+        SecretUse("A", "D", "e"),
+    )
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        *(["A=hunter2"], ["A:hunter2"], ["hunter2!"], ["A:file=../x"], ["A:file=.env"], ["a.b"]),
+        *(["A:env=PORT"], ["A:env="], ["A", "B:env=A"], ["PLAIN"]),
+    ],
+    ids=str,
+)
+def test_an_invalid_use_is_refused_without_quoting_a_value(given: list[str]) -> None:
+    with pytest.raises(ValueError, match=r"^secrets: ") as error:
+        a_job(secrets=given, env={"PLAIN": "1"})
+    assert "hunter2" not in str(error.value)
+
+
+def test_only_its_owner_uses_or_changes_a_secret() -> None:
+    cluster = Cluster()
+    assert "trimast secret set PW" in error_of(cluster, a_job(), "carl")
+    assert not error_of(cluster, SetSecret(OF_CARL, b"1", is_text=False), "carl")
+    assert "is binary" in error_of(cluster, a_job(), "carl")
+    assert not error_of(cluster, SetSecret(OF_CARL, b"2", is_text=True), "carl")
+    assert not error_of(cluster, a_job(), "carl")
+    for other in ("dora", "olga"):
+        assert "has no secret PW" in error_of(cluster, a_job(name="own"), other)
+        assert "only carl" in error_of(cluster, DeleteSecret(OF_CARL), other)
+        assert "only carl" in error_of(cluster, SetSecret(OF_CARL, b"3", is_text=True), other)
+    for change in (a_job(command="env"), a_job(secrets=[]), a_job(name="deploy")):
+        assert "only its owner carl" in error_of(cluster, change, "olga")
+
+
+def test_the_secret_of_a_role_is_for_those_who_were_granted_that_role() -> None:
+    cluster = Cluster()
+    cluster.decide(MEMBER)
+    assert not error_of(cluster, SetSecret(OF_ROLE, b"1", is_text=True), "carl")
+    for other in ("dora", "olga"):
+        assert "not a member" in error_of(cluster, a_job(role="eng"), other)
+        assert "not a member" in error_of(cluster, DeleteSecret(OF_ROLE), other)
+    assert not error_of(cluster, a_job(role="eng"), "carl")
+
+
+def test_each_launch_gets_the_current_value_if_it_still_may() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(ports=(1, 9)))
+
+    def sent_after(*commands: Command) -> TaskSecret:
+        for command in commands:
+            cluster.feed(CommandRequested(1, command, "carl"))
+        cluster.wait(50)
+        task = next(iter(cluster.registry.tasks.values()))
+        order = run_task(cluster.leader.state, LinkId(1), task).order
+        assert isinstance(order, RunTask)
+        return order.secrets[0]
+
+    job = a_job(role="eng", image="redis", publish=[6379], health={})
+    assert sent_after(FOUND, MEMBER, SetSecret(OF_ROLE, b"role", True), job).value == b"role"
+    assert sent_after(SetSecret(OF_CARL, b"own", True)).value == b"own"
+    refused = sent_after(DeleteSecret(OF_CARL), GrantAccess("carl", Grant(Level.DEVELOPER)))
+    assert (refused.value, "not a member" in refused.error) == (b"", True)
+    assert "has no secret PW" in sent_after(DeleteSecret(OF_ROLE)).error
+
+
+def test_masters_need_the_same_key(tmp_path: Path) -> None:
+    first, second = (SecretCipher(None, None, tmp_path) for _ in range(2))
+    assert first.find_key() is None
+    secret = TaskSecret("PW", "PW", "", first.encrypt(b"hunter2"))
+    order = RunTask(JOBS, a_job().info.template, 1, "", secrets=(secret,))
+
+    def decrypt(cipher: SecretCipher) -> TaskSecret:
+        sent = cipher.decrypt_order(order)
+        assert isinstance(sent, RunTask)
+        assert "hunter2" not in repr(sent)
+        return sent.secrets[0]
+
+    assert b"hunter2" not in secret.value
+    assert decrypt(second).value == b"hunter2"
+    assert "another key" in decrypt(SecretCipher(bytes(32), None, None)).error
+    assert "cannot read the key" in decrypt(SecretCipher(None, tmp_path / "none", None)).error
+    with pytest.raises(NoSecretsKey, match="--secrets-key"):
+        SecretCipher(None, None, None).encrypt(b"hunter2")
