@@ -30,6 +30,7 @@ from master.api.job_waiters import JobWaiters
 from master.api.log_routes import LogRoutes
 from master.api.master_routes import MasterRoutes
 from master.api.openapi.document import OpenApiRoutes
+from master.api.pool_routes import PoolRoutes
 from master.api.report_routes import ReportRoutes
 from master.api.role_routes import RoleRoutes
 from master.api.router import Router
@@ -64,6 +65,7 @@ from master.server.deaf_time import DeafTime
 from master.server.failover_recorder import FailoverRecorder
 from master.server.file_watch import FileWatch
 from master.server.health import CONTACT_AGO_MAX_MS, MasterHealth, add_health_routes
+from master.server.hooks import HookRunner
 from master.server.leader_changes import LeaderChanges
 from master.server.leader_check import LeaderCheck, transfer_before_shutdown
 from master.server.leadership import Leadership
@@ -151,7 +153,9 @@ async def run_master(config: MasterConfig) -> None:
     links: Streams[Order] = Streams(throttle)
     streams: Streams[StreamEffect] = Streams(throttle)
     registry_log.failed = lambda where: metrics.internal_errors.labels(where).inc()
-    leadership = Leadership(own_id, config.cluster, registry_log, config.leader_settings, metrics)
+    token_key = b"" if access.signer is None else access.signer.registry_key
+    settings = replace(config.leader_settings, token_key=token_key)
+    leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
     registry_log.request_failed = leadership.refused_requests.add
     raft = replication_config(config)
     if raft.tls is not None:
@@ -203,8 +207,11 @@ async def run_master(config: MasterConfig) -> None:
     registry_log.epoch_begun = epoch_begun
     watch = ClusterWatch(lambda: _leader_of(leadership), prometheus)
     description = MasterDescription(config, directory, wall_ms() / 1000)
+    hooks = HookRunner(
+        registry_log.state, directory, leadership.submit, prometheus, config.local_dir
+    )
     performer = EffectPerformer(
-        links, streams, operator_requests, watch, metrics, failovers, leadership.submit
+        links, streams, operator_requests, watch, metrics, failovers, leadership.submit, hooks
     )
     leadership.begin(replicated_log, performer)
     # Long garbage collections run only on followers, since a paused leader delays the cluster.
@@ -303,6 +310,7 @@ async def run_master(config: MasterConfig) -> None:
         LogRoutes(sandboxes),
         RoleRoutes(),
         SecretRoutes(cipher),
+        PoolRoutes(config.default_store, access.identity is None or bool(token_key)),
         TaskRoutes(registry_log.history),
         sandboxes,
         services,

@@ -14,6 +14,7 @@ from master.metrics.counters import MasterMetrics
 from master.registry.command import Command
 from master.registry.outcome import Outcome
 from master.server.failover_recorder import FailoverRecorder
+from master.server.hooks import HookRunner
 from master.server.operator_requests import OperatorRequests
 from master.server.streams import Streams
 from trimast.model.agent_link import AgentRejected, Order, Welcome
@@ -37,6 +38,7 @@ class EffectPerformer:
     metrics: MasterMetrics
     failovers: FailoverRecorder
     submit: Callable[[LeaderEvent], None]
+    hooks: HookRunner
 
     def perform(self, effect: fx.LeaderEffect) -> None:
         self.metrics.performed(effect)
@@ -63,6 +65,8 @@ class EffectPerformer:
                     tasks=effect.tasks,
                     reason=effect.reason,
                 )
+            case fx.RunHook():
+                self.hooks.start(effect)
             case fx.LogBrake():
                 _log_brake(effect)
             case fx.CloseAgentLink():
@@ -110,6 +114,7 @@ class EffectPerformer:
         self.streams.close_all()
         self.operator_requests.fail_all()
         self.watch.close_all()
+        self.hooks.stop_all()
 
 
 def _log_brake(effect: fx.LogBrake) -> None:

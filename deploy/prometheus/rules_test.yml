@@ -215,6 +215,18 @@ tests:
             exp_annotations:
               summary: "25% of the agents of c are unreachable."
               runbook_url: "docs/runbook.md#trimastmanyagentsgone"
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_pool_paused{cluster="c", instance="m1", pool="gpu"}', values: "0x2 1x5"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: TrimastPoolPaused}
+      - eval_time: 5m
+        alertname: TrimastPoolPaused
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, pool: gpu}
+            exp_annotations:
+              summary: "Pool gpu of c is paused, because its machines fail."
+              runbook_url: "docs/runbook.md#trimastpoolpaused"
   # A slow failover at first, which is no incident, and later a partition.
   - interval: 15s
     input_series:

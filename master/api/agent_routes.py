@@ -9,7 +9,6 @@ from master.leader.agents import brake
 from master.leader.events import BrakeReleased
 from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.records import AgentRecord, Drain
-from master.views.attempts import count_unstored
 from master.views.details import ReservationRow, VolumeRow, reservation_rows, volume_rows
 from master.views.rows import AgentRow, agent_row, agent_state_of
 from trimast.model.access import Verb
@@ -123,7 +122,7 @@ class AgentRoutes:
             agent_row(registry, agent, agent_state_of(call.state)(agent)),
             reservation_rows(registry, agent.agent_id),
             volume_rows(registry, agent.agent_id),
-            count_unstored(registry, agent.agent_id),
+            registry.jobs.count_unstored(agent.agent_id),
         )
 
     @route("POST", "/v1/agents/{agent_id}/drain", Verb.OPERATE)

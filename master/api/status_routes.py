@@ -141,7 +141,8 @@ class StatusRoutes:
             interval_ms=self._config.backup_interval_ms if self._config.backup_dir else None,
             is_restore_held=registry.restore.is_held,
         )
-        return ClusterSummary(agents, summarize_jobs(registry, wall_ms()), backups)
+        paused = {name: pool.error for name, pool in registry.pools.items() if pool.is_paused}
+        return ClusterSummary(agents, summarize_jobs(registry, wall_ms()), backups, paused)
 
     async def _summarize_agents(self) -> AgentSummary:
         states, versions = Counter[str](), Counter[str]()

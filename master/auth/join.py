@@ -34,6 +34,7 @@ from trimast.auth.authority import NoAuthority, authority_to_json
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.access import IdentityRecord
 from trimast.model.identity import IdentityKind, is_name
+from trimast.model.ids import AgentId
 from trimast.model.join_token import JoinToken
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.process.clock import wall_ms
@@ -168,8 +169,11 @@ class JoinRoutes:
         secret = bytes.fromhex(body.secret)
         digest = JoinToken(kind, b"", secret, ()).digest
         token = self._access().tokens.get(digest)
-        if kind is IdentityKind.USER and token is not None:
+        if token is not None:
             name = name or token.name
+        machine = leader.state.registry.pool_machines.get(AgentId(name))
+        if kind is IdentityKind.AGENT and machine is not None and machine.token != digest:
+            raise ApiError(403, f"{name} is a machine of pool {machine.pool}; choose another id")
         if name and not is_name(name):
             raise ApiError(
                 400, f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'"

@@ -31,6 +31,8 @@ from master.leader.jobs.rolling_updates import on_job_changed
 from master.leader.jobs.starts import on_instances_started
 from master.leader.jobs.stops import kill_tasks, on_instances_stopped, on_job_action_decided
 from master.leader.operator_commands import on_operators_conversion_decided
+from master.leader.periodic import PeriodicTask
+from master.leader.pools.machines import note_use, on_machine_moved, on_machines_requested
 from master.leader.restore_hold import on_hold_released
 from master.leader.roles import apply_role_changes, validate_role_limits
 from master.leader.state import LeaderState
@@ -49,6 +51,7 @@ from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from master.registry.jobs.starts import PrefetchInstances, StartInstances
 from master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
 from master.registry.jobs.surges import SurgeInstances
+from master.registry.pools import MoveMachine, RequestMachines, SetPool
 from master.registry.reservations import (
     AcknowledgeOperation,
     ConvertResources,
@@ -145,6 +148,8 @@ def on_command_decided(
         case StartInstances() as command:
             effects = on_instances_started(state, command, event, now_ms)
             started = () if isinstance(outcome, Refused) else outcome.tasks
+            for start in command.starts:
+                note_use(state, start.agent_id)
             return effects + prefetch_behind(state, started, now_ms)
         case PrefetchInstances() as command:
             return on_instances_prefetched(state, command, event, now_ms)
@@ -170,6 +175,14 @@ def on_command_decided(
                 [] if isinstance(outcome, Refused) else apply_role_changes(state, command, now_ms)
             )
             return _respond_to_operator(event) + followed
+        case SetPool() as command:
+            state.pools.abilities.pop(command.info.name, None)
+            state.schedule_by(PeriodicTask.SCALE_POOLS, now_ms, now_ms)
+            return _respond_to_operator(event)
+        case RequestMachines() as command:
+            return on_machines_requested(state, command, outcome, now_ms)
+        case MoveMachine() as command:
+            return on_machine_moved(state, command, outcome, now_ms)
         case AccessCommand() as command:
             return _respond_to_operator(event) + on_access_decided(state, command, outcome)
         case _:

@@ -40,6 +40,7 @@ from master.leader.frameworks.subscription import (
     on_teardown_requested,
 )
 from master.leader.operator_commands import on_conversion_requested, on_pause_requested
+from master.leader.pools.machines import on_hook_finished
 from master.leader.requests import request_number, respond_to_request
 from master.leader.state import LeaderState
 from master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
@@ -122,6 +123,8 @@ class Leader:
                 return on_command_requested(state, event, now_ms)
             case ev.RequestRefused():
                 return on_request_refused(state, event, now_ms)
+            case ev.HookFinished():
+                return on_hook_finished(state, event, now_ms)
             case ev.BrakeReleased():
                 return brake.release(state, now_ms)
             case ev.PauseRequested():

@@ -5,6 +5,7 @@ from master.leader.state import LeaderState
 from master.registry.command import Command, Entry
 from master.registry.jobs.limits import JobBudget
 from master.registry.outcome import Outcome
+from master.registry.pool_records import PoolInfo, PoolMachine
 from trimast.model.agent_link import LinkId, Order
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId
@@ -194,8 +195,26 @@ class CountOffers(Value):
     offers: int = 1
 
 
+class RunHook(Value):
+    """Call the hook of a pool, and report `HookFinished`.
+
+    Attributes:
+        action: "create" or "delete".
+        secret: The secret of the machine's join token, or b"" if the hook gets none.
+    """
+
+    action: str
+    machine: PoolMachine
+    pool: PoolInfo
+    secret: bytes
+
+    def __repr__(self) -> str:
+        return f"RunHook({self.action}, {self.machine.id})"
+
+
 LeaderEffect = (
     Propose
+    | RunHook
     | SendOrder
     | CloseAgentLink
     | ConfirmSubscription

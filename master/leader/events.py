@@ -6,6 +6,7 @@ from master.leader.presence import StreamId
 from master.leader.steps import Step
 from master.registry.command import Command
 from master.registry.outcome import Outcome
+from master.registry.pool_records import PoolMachine
 from trimast.model.agent_link import AgentMessage, LinkId
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId
@@ -292,6 +293,19 @@ class DeadlinePassed:
     """The time that `next_deadline_ms` last returned has come."""
 
 
+@dataclass(frozen=True, slots=True)
+class HookFinished:
+    """The hook of a pool has exited.
+
+    Attributes:
+        machine: The machine as it was when the hook was called.
+        error: Why the hook failed, or "".
+    """
+
+    machine: PoolMachine
+    error: str = ""
+
+
 LeaderEvent = (
     AgentMessage
     | AgentDisconnected
@@ -315,6 +329,7 @@ LeaderEvent = (
     | CommandRequested
     | PauseRequested
     | BrakeReleased
+    | HookFinished
     | ConversionRequested
     | CommandDecided
     | RequestRefused

@@ -40,3 +40,4 @@ class PeriodicTask(IntEnum):
     RESOLVE_DIFFERENCES = auto()
     ADVANCE_SURGES = auto()
     SCALE_SERVICES = auto()
+    SCALE_POOLS = auto()

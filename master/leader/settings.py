@@ -1,6 +1,6 @@
 """The settings of a leader. Timeouts and intervals are milliseconds of a monotonic clock."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from master.leader.jobs.queue import QueuePolicy
@@ -35,6 +35,7 @@ class LeaderSettings:
         share_half_life_ms: The half-life of past usage in shares, or 0 to ignore past usage.
         report_retry_first_ms, report_retry_max_ms: The initial and maximum delay before an
             unacknowledged status update is resent.
+        token_key: The key from which the join tokens of pools are derived, or b"" for no tokens.
     """
 
     offer_interval_ms: int = 20
@@ -57,6 +58,7 @@ class LeaderSettings:
     user_reserved_percent_max: int = 50
     report_retry_first_ms: int = 10_000
     report_retry_max_ms: int = 600_000
+    token_key: bytes = field(default=b"", repr=False)
 
     def pong_timeout_ms(self, agents: int) -> int:
         """Return how long a ping may stay unanswered before the leader closes the link."""

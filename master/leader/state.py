@@ -12,6 +12,7 @@ from master.leader.frameworks.deliveries import Deliveries
 from master.leader.jobs.queue import JobQueue
 from master.leader.jobs.scheduler import JobScheduler
 from master.leader.periodic import PeriodicTask
+from master.leader.pools.memory import PoolMemory
 from master.leader.presence import AgentPresence, FrameworkPresence, StreamId
 from master.leader.settings import MS_PER_AGENT, LeaderSettings
 from master.leader.steps import Step
@@ -119,6 +120,7 @@ class LeaderState:
     due_ms: dict[PeriodicTask, int] = field(default_factory=dict)
     past_usage: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
     days_to_count: list[int] = field(default_factory=list)
+    pools: PoolMemory = field(default_factory=PoolMemory)
     last_offers_ms: int = -1_000_000
     allocation_runs: int = 0
     deaf_ms: int = 0

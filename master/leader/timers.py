@@ -25,6 +25,7 @@ from master.leader.jobs.rolling_updates import advance_rolling_updates
 from master.leader.jobs.stops import replace_lost_instances, stop_instances
 from master.leader.jobs.surges import advance_surges
 from master.leader.periodic import PeriodicTask
+from master.leader.pools.machines import scale_pools
 from master.leader.presence import LinkStage
 from master.leader.restore_hold import resolve_differences
 from master.leader.roles import count_past_usage
@@ -139,6 +140,7 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.ADVANCE_ROLLING_UPDATES: advance_rolling_updates,
     PeriodicTask.ADVANCE_SURGES: advance_surges,
     PeriodicTask.SCALE_SERVICES: scale_services,
+    PeriodicTask.SCALE_POOLS: scale_pools,
     PeriodicTask.RUN_CRON_JOBS: run_cron_jobs,
     PeriodicTask.MAINTAIN_RESERVATIONS: maintain_reservations,
     PeriodicTask.PREEMPT_INSTANCES: preempt_instances,

@@ -9,10 +9,12 @@ from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
 from master.leader.agents import brake
 from master.leader.state import LeaderState
+from master.registry.pool_records import Stage
 from master.registry.records import AgentRecord, AgentState, FrameworkState
 from master.registry.state import RegistryState
 from master.views.cluster_counts import offered_resources, total_resources, used_resources
 from master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
+from master.views.pools import find_kept_results
 from master.views.roles import role_rows
 from replication.node.raft_log import PeerStatus
 from replication.replicated_log import LogStatus
@@ -68,6 +70,7 @@ class StateCollector:
         yield from _job_metrics(self._registry)
         yield from self._resources(leader)
         yield from _role_metrics(self._registry, leader)
+        yield from _pool_metrics(self._registry, leader)
         outstanding = len(leader.ledger.open_offers) if leader else 0
         yield _gauge(
             "trimast_master_offers_outstanding",
@@ -320,3 +323,29 @@ def _by_state(
     for state in states:
         family.add_metric([state.value], tally.get(state, 0))
     return family
+
+
+def _pool_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterator[Metric]:
+    machines = GaugeMetricFamily(
+        "trimast_master_pool_machines", "Machines of each pool, by stage.", labels=["pool", "stage"]
+    )
+    paused = GaugeMetricFamily(
+        "trimast_master_pool_paused",
+        "1 while a pool is paused because its hook or its machines fail: see trimast pool list.",
+        labels=["pool"],
+    )
+    kept = GaugeMetricFamily(
+        "trimast_master_pool_machines_kept",
+        "Idle machines that this leader keeps because they have the only copy of results.",
+        labels=["pool"],
+    )
+    records = registry.pool_machines.values()
+    stages = Tally((each.pool, each.stage) for each in records)
+    keeping = Tally(each.pool for each in records if leader and find_kept_results(leader, each))
+    for name, pool in registry.pools.items():
+        for stage in Stage:
+            if stage is not Stage.FORGOTTEN:
+                machines.add_metric([name, stage.value], stages[name, stage])
+        paused.add_metric([name], pool.is_paused)
+        kept.add_metric([name], keeping[name])
+    yield from (machines, paused, kept)

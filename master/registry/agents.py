@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
+from master.registry.pools import admit_machine
 from master.registry.records import AgentRecord, AgentState, Drain
 from master.registry.state import RegistryState
 from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
@@ -52,6 +53,7 @@ class AdmitAgent(Command):
             last_port=known.last_port if known else 0,
             broken_gpus=known.broken_gpus if known else (),
         )
+        admit_machine(state, self.agent_id, info, commit.at_ms)
         if identity is not None and trusted is not None:
             state.access.trust(identity, trusted)
         return APPLIED
@@ -108,6 +110,9 @@ class DrainAgent(Command):
         agent = state.agents.get(self.agent_id)
         if agent is None:
             return refused(RefusalReason.AGENT_UNKNOWN, f"there is no agent {self.agent_id}")
+        machine = state.pool_machines.get(self.agent_id)
+        if machine is not None and machine.stage.is_leaving:
+            return refused(RefusalReason.INVALID, f"pool {machine.pool} is releasing {machine.id}")
         if agent.drain == self.drain:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.agent_id} is already in that state")
         state.agents[self.agent_id] = replace(agent, drain=self.drain, changed_at_ms=commit.at_ms)

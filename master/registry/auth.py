@@ -157,7 +157,7 @@ class EnrollIdentity(AccessCommand):
             return invalid("the token is used up")
         if token.kind is not wanted.kind:
             return invalid(f"the token is for {token.kind}s, not for {wanted.kind}s")
-        if token.kind is IdentityKind.USER and token.name != wanted.name:
+        if (token.name or token.kind is IdentityKind.USER) and token.name != wanted.name:
             return invalid(f"the token is for {token.name}, not for {wanted.name}")
         known = access.identities.get((wanted.kind, wanted.name))
         if known is not None and wanted.kind is not IdentityKind.USER:

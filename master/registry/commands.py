@@ -10,6 +10,7 @@ from master.registry import (
     failovers,
     frameworks,
     maintenance,
+    pools,
     reservations,
     roles,
     secrets,
@@ -20,7 +21,7 @@ from master.registry.command import Command
 from master.registry.jobs import cron, reports, starts, submission, surges
 
 _SUBJECTS: Final = (
-    *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, backups),
+    *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, pools, backups),
     *(submission, starts, reports, surges, cron, auth, secrets, failovers, versions),
 )
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, fields
 from master.registry.auth_state import AccessState
 from master.registry.jobs.attempts import JobAttempts
 from master.registry.jobs.records import Instance, JobRecord
+from master.registry.pool_records import PoolMachine, PoolRecord
 from master.registry.records import (
     AgentRecord,
     BackupRecord,
@@ -50,6 +51,8 @@ class RegistrySnapshot:
     restore: RestoreRecord = field(default_factory=RestoreRecord)
     attempts: list[JobAttempts] = field(default_factory=list)
     secrets: list[SecretRecord] = field(default_factory=list)
+    pools: list[PoolRecord] = field(default_factory=list)
+    pool_machines: list[PoolMachine] = field(default_factory=list)
 
 
 def capture(state: RegistryState) -> RegistrySnapshot:
@@ -80,6 +83,8 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         state.restore,
         [state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
         list(state.secrets.values()),
+        pools=list(state.pools.values()),
+        pool_machines=list(state.pool_machines.values()),
     )
 
 

@@ -18,6 +18,7 @@ from master.registry.collections import (
     undoable,
 )
 from master.registry.jobs.state import JobsState
+from master.registry.pool_records import PoolMachine, PoolRecord
 from master.registry.records import (
     AgentExecutorKey,
     AgentRecord,
@@ -99,6 +100,8 @@ class RegistryState:
     roles: dict[str, RoleRecord] = field(default_factory=dict)
     machines: dict[MachineId, MachineRecord] = field(default_factory=dict)
     secrets: dict[SecretKey, SecretRecord] = field(default_factory=dict)
+    pools: dict[str, PoolRecord] = field(default_factory=dict)
+    pool_machines: dict[AgentId, PoolMachine] = field(default_factory=dict)
     usage: Usage = field(default_factory=dict)
     at_ms: int = field(default=0, repr=False, compare=False)
     extra_bytes: Counter[FrameworkId] = field(default_factory=Counter)

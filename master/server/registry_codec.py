@@ -18,6 +18,7 @@ from master.registry.commands import COMMANDS
 from master.registry.jobs.attempts import JobAttempts
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.reports import UpdateInstanceStatuses
+from master.registry.pool_records import PoolMachine, PoolRecord
 from master.registry.records import (
     AgentRecord,
     BackupRecord,
@@ -141,6 +142,8 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "roles": list[RoleRecord],
     "machines": list[MachineRecord],
     "secrets": list[SecretRecord],
+    "pools": list[PoolRecord],
+    "pool_machines": list[PoolMachine],
     "usage": list[tuple[int, UsageKey, Resources]],
     "identities": list[IdentityRecord],
     "tokens": list[TokenRecord],
@@ -203,6 +206,8 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "roles": snapshot.roles,
         "machines": snapshot.machines,
         "secrets": snapshot.secrets,
+        "pools": snapshot.pools,
+        "pool_machines": snapshot.pool_machines,
         "usage": snapshot.usage,
         "identities": access.identities.values(),
         "tokens": access.tokens.values(),
@@ -299,6 +304,10 @@ class SnapshotDecoder:
                 state.machines[record.machine] = record
             case "secrets":
                 state.secrets[record.key] = record
+            case "pools":
+                state.pools[record.info.name] = record
+            case "pool_machines":
+                state.pool_machines[record.id] = record
             case "usage":
                 day, use, seconds = record
                 state.usage.setdefault(day, {})[use] = seconds

@@ -224,13 +224,6 @@ def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> Out
     )
 
 
-def count_unstored(registry: RegistryState, agent_id: AgentId) -> dict[str, int]:
-    """Return how many results of each job only this agent has, unless it has deleted them."""
-    jobs = registry.jobs
-    found = ((jobs.find(name), on[agent_id]) for name, on in jobs.attempts.unstored.items())
-    return {job.info.name: n for job, n in found if n and job and not job.info.is_service}
-
-
 def locate_attempt(
     registry: RegistryState, job: JobRecord, number: int, attempt: int | None
 ) -> OutputLocation | None:

@@ -30,6 +30,7 @@ from master.registry.jobs.starts import PrefetchInstances, StartInstances
 from master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
 from master.registry.jobs.surges import SurgeInstances
 from master.registry.outcome import Applied, Outcome
+from master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
 from master.registry.records import AgentRecord, TaskRecord
 from master.registry.reservations import ConvertResources
 from master.registry.state import RegistryState
@@ -40,7 +41,7 @@ from master.registry.tasks import (
     RequestKill,
     UpdateTaskStatus,
 )
-from trimast.model.ids import TaskKey
+from trimast.model.ids import AgentId, TaskKey
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 from trimast.model.value import Value
@@ -56,10 +57,12 @@ class Subject(StrEnum):
     FRAMEWORK = "framework"
     JOB = "job"
     TASK = "task"
+    POOL = "pool"
+    MACHINE = "machine"
 
 
 class LogEvent(Value):
-    """A change to one agent, framework, job or task, or to the leader.
+    """A change to one agent, framework, job, task, pool or machine of a pool, or to the leader.
 
     Attributes:
         index: The log index. Several events may share it.
@@ -104,6 +107,18 @@ def log_events(
         case ScaleJob():
             detail = ": ".join(filter(None, (f"to {command.count}", command.reason)))
             return [LogEvent(*at, Subject.JOB, command.job, "scaled", detail[:DETAIL_MAX])]
+        case SetPool():
+            size = f"{command.info.min} to {command.info.max} machines"
+            return [LogEvent(*at, Subject.POOL, command.info.name, "set", size)]
+        case RemovePool():
+            return [LogEvent(*at, Subject.POOL, command.name, "removed")]
+        case RequestMachines():
+            names = (name for name, _ in command.machines)
+            return [LogEvent(*at, Subject.MACHINE, n, "requested", command.reason) for n in names]
+        case MoveMachine():
+            name, detail = command.machine_id, command.reason[:DETAIL_MAX]
+            moved = LogEvent(*at, Subject.MACHINE, name, command.stage.value, detail)
+            return [moved, *_backoff_events(at, registry, name)]
         case BeginEpoch():
             epoch = f"epoch {registry.epoch}"
             return [LogEvent(*at, Subject.LEADER, command.leader_id, "leading", epoch)]
@@ -113,7 +128,8 @@ def log_events(
         case SubmitJob() | ControlJob() | FinishUpdate() | RunCronJob():
             return [_job_event(at, command)]
         case AdmitAgent():
-            return [_admitted(at, registry.agents[command.agent_id])]
+            admitted = _admitted(at, registry.agents[command.agent_id])
+            return [admitted, *_backoff_events(at, registry, command.agent_id)]
         case TrustAgent():
             trusted = str(command.trusted.resources)
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "trusted", trusted[:DETAIL_MAX])]
@@ -129,6 +145,16 @@ def log_events(
 
 _At = tuple[int, int]
 """The log index and the wall-clock time."""
+
+
+def _backoff_events(at: _At, registry: RegistryState, agent_id: AgentId) -> list[LogEvent]:
+    """Return an event if the failure of this machine has just made its pool back off."""
+    machine = registry.pool_machines.get(agent_id)
+    pool = None if machine is None else registry.pools[machine.pool]
+    if pool is None or pool.failed_at_ms != at[1] or not pool.error.startswith(f"{agent_id}:"):
+        return []
+    state = "paused" if pool.is_paused else "backing off"
+    return [LogEvent(*at, Subject.POOL, pool.info.name, state, pool.error[:DETAIL_MAX])]
 
 
 def _launched(at: _At, task: TaskRecord) -> LogEvent:

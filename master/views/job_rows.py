@@ -49,6 +49,7 @@ from master.views.attempts import (
 from master.views.failure_groups import hostname_of
 from master.views.job_health import find_failure
 from master.views.job_report import started_at_ms
+from master.views.pools import can_pools_run, explain_pools
 from master.views.rollouts import Rollout, describe_rollout
 from master.views.service_addresses import InstanceAddress, address_of, serving_task
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
@@ -445,8 +446,11 @@ def warnings_about(state: LeaderState, name: JobName) -> list[str]:
     match find_lasting_obstacle(Snapshot(state, job.info)):
         case Obstacle.QUOTA_TOO_SMALL:
             return _explain_quotas(state, job.info)
-        case Obstacle.NO_AGENT:  # An agent that is away at the moment may be able to run it.
-            return explain_unschedulable(job.info, _all_rooms(state, job.info))
+        case Obstacle.NO_AGENT if not can_pools_run(state, job.info, job.info.min_started):
+            # An agent that is away at the moment may be able to run it.
+            rooms = _all_rooms(state, job.info)
+            lines = explain_unschedulable(job.info, rooms)
+            return [*lines, *explain_pools(state, job.info)] if lines or not rooms else []
         case _:
             return _warn_about_replicas(state, job.info)
 
@@ -457,7 +461,7 @@ def _warn_about_replicas(state: LeaderState, job: JobInfo) -> list[str]:
     obstacle = find_lasting_obstacle(Snapshot(state, whole)) if job.is_service else None
     if obstacle is Obstacle.QUOTA_TOO_SMALL:
         return [f"not all instances can run: {line}" for line in _explain_quotas(state, whole)]
-    if obstacle is Obstacle.NO_AGENT:
+    if obstacle is Obstacle.NO_AGENT and not can_pools_run(state, job, job.count):
         return list(explain_too_few_agents(job, _all_rooms(state, job)))
     return []
 
@@ -511,6 +515,8 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         len(jobs.prefetched.get(job.info.name, ())),
         *_avoided_agents(state, job),
         is_braked=_is_braked(state, job),
+        pools=tuple(explain_pools(state, job.info)),
+        can_grow=can_pools_run(state, job.info, job.info.min_started),
     )
 
 

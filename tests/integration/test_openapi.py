@@ -87,6 +87,10 @@ def test_answers_have_the_described_form(ask: Ask) -> None:
     ask("POST", "/v1/jobs/described/forget", f"{job}/forget")
     assert "error" in ask("GET", "/v1/jobs/described", job)
     assert "count" in ask("POST", "/v1/jobs", body={**JOB, "count": 0})["error"]
+    pool = {"hook": "local", "resources": "cpus:1;mem:64", "max": 0}
+    ask("PUT", "/v1/pools/cpu", "/v1/pools/{name}", pool)
+    ask("GET", "/v1/pools", "/v1/pools")
+    ask("DELETE", "/v1/pools/cpu", "/v1/pools/{name}")
     role = "/v1/roles/{name}"
     ask("PUT", "/v1/roles/eng/ml", role, {"weight": 2, "limit": "cpus:1;mem:1GB"})
     assert ask("PUT", "/v1/roles/eng/ml", role, {"limit": "cpu:1"})["code"] in {

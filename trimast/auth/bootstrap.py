@@ -123,9 +123,13 @@ def bootstrap_identities(
 
 
 def _agent_token(authority_pem: bytes, masters: Iterable[str]) -> JoinToken:
-    digest = _key_digest(authority_pem)[:DIGEST_BYTES]
     secret = secrets.token_bytes(SECRET_BYTES)
-    return JoinToken(IdentityKind.AGENT, digest, secret, tuple(masters))
+    return JoinToken(IdentityKind.AGENT, authority_digest(authority_pem), secret, tuple(masters))
+
+
+def authority_digest(authority_pem: bytes) -> bytes:
+    """Return the digest by which a join token names this authority."""
+    return _key_digest(authority_pem)[:DIGEST_BYTES]
 
 
 def _key_digest(certificate_pem: bytes) -> bytes:

@@ -40,6 +40,7 @@ TOP_LEVEL: Final = {
         "master": ("servers:master", "Add, replace or run a master."),
         "role": ("cluster.roles:role", "Set the quotas and weights of teams."),
         "secret": ("auth.secrets:secret", "Set, list or delete the secrets of jobs."),
+        "pool": ("cluster.pools:pool", "Add and release machines on demand."),
         "cluster": ("command_table:cluster", "Events, usage, web UI, monitoring and backups."),
         "auth": ("command_table:auth", "Tokens, users, permissions and the audit log."),
     },
@@ -103,6 +104,7 @@ auth: Final = LazyGroup(
 SHORTCUTS: Final[CommandSpecs] = {
     **{name: spec for each in (*_CLUSTER.values(), *_AUTH.values()) for name, spec in each.items()},
     "explain": ("job.explain:explain", "Explain why a job is waiting."),
+    "pools": ("cluster.pools:list_pools", "List the pools of machines on demand."),
     "completion": ("completion:completion", "Print a shell completion script."),
 }
 

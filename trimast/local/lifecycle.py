@@ -42,7 +42,7 @@ START_TIMEOUT_S: Final = 60.0
 GRACE_S: Final = KILL_GRACE_S + 10.0
 """The time that a member has to stop. An agent first waits for its tasks."""
 KILL_WAIT_S: Final = 5.0
-OWN_FILES: Final = re.compile(r"cluster\.(json|lock)|targets\.json|logs|[ma]\d+(\.ready)?")
+OWN_FILES: Final = re.compile(r"cluster\.(json|lock)|targets\.json|logs|pools|[ma]\d+(\.ready)?")
 """Matches the entries of a cluster's directory that Trimast created, as opposed to the user."""
 
 

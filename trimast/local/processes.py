@@ -146,6 +146,7 @@ def servers_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the masters and agents whose data is in this directory."""
     for module in SERVER_MODULES:
         yield from _running(module, directory)
+    yield from _running("trimast.cli", directory / "pools")  # The agents of the hook `local`.
 
 
 def own_local_directories() -> Iterator[Path]:

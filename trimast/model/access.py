@@ -232,7 +232,7 @@ class TokenRecord(Value):
 
     Attributes:
         digest: The SHA-256 of the secret. The registry never stores the secret itself.
-        name: The user that the token is for; "" for masters and agents.
+        name: The user or the machine of a pool that the token is for; "" for other machines.
         uses: The number of remaining uses.
         ends_at_ms: The expiry time, by the leader's wall clock.
         trusted: The traits that its agents may claim; None to trust their first registration.

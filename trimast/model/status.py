@@ -1,6 +1,6 @@
 """The reports of masters about the health of a cluster, for `trimast status` and for metrics."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
@@ -200,11 +200,13 @@ class ClusterSummary:
         agents: The agents.
         jobs: The unfinished jobs.
         backup: The last backup.
+        paused_pools: The last error of each pool that is paused.
     """
 
     agents: AgentSummary
     jobs: JobSummary
     backup: BackupSummary
+    paused_pools: dict[str, str] = field(default_factory=dict)
 
 
 def majority_of(members: int) -> int:

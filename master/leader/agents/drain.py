@@ -15,7 +15,7 @@ from master.registry.agents import DrainAgent
 from master.registry.jobs.records import JobRecord, StopReason
 from master.registry.records import AgentRecord
 from master.registry.tasks import RequestKill
-from trimast.model.ids import JobName
+from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused
 
@@ -30,15 +30,21 @@ def on_drain_decided(
     response = RespondToOperator(event.correlation_id, event.outcome, event.index)
     if isinstance(event.outcome, Refused):
         return [response]
-    if command.drain is None:
-        link = state.agents.active_link(command.agent_id)
+    return [response, *follow_drain(state, command.agent_id, now_ms)]
+
+
+def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[LeaderEffect]:
+    """Stop or resume the use of an agent whose drain has changed."""
+    agent = state.registry.agents.get(agent_id)
+    if agent is not None and agent.drain is None:
+        link = state.agents.active_link(agent_id)
         if link is not None and not link.is_short_of_space:
-            offer_resources_of(state, command.agent_id, now_ms)
-        return [response]
-    state.allocator.remove_agent(command.agent_id)
+            offer_resources_of(state, agent_id, now_ms)
+        return []
+    state.allocator.remove_agent(agent_id)
     state.schedule_by(PeriodicTask.DRAIN_AGENTS, now_ms, now_ms)
-    revocations = revoke_prefetched(state, state.registry.tasks_of_agent(command.agent_id))
-    return [response, *withdraw_offers_of_agent(state, command.agent_id), *revocations]
+    revocations = revoke_prefetched(state, state.registry.tasks_of_agent(agent_id))
+    return [*withdraw_offers_of_agent(state, agent_id), *revocations]
 
 
 def drain_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

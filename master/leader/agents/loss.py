@@ -16,6 +16,7 @@ from master.leader.effects import (
     LeaderEffect,
     LogAgentLoss,
     RespondToOperator,
+    SendOrder,
     propose,
 )
 from master.leader.events import AgentDisconnected, CommandDecided
@@ -28,7 +29,7 @@ from master.registry.agents import MarkAgentUnreachable, RemoveAgent
 from master.registry.outcome import Outcome
 from master.registry.records import AgentState
 from trimast.model.agent import AgentInfo
-from trimast.model.agent_link import Goodbye, Pong
+from trimast.model.agent_link import AgentRejected, Goodbye, Pong
 from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusReason
@@ -115,6 +116,22 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return [*brake.report_change(state, now_ms), *effects]
 
 
+def dismiss_agent(
+    state: LeaderState, agent_id: AgentId, reason: str, now_ms: int
+) -> list[LeaderEffect]:
+    """Mark an agent whose machine is gone as unreachable at once. If it still runs, reject it."""
+    effects: list[LeaderEffect] = []
+    if (link := state.agents.link_of.get(agent_id)) is not None:
+        effects += _disconnect(state, link, reason, now_ms)
+        effects.append(SendOrder(link.link_id, AgentRejected(f"{agent_id}: {reason}")))
+    state.agents.lost_at_ms.pop(agent_id, None)
+    state.agents.awaited.discard(agent_id)
+    if agent_id not in state.agents.marking:
+        state.agents.marking.add(agent_id)
+        effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
+    return effects
+
+
 def on_agent_marked_unreachable(
     state: LeaderState, command: MarkAgentUnreachable, outcome: Outcome, now_ms: int
 ) -> list[LeaderEffect]:
@@ -129,7 +146,7 @@ def on_agent_marked_unreachable(
     exclude_from_shares(state, agent_id)
     if agent is not None:
         reason = "it has not reconnected in time"
-        effects.append(_log_loss(state, agent_id, agent.info, reason, is_unreachable=True))
+        effects += _log_loss(state, agent_id, agent.info, reason, is_unreachable=True)
     effects += [
         AnnounceAgentFailure(stream.stream_id, agent_id)
         for stream in state.frameworks.stream_of.values()
@@ -171,7 +188,7 @@ def _disconnect(
     state.jobs.lost_since_ms.setdefault(link.agent_id, since_ms)
     state.allocator.remove_agent(link.agent_id)
     loss = _log_loss(state, link.agent_id, link.info, reason)
-    return [loss, *withdraw_offers_of_agent(state, link.agent_id)]
+    return [*loss, *withdraw_offers_of_agent(state, link.agent_id)]
 
 
 def _log_loss(
@@ -181,9 +198,12 @@ def _log_loss(
     reason: str,
     *,
     is_unreachable: bool = False,
-) -> LogAgentLoss:
+) -> list[LeaderEffect]:
+    machine = state.registry.pool_machines.get(agent_id)
+    if machine is not None and machine.stage.is_leaving:
+        return []
     tasks = state.registry.number_holding_on(agent_id)
-    return LogAgentLoss(agent_id, info.hostname, tasks, reason, is_unreachable)
+    return [LogAgentLoss(agent_id, info.hostname, tasks, reason, is_unreachable)]
 
 
 def forget_accounts(state: LeaderState) -> None:

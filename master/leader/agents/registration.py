@@ -20,6 +20,7 @@ from master.registry.auth import (
     RecordAction,
 )
 from master.registry.outcome import Outcome
+from master.registry.pools import claimed_id
 from master.registry.records import AgentState, TaskRecord
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
@@ -45,7 +46,11 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
             f"{state.epoch}: they belong to different clusters, or another master leads now"
         )
         return [SendOrder(event.link_id, AgentRejected(reason))]
-    agent_id = event.agent_id or state.new_agent_id()
+    requested = None if event.agent_id else claimed_id(event.info)
+    if requested is not None and requested in state.agents.link_of:
+        reason = f"another agent is connected as {requested}: a hook has started it twice"
+        return [SendOrder(event.link_id, AgentRejected(reason))]
+    agent_id = event.agent_id or requested or state.new_agent_id()
     link = AgentLink(
         event.link_id, agent_id, event.info, event.digest, LinkStage.ADMITTING, now_ms, now_ms
     )

@@ -43,6 +43,8 @@ class Queue:
         to_restart: The number of service instances that still have to be restarted.
         prefetched: The number of instances that are prefetched on agents.
         avoided: The agents that all waiting instances avoid until `avoided_until_ms`.
+        pools: What the pools do for the job.
+        can_grow: Whether pools can add enough machines for the job to start.
     """
 
     jobs_ahead: int
@@ -59,6 +61,8 @@ class Queue:
     avoided: frozenset[AgentId] = frozenset()
     avoided_until_ms: int = 0
     is_braked: bool = False
+    pools: tuple[str, ...] = ()
+    can_grow: bool = False
 
 
 def explain(
@@ -104,7 +108,10 @@ def explain(
     elif queue.update_waits:
         yield "  no old instance is stopped until a new one could start"
         yield from (f"  {limit}" for limit in queue.limits)
-        yield from _explain_agents(info, rooms, holder_of, starts_soon=False)
+        yield from (f"  {line}" for line in queue.pools)
+        yield from _explain_agents(
+            info, rooms, holder_of, starts_soon=False, can_grow=queue.can_grow
+        )
     elif not waiting and queue.prefetched:
         yield "  the waiting instances are prefetched on agents and start when others finish"
     elif not waiting:
@@ -116,7 +123,8 @@ def explain(
         yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
     else:
         yield from (f"  {limit}" for limit in queue.limits)
-        if info.is_gang or info.is_service:
+        yield from (f"  {line}" for line in queue.pools)
+        if (info.is_gang or info.is_service) and not queue.can_grow:
             yield from (f"  {line}" for line in explain_too_few_agents(info, rooms))
         if job.is_updating and running:
             yield "  waiting instances count as down, so the update may pause until they run"
@@ -136,7 +144,9 @@ def explain(
                 f"wait for another agent until {format_clock(queue.avoided_until_ms)}"
             )
         starts_soon = not queue.limits and not is_avoiding
-        yield from _explain_agents(info, rooms, holder_of, starts_soon=starts_soon)
+        yield from _explain_agents(
+            info, rooms, holder_of, starts_soon=starts_soon, can_grow=queue.can_grow
+        )
     if queue.jobs_ahead and waiting and job.ended_at_ms is None:
         yield (
             f"  ahead of it in the queue: {pluralize(queue.jobs_ahead, 'job')} with "
@@ -212,12 +222,13 @@ def _explain_agents(
     holder_of: HolderOf = lambda _agent_id, _name: "",
     *,
     starts_soon: bool = True,
+    can_grow: bool = False,
 ) -> Iterator[str]:
-    if not rooms:
+    if not rooms and not can_grow:
         yield "  there are no agents; add one: trimast join --help"
         return
     reasons = _group_by_reason(job, rooms)
-    if _are_permanent(reasons):
+    if _are_permanent(reasons) and not can_grow:
         yield "  no agent can ever run it, unless a larger or matching one is added"
     able = reasons.pop(None, None)
     if able is not None and not job.is_gang and starts_soon:

@@ -6,7 +6,7 @@ No other module of the leader has a rule about where or when an instance may run
 
 import copy
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -134,6 +134,8 @@ class Snapshot:
         rooms: The agents that are under consideration.
         released: The resources that are assumed to be freed, by holder.
         stopped: The number of the job's own instances that are assumed to be stopped.
+        planned: The resources that each role is assumed to use in addition.
+        may_grow: Whether machines are assumed to be added, so that guarantees set nothing aside.
     """
 
     def __init__(self, state: LeaderState, job: JobInfo, agent_ids: Iterable[AgentId] = ()) -> None:
@@ -142,6 +144,8 @@ class Snapshot:
         self.rooms: dict[AgentId, Room] = {}
         self.released: dict[Participant, Resources] = {}
         self.stopped = 0
+        self.planned: dict[str, Resources] = {}
+        self.may_grow = False
         self._running = state.registry.jobs.running_on(job.name)
         self._starting = state.jobs.starting_on.get(job.name) or Counter()
         self._failing = state.jobs.failing.of(job.name)
@@ -232,10 +236,12 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
         return Verdict(count)
     state.update_shares()
     with order.assuming(released=snapshot.released):
-        reserved = state.jobs.reservations.quota_against(job)
+        reserved = [*state.jobs.reservations.quota_against(job), *snapshot.planned.items()]
         count = times_within(needed, order.headroom(job.role, reserved), count)
         if count < least:
             return Verdict(0, Obstacle.QUOTA)
+        if snapshot.may_grow:
+            return Verdict(count)
         unguaranteed = times_within(needed, order.unguaranteed(jobs_of(job.role)), count)
     own = state.jobs.reservations.by_job.get(job.name)
     kept = own.instances if own is not None and own.purpose is Purpose.REPLACEMENT else 0
@@ -257,6 +263,14 @@ def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
         return None
     is_below = (snapshot.running_on(each) < most for each in eligible_agents(state, job))
     return None if any(is_below) else Obstacle.MAX_PER_AGENT
+
+
+def count_possible(state: LeaderState, job: JobInfo, without: Container[AgentId]) -> int:
+    """Return how many instances the ready agents, except for some, could run if they were idle."""
+    return sum(
+        min(each, job.max_per_agent or each) * sum(name not in without for name in agent_ids)
+        for each, agent_ids in _eligible_agents(state, job)
+    )
 
 
 def eligible_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:

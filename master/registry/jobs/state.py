@@ -72,6 +72,12 @@ class JobsState:
         """Return a job, or what is left of it in `past`."""
         return self.records.get(job) or self.past.get(job)
 
+    def count_unstored(self, agent_id: AgentId) -> dict[str, int]:
+        """Return how many results of each job only this agent has, unless it has deleted them."""
+        unstored = self.attempts.unstored.items()
+        found = ((self.find(name), on[agent_id]) for name, on in unstored if agent_id in on)
+        return {job.info.name: n for job, n in found if job and not job.info.is_service}
+
     def instance(self, job: JobName, number: int) -> Instance | None:
         return self.instances.get(job, {}).get(number)
 

@@ -44,7 +44,7 @@ class Master:
         self.decide(CreateAuthority(self.signer.new_authority(), (), "alice"))
         digest = JoinToken(IdentityKind.AGENT, b"", SECRET, ()).digest
         self.decide(CreateToken(TokenRecord(digest, IdentityKind.AGENT, "", 1, NOW_MS + 1_000)))
-        self.state = SimpleNamespace(new_agent_id=self._new_agent_id)
+        self.state = SimpleNamespace(new_agent_id=self._new_agent_id, registry=RegistryState())
         leader_check = SimpleNamespace(directory=SimpleNamespace(masters={}))
         self.pages = JoinRoutes(
             cast("Any", leader_check),

@@ -34,6 +34,8 @@ from master.registry.jobs.starts import (
 from master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction, ScaleJob, SubmitJob
 from master.registry.jobs.surges import SurgeInstances, SurgeStep
 from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from master.registry.pool_records import PoolInfo, Stage
+from master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
 from master.registry.records import Drain, MachineId, MachineRecord, SecretKey
 from master.registry.reservations import (
     AcknowledgeOperation,
@@ -58,6 +60,7 @@ from tests.master.led_cluster import (
     FRAMEWORK_INFO,
     ONE_CORE,
     TASK,
+    TWO_CORES,
     a_report,
     a_task,
 )
@@ -179,6 +182,10 @@ EVERY_COMMAND: Final[list[Command]] = [
     ScaleJob(JOB, 3, "why"),
     SurgeInstances(JOB, (1, 2), SurgeStep.BEGIN),
     RunCronJob(JOB, 60_000),
+    SetPool(PoolInfo("cpu", "local", TWO_CORES, env=(("NAME", "value"),))),
+    RequestMachines("cpu", ((AGENT, b"digest"),), "why"),
+    MoveMachine(AGENT, Stage.REQUESTED, Stage.RELEASING, "why", is_failure=True),
+    RemovePool("cpu"),
     AdoptRules(2),
     ConfirmQuorum(),
     BeginDrill(MasterId("m1"), 5, JobName("drill-1")),

@@ -23,6 +23,8 @@ from master.registry.jobs.starts import AgentAssignment, StartInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from master.registry.jobs.surges import SurgeInstances, SurgeStep
 from master.registry.outcome import Applied
+from master.registry.pool_records import PoolInfo
+from master.registry.pools import RequestMachines, SetPool
 from master.registry.records import (
     Drain,
     MachineId,
@@ -260,6 +262,8 @@ def a_full_registry() -> RegistryState:
         MarkAgentUnreachable(AgentId("a3")),
         DrainAgent(AgentId("a2"), Drain(5)),
         SetSecret(SecretKey("PASSWORD", role="eng"), b"sealed", is_text=True),
+        SetPool(PoolInfo("cpu", "local", machine.resources)),
+        RequestMachines("cpu", ((AgentId("cpu-1"), b"digest"),), "why"),
     ]
     state = RegistryState()
     for index, each in enumerate(story, 1):

@@ -211,6 +211,13 @@ groups:
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} are unresponsive, and their tasks are not replaced."
           runbook_url: "docs/runbook.md#trimastbrakeengaged"
+      - alert: TrimastPoolPaused
+        expr: max by (cluster, pool) (trimast_master_pool_paused) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Pool {{ $labels.pool }} of {{ $labels.cluster }} is paused, because its machines fail."
+          runbook_url: "docs/runbook.md#trimastpoolpaused"
       - alert: TrimastRegistrationBacklog
         expr: max by (cluster) (trimast_master_registration_backlog) > 0
         for: 5m

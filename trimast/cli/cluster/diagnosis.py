@@ -127,6 +127,10 @@ def diagnose(
         *(() if summary is None else _backup_problems(summary.backup, now_ms)),
         *(() if summary is None else _agent_problems(summary)),
         *(() if summary is None else _job_problems(summary)),
+        *(
+            Problem(f"pool {name} is paused: {error}", f"fix the cause: trimast pool resume {name}")
+            for name, error in ({} if summary is None else summary.paused_pools).items()
+        ),
     ]
     if summary is None and not problems:
         problems.append(Problem("no master reported the agents and jobs", "trimast status"))

@@ -108,8 +108,10 @@ class JobWatch:
         )
         if (job["waiting"] or job["outdated"]) and not is_busy:
             lines = self._client.explain(self._name)[1:]
-            if lines != self._last_explanation and not any("no instances are" in e for e in lines):
-                self._last_explanation = lines
+            if _without_ages(lines) != self._last_explanation and not any(
+                "no instances are" in e for e in lines
+            ):
+                self._last_explanation = _without_ages(lines)
                 click.echo("\n".join(map(printable, lines)), err=True)
 
     def _wait(self) -> Row:
@@ -278,9 +280,16 @@ class JobWatch:
         if not _is_waiting(job):
             return
         lines = list(self._client.explain(self._name))
-        if lines != self._last_explanation and _is_waiting(self._client.show(self._name)["job"]):
-            self._last_explanation = lines
+        if _without_ages(lines) != self._last_explanation and _is_waiting(
+            self._client.show(self._name)["job"]
+        ):
+            self._last_explanation = _without_ages(lines)
             click.echo("\n".join(map(printable, lines)), err=True)
+
+
+def _without_ages(lines: list[str]) -> list[str]:
+    """Return an explanation without the parts that change every second."""
+    return [re.sub(r"\d+ s ago", "", line) for line in lines]
 
 
 def _print_message(text: str) -> None:

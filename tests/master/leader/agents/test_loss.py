@@ -118,7 +118,7 @@ def test_lost_agents_with_many_tasks_are_marked_one_by_one(monkeypatch: pytest.M
     while not cluster.held_back:
         cluster.wait(1)
     assert len(cluster.held_back) == 1, "its one task is as many as may be told of at once"
-    cluster.wait(MARKED_AGAIN_MS)
+    cluster.wait(2 * MARKED_AGAIN_MS)  # Other periodic tasks may delay it.
     assert len(cluster.held_back) == 2
 
 

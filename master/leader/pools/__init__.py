@@ -1,0 +1,1 @@
+"""Machines on demand: what to request from pools, and the life of each machine."""

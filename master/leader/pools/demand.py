@@ -1,0 +1,179 @@
+"""Finds the machines that waiting instances need, by placing the instances on trial.
+
+The hypothesis is that all requested machines have arrived. Every rule comes from `feasibility.py`.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final
+
+from master.leader.jobs.feasibility import (
+    Room,
+    Snapshot,
+    assess_limits,
+    candidate_agents,
+    count_placeable,
+)
+from master.leader.jobs.ready_agents import update_agent_index
+from master.leader.pools.memory import Demand
+from master.leader.state import LeaderState
+from master.registry.pool_records import PoolMachine, PoolRecord, Stage
+from master.registry.records import AgentRecord, AgentState
+from trimast.model.agent import AgentInfo, AgentTraits
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.info import JobInfo
+from trimast.model.resources import NOTHING, Resources
+
+INSTANCES_MAX: Final = 10_000
+"""The most instances of a job array that count at a time."""
+AGENTS_MAX: Final = 1_000
+"""A job that has room on this many agents needs no machine yet."""
+_NEW: Final = AgentId("")
+
+
+@dataclass(slots=True)
+class _Trial:
+    """The placements of one round so far.
+
+    Attributes:
+        coming: The machines that take no tasks yet, with what would be left of them.
+        taken: What the instances would use of each agent.
+        planned: What they would use of each role's quota.
+        spare: How many more machines each pool may have.
+    """
+
+    demand: Demand
+    coming: list[Room] = field(default_factory=list)
+    taken: dict[AgentId, Resources] = field(default_factory=dict)
+    planned: dict[str, Resources] = field(default_factory=dict)
+    spare: Counter[str] = field(default_factory=Counter)
+
+
+def find_pools(state: LeaderState, job: JobInfo) -> list[tuple[PoolRecord, int]]:
+    """Return the pools that can run a job, smallest first, with its instances per machine."""
+    found = []
+    for pool in state.registry.pools.values():
+        room = _imagine(state, _NEW, pool.info.name, pool.info.shape_of(_NEW))
+        if pool.info.max and (each := count_placeable(job, room, job.count)):
+            found.append((pool, each))
+    return sorted(found, key=lambda each: _size_of(each[0]))
+
+
+def _size_of(pool: PoolRecord) -> tuple[list[int], str]:
+    return [pool.info.resources.scalar_milli(n) for n in ("gpus", "cpus", "mem")], pool.info.name
+
+
+def _imagine(state: LeaderState, machine_id: AgentId, pool: str, shape: AgentTraits) -> Room:
+    info = AgentInfo("", 0, shape.resources, shape.attributes)
+    agent = AgentRecord(machine_id, info, AgentState.ACTIVE, 0, 0)
+    room = Room(agent, shape.resources, shape.resources)
+    if pool in state.pools.abilities:
+        room.can_bridge, room.volume_roots = state.pools.abilities[pool]
+    return room
+
+
+def measure_demand(state: LeaderState, demand: Demand) -> Iterator[int]:
+    """Fill in `demand`, and yield the cost of each step. The state may change between steps."""
+    registry, scheduler, trial = state.registry, state.jobs, _Trial(demand)
+    trial.spare.update({name: pool.info.max for name, pool in registry.pools.items()})
+    for machine in list(registry.pool_machines.values()):
+        trial.spare[machine.pool] -= machine.stage is not Stage.RELEASED
+        if _is_coming(state, machine):
+            trial.coming.append(_imagine(state, machine.id, machine.pool, machine.shape))
+        yield 1
+    for name in {**scheduler.waiting_since_ms, **scheduler.unschedulable}:
+        yield from _place_job(state, trial, name, is_update=False)
+    for name in sorted(scheduler.without_room):
+        if name not in demand.since_ms:
+            yield from _place_job(state, trial, name, is_update=True)
+
+
+def _is_coming(state: LeaderState, machine: PoolMachine) -> bool:
+    """Return whether a machine is about to take tasks, or would if its pool kept it."""
+    if machine.stage.is_pending:
+        return True
+    if machine.id not in state.agents.link_of or state.registry.number_holding_on(machine.id):
+        return False
+    is_registering = machine.stage is Stage.ACTIVE and state.agents.active_link(machine.id) is None
+    return is_registering or machine.stage is Stage.DRAINING
+
+
+def _place_job(
+    state: LeaderState, trial: _Trial, name: JobName, *, is_update: bool
+) -> Iterator[int]:
+    yield 5 + len(state.registry.pools)
+    record, now_ms, demand = state.registry.jobs.records.get(name), state.pools.now_ms, trial.demand
+    if record is None or record.held or not (pools := find_pools(state, record.info)):
+        return
+    job, wall_ms = record.info, state.wall_ms(now_ms)
+    waiting = 1 if is_update else len(state.jobs.startable(record, INSTANCES_MAX, wall_ms))
+    if not waiting:
+        return
+    snapshot = Snapshot(state, job)
+    snapshot.stopped, snapshot.planned = int(is_update), trial.planned
+    startable = assess_limits(snapshot, waiting).instances
+    snapshot.may_grow = True
+    wanted = assess_limits(snapshot, waiting).instances
+    if not wanted:
+        return
+    if job.is_gang:  # If guarantees leave it too little, one more machine may be enough.
+        startable = max(startable, wanted - 1)
+    since_ms = demand.since_ms[name] = state.pools.demand.since_ms.get(name, now_ms)
+    update_agent_index(state)
+    scanned = state.jobs.agents.scanned
+    agent_ids = list(islice(candidate_agents(state, job), AGENTS_MAX))
+    yield waiting // 50 + len(agent_ids) + (state.jobs.agents.scanned - scanned)
+    if len(agent_ids) == AGENTS_MAX:
+        return
+
+    placed: list[tuple[Room, int]] = []
+    left = wanted
+    for agent_id in agent_ids:
+        if startable and agent_id in state.registry.agents:
+            room = snapshot.add(agent_id)
+            room.free -= room.free.common(trial.taken.get(agent_id, NOTHING))
+            if count := count_placeable(job, room, startable):
+                placed.append((room, count))
+                startable, left = startable - count, left - count
+            yield 2
+    for room in trial.coming:
+        if not left:
+            break
+        if count := count_placeable(job, room, left):
+            placed.append((room, count))
+            left -= count
+        yield 1
+    new: list[tuple[str, Room]] = []
+    for pool, each in pools:
+        info = pool.info
+        if now_ms - since_ms < info.delay_ms or wall_ms < pool.retry_at_ms:
+            continue
+        for _ in range(min(trial.spare[info.name], -(-left // each))):
+            room = _imagine(state, _NEW, info.name, info.shape_of(_NEW))
+            new.append((info.name, room))
+            placed.append((room, min(each, left)))
+            left -= min(each, left)
+            yield 1
+    if job.is_gang and left:
+        return  # Machines for a part of a gang would only idle.
+
+    needed = job.template.resources.amounts
+    trial.planned[job.role] = trial.planned.get(job.role, NOTHING) + needed.times(wanted - left)
+    for room, count in placed:
+        used = room.free.common(needed.times(count))
+        room.free -= used
+        if room.agent_id in snapshot.rooms:
+            trial.taken[room.agent_id] = trial.taken.get(room.agent_id, NOTHING) + used
+        elif room.agent_id:
+            demand.awaited.setdefault(name, []).append(room.agent_id)
+        demand.wanted.add(room.agent_id)
+        yield 1
+    for pool_name, room in new:
+        trial.spare[pool_name] -= 1
+        trial.coming.append(room)
+        demand.new[pool_name] += 1
+        demand.first_job.setdefault(pool_name, name)
+    if placed:
+        trial.coming = [room for room in trial.coming if room.free.scalar_milli("cpus")]

@@ -1,0 +1,321 @@
+"""Requests machines from pools, calls their hooks, and releases machines that are idle or lost.
+
+A round measures the demand, requests what is missing, and then examines every machine. The registry
+says which hook is due, so a new leader calls it again with the same id and the same token.
+"""
+
+import hashlib
+from collections import Counter
+from typing import Final
+
+from master.leader.agents.drain import follow_drain
+from master.leader.agents.loss import dismiss_agent
+from master.leader.effects import LeaderEffect, RunHook, propose
+from master.leader.events import HookFinished
+from master.leader.periodic import PeriodicTask
+from master.leader.pools.demand import measure_demand
+from master.leader.pools.memory import Demand
+from master.leader.state import LeaderState
+from master.registry.agents import RemoveAgent
+from master.registry.outcome import Outcome
+from master.registry.pool_records import PoolMachine, PoolRecord, Stage
+from master.registry.pools import MoveMachine, RequestMachines, is_in_use
+from master.registry.records import AgentState
+from trimast.model.ids import AgentId, JobName
+from trimast.model.join_token import SECRET_BYTES
+from trimast.model.refusal import Refused
+from trimast.model.units import duration_text
+
+ROUND_MS: Final = 250
+COST_MAX: Final = 500
+"""The work of one event loop iteration, in units of about 0.01 ms."""
+REQUESTED_MAX: Final = 100
+HOOKS_MAX: Final = 8
+"""The most hooks of one pool that run at a time."""
+SETTLE_MS: Final = 10_000
+"""How long a new leader waits for missing agents before it concludes that machines are needed."""
+RESULTS_AGAIN_MS: Final = 5_000
+RELEASE_AGAIN_MS: Final = 2_000
+RELEASE_AGAIN_MAX_MS: Final = 300_000
+
+
+def scale_pools(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Continue the current round for a bounded time."""
+    memory, registry = state.pools, state.registry
+    if not registry.pools:
+        return []  # `SetPool` schedules this again.
+    memory.now_ms = now_ms
+    if memory.began_ms is None:
+        memory.began_ms = now_ms
+    effects: list[LeaderEffect] = []
+    if not (registry.restore.is_held or memory.requesting):
+        effects = _examine_some(state, now_ms) if memory.unexamined else _measure(state, now_ms)
+    if memory.steps is not None or memory.unexamined:
+        state.reschedule(PeriodicTask.SCALE_POOLS, now_ms, is_more=True)
+    state.schedule_by(PeriodicTask.SCALE_POOLS, now_ms + ROUND_MS, now_ms)
+    return effects
+
+
+def _measure(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    memory, machines = state.pools, state.registry.pool_machines
+    if memory.steps is None:
+        memory.next_demand = Demand()
+        memory.steps = measure_demand(state, memory.next_demand)
+    spent = 0
+    for cost in memory.steps:
+        spent += cost
+        if spent >= COST_MAX:
+            return []
+    memory.steps, memory.demand, memory.unexamined = None, memory.next_demand, list(machines)
+    stages = Counter((each.pool, each.stage) for each in machines.values())
+    effects: list[LeaderEffect] = []
+    for name, pool in state.registry.pools.items():
+        pending = stages[name, Stage.REQUESTED] + stages[name, Stage.BOOTING]
+        serving = memory.serving[name] = pending + stages[name, Stage.ACTIVE]
+        spare = pool.info.max - serving - stages[name, Stage.DRAINING]
+        spare -= stages[name, Stage.RELEASING]
+        if pool.failures:  # One machine at a time finds out whether the pool works again.
+            spare = min(spare, 1 - pending)
+        effects += _request(state, pool, spare, now_ms)
+    return effects
+
+
+def _is_settling(state: LeaderState, now_ms: int) -> bool:
+    return now_ms < (state.pools.began_ms or 0) + SETTLE_MS
+
+
+def _request(state: LeaderState, pool: PoolRecord, spare: int, now_ms: int) -> list[LeaderEffect]:
+    memory, name, wall_ms = state.pools, pool.info.name, state.wall_ms(now_ms)
+    needed = 0 if state.agents.awaited and _is_settling(state, now_ms) else memory.demand.new[name]
+    count = min(max(needed, pool.info.min - memory.serving[name]), spare, REQUESTED_MAX)
+    if count <= 0 or wall_ms < pool.retry_at_ms:
+        return []
+    machines = []
+    for _ in range(count):
+        memory.requested += 1
+        # The time tells apart the machines of clusters that share a provider.
+        machine_id = AgentId(f"{name}-{wall_ms // 1000:x}-{state.epoch}-{memory.requested}")
+        secret = _derive_secret(state, machine_id)
+        machines.append((machine_id, secret and hashlib.sha256(secret).digest()))
+    reason = f"job {memory.demand.first_job[name]} waits" if needed else "below the minimum"
+    memory.requesting.add(name)
+    return [propose(state, RequestMachines(name, tuple(machines), reason), now_ms)]
+
+
+def _derive_secret(state: LeaderState, machine_id: AgentId) -> bytes:
+    """Return the secret of a machine's join token, which every master can compute again."""
+    key = state.settings.token_key
+    if not key:
+        return b""
+    data = machine_id.encode()
+    return hashlib.blake2b(data, key=key, person=b"pool token", digest_size=SECRET_BYTES).digest()
+
+
+def _examine_some(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    memory, spent = state.pools, 0
+    effects: list[LeaderEffect] = []
+    while memory.unexamined and spent < COST_MAX:
+        machine_id = memory.unexamined.pop()
+        kept = memory.kept.get(machine_id)
+        found = _examine(state, machine_id, now_ms)
+        spent += 2 + 25 * len(found)
+        if found or memory.kept.get(machine_id) is not kept:
+            spent += len(state.registry.jobs.attempts.unstored) // 20
+        effects += found
+    return effects
+
+
+def _examine(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[LeaderEffect]:
+    """Take the next step in the life of a machine, if one is due."""
+    memory, machine = state.pools, state.registry.pool_machines.get(machine_id)
+    if machine is None or machine_id in memory.moving or state.registry.restore.is_held:
+        return []
+    if machine_id in memory.hooks.get(machine.pool, ()):
+        return []
+    pool = state.registry.pools[machine.pool]
+    age_ms = state.wall_ms(now_ms) - machine.changed_at_ms
+    match machine.stage:
+        case Stage.REQUESTED if machine.requested_at_ms < pool.failed_at_ms:
+            return _move(state, machine, Stage.RELEASING, "the pool is backing off", now_ms)
+        case Stage.REQUESTED | Stage.BOOTING if memory.serving[machine.pool] > pool.info.max:
+            return _move(state, machine, Stage.RELEASING, "above the maximum", now_ms)
+        case Stage.REQUESTED:
+            return _run_hook(state, machine, "create")
+        case Stage.BOOTING:
+            if age_ms >= pool.info.boot_timeout_ms and not _is_settling(state, now_ms):
+                reason = f"no agent registered within {duration_text(pool.info.boot_timeout_ms)}"
+                return _move(state, machine, Stage.RELEASING, reason, now_ms, is_failure=True)
+            is_unwanted = _measure_idle_ms(state, machine, now_ms) >= max(pool.info.idle_ms, 1)
+            if is_unwanted and memory.serving[machine.pool] > pool.info.min:
+                return _move(state, machine, Stage.RELEASING, "no longer needed", now_ms)
+            return []
+        case Stage.ACTIVE | Stage.DRAINING:
+            return _examine_agent(state, pool, machine, now_ms)
+        case Stage.RELEASING:
+            _, due_ms = memory.retries.get(machine_id, (0, 0))
+            return _run_hook(state, machine, "delete") if due_ms <= now_ms else []
+        case _ if (agent := state.registry.agents.get(machine_id)) is not None:
+            if agent.state is AgentState.ACTIVE:
+                return dismiss_agent(state, machine_id, "its pool has released it", now_ms)
+            return [] if agent.is_removed else [propose(state, RemoveAgent(machine_id), now_ms)]
+        case _ if machine.has_registered:
+            return _move(state, machine, Stage.FORGOTTEN, "", now_ms)
+        case _:  # A `create` that was interrupted may have taken effect after the first `delete`.
+            return (
+                _run_hook(state, machine, "delete") if age_ms >= pool.info.boot_timeout_ms else []
+            )
+
+
+def _examine_agent(
+    state: LeaderState, pool: PoolRecord, machine: PoolMachine, now_ms: int
+) -> list[LeaderEffect]:
+    memory, info, agent = state.pools, pool.info, state.registry.agents.get(machine.id)
+    if agent is None:
+        return _move(state, machine, Stage.RELEASING, "its agent was removed", now_ms)
+    if agent.state is AgentState.UNREACHABLE:
+        jobs = _find_results(state, machine.id, now_ms)
+        # It may only be partitioned, so it gets as much time to return as it had to arrive.
+        is_overdue = state.wall_ms(now_ms) - agent.changed_at_ms >= info.boot_timeout_ms
+        is_awaited = not is_overdue or _is_settling(state, now_ms)
+        if is_awaited and (jobs or is_in_use(state.registry, machine.id)):
+            return []
+        reason = f"its agent is unreachable{_describe_loss(jobs)}"
+        return _move(state, machine, Stage.RELEASING, reason, now_ms)
+    if (link := state.agents.active_link(machine.id)) is None:
+        return []
+    memory.abilities[info.name] = link.can_bridge, link.volume_roots
+    serving, idle_ms = memory.serving[info.name], _measure_idle_ms(state, machine, now_ms)
+    if machine.stage is Stage.ACTIVE and agent.drain is None:
+        if serving > info.max:
+            return _move(state, machine, Stage.DRAINING, "above the maximum", now_ms)
+        if idle_ms < info.idle_ms or serving <= info.min or _keeps_results(state, machine, now_ms):
+            return []
+        reason = f"idle for {duration_text(info.idle_ms)}"
+        return _move(state, machine, Stage.DRAINING, reason, now_ms)
+    if machine.stage is Stage.DRAINING and agent.drain is None:
+        memory.idle_since_ms.pop(machine.id, None)
+        return _move(state, machine, Stage.ACTIVE, "an operator has activated it", now_ms)
+    if machine.stage is Stage.ACTIVE and idle_ms < info.idle_ms:
+        return []  # An operator has drained it.
+    is_needed = is_in_use(state.registry, machine.id) or _keeps_results(state, machine, now_ms)
+    is_wanted = machine.id in memory.demand.wanted or serving < info.min
+    if machine.stage is Stage.DRAINING and serving < info.max and (is_needed or is_wanted):
+        return _move(state, machine, Stage.ACTIVE, "it is needed again", now_ms)
+    if is_needed:
+        return []
+    reason = f"drained and idle{_describe_loss(_find_results(state, machine.id, now_ms))}"
+    return _move(state, machine, Stage.RELEASING, reason, now_ms, if_idle=True)
+
+
+def _measure_idle_ms(state: LeaderState, machine: PoolMachine, now_ms: int) -> int:
+    """Return for how long a machine has been neither used nor wanted, or -1 if it is."""
+    memory = state.pools
+    is_wanted = machine.id in memory.demand.wanted and machine.stage is not Stage.DRAINING
+    if is_wanted or is_in_use(state.registry, machine.id):
+        note_use(state, machine.id)
+        return -1
+    return now_ms - memory.idle_since_ms.setdefault(machine.id, now_ms)
+
+
+def note_use(state: LeaderState, agent_id: AgentId) -> None:
+    """Restart the idle time of an agent. A short task may begin and end between two rounds."""
+    state.pools.idle_since_ms.pop(agent_id, None)
+    state.pools.kept.pop(agent_id, None)
+
+
+def _find_results(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[str]:
+    """Return the jobs with results that only this machine has. Only a nonempty list is reused."""
+    jobs, due_ms = state.pools.kept.get(machine_id, ([], 0))
+    if not jobs or due_ms <= now_ms:
+        jobs = list(state.registry.jobs.count_unstored(machine_id))
+        state.pools.kept[machine_id] = jobs, now_ms + RESULTS_AGAIN_MS
+    return jobs
+
+
+def _keeps_results(state: LeaderState, machine: PoolMachine, now_ms: int) -> bool:
+    """Return whether a job with results only here is unfinished, or has finished recently."""
+    keep_ms = state.registry.pools[machine.pool].info.keep_results_ms
+    names = reversed(_find_results(state, machine.id, now_ms))
+    return any(
+        job.ended_at_ms is None or state.wall_ms(now_ms) < job.ended_at_ms + keep_ms
+        for name in names
+        if (job := state.registry.jobs.find(JobName(name))) is not None
+    )
+
+
+def _describe_loss(jobs: list[str]) -> str:
+    return f"; results of these jobs are lost: {list_jobs(jobs)}" if jobs else ""
+
+
+def list_jobs(jobs: list[str]) -> str:
+    """Return the first few names, and the number of the others."""
+    return ", ".join(jobs[:3]) + (f" and {len(jobs) - 3} more" if len(jobs) > 3 else "")
+
+
+def _move(
+    state: LeaderState,
+    machine: PoolMachine,
+    stage: Stage,
+    reason: str,
+    now_ms: int,
+    *,
+    is_failure: bool = False,
+    if_idle: bool = False,
+) -> list[LeaderEffect]:
+    state.pools.moving.add(machine.id)
+    state.pools.serving[machine.pool] += _is_serving(stage) - _is_serving(machine.stage)
+    command = MoveMachine(machine.id, machine.stage, stage, reason, is_failure, if_idle)
+    return [propose(state, command, now_ms)]
+
+
+def _is_serving(stage: Stage) -> bool:
+    return stage.is_pending or stage is Stage.ACTIVE
+
+
+def _run_hook(state: LeaderState, machine: PoolMachine, action: str) -> list[LeaderEffect]:
+    running = state.pools.hooks.setdefault(machine.pool, set())
+    if len(running) >= HOOKS_MAX:
+        return []
+    running.add(machine.id)
+    secret = _derive_secret(state, machine.id) if action == "create" and machine.token else b""
+    return [RunHook(action, machine, state.registry.pools[machine.pool].info, secret)]
+
+
+def on_hook_finished(state: LeaderState, event: HookFinished, now_ms: int) -> list[LeaderEffect]:
+    memory, name = state.pools, event.machine.id
+    memory.hooks[event.machine.pool].discard(name)
+    machine = state.registry.pool_machines.get(name)
+    if machine is None or machine.stage is not event.machine.stage:
+        return []  # Its agent has registered in the meantime.
+    if event.error:
+        if machine.stage.is_leaving:
+            failures, _ = memory.retries.get(name, (0, 0))
+            wait_ms = min(RELEASE_AGAIN_MAX_MS, RELEASE_AGAIN_MS << min(failures, 16))
+            memory.retries[name] = failures + 1, now_ms + wait_ms
+        return _move(state, machine, Stage.RELEASING, event.error, now_ms, is_failure=True)
+    memory.retries.pop(name, None)
+    following = {Stage.REQUESTED: Stage.BOOTING, Stage.RELEASING: Stage.RELEASED}
+    return _move(state, machine, following.get(machine.stage, Stage.FORGOTTEN), "", now_ms)
+
+
+def on_machines_requested(
+    state: LeaderState, command: RequestMachines, outcome: Outcome, now_ms: int
+) -> list[LeaderEffect]:
+    state.pools.requesting.discard(command.pool)
+    if isinstance(outcome, Refused):
+        return []
+    state.pools.demand.wanted.update(name for name, _ in command.machines)
+    return [effect for name, _ in command.machines for effect in _examine(state, name, now_ms)]
+
+
+def on_machine_moved(
+    state: LeaderState, command: MoveMachine, outcome: Outcome, now_ms: int
+) -> list[LeaderEffect]:
+    name = command.machine_id
+    state.pools.moving.discard(name)
+    if isinstance(outcome, Refused):
+        return []
+    if command.stage is Stage.FORGOTTEN:
+        note_use(state, name)
+        state.jobs.clear_lost_agent(name)
+    return follow_drain(state, name, now_ms) if name in state.registry.agents else []

@@ -1,0 +1,65 @@
+"""The leader's in-memory state of pools. A new leader starts without it."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from trimast.model.ids import AgentId, JobName
+
+
+@dataclass(slots=True)
+class Demand:
+    """The result of comparing the waiting instances with all machines.
+
+    Attributes:
+        since_ms: Since when each job has had waiting instances that a pool could run.
+        awaited: The requested machines that each job waits for.
+        wanted: The machines on which waiting instances would run.
+        new: The number of machines that each pool lacks.
+        first_job: The first job for which each pool lacks machines.
+    """
+
+    since_ms: dict[JobName, int] = field(default_factory=dict)
+    awaited: dict[JobName, list[AgentId]] = field(default_factory=dict)
+    wanted: set[AgentId] = field(default_factory=set)
+    new: Counter[str] = field(default_factory=Counter)
+    first_job: dict[str, JobName] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class PoolMemory:
+    """The progress of the leader's work on pools.
+
+    Attributes:
+        demand: The result of the last complete round.
+        steps: The rest of the current round. Each step yields its cost.
+        next_demand: The result of the current round so far.
+        unexamined: The machines that the current round has yet to examine.
+        began_ms: When this leader first looked at the pools.
+        now_ms: When it last did.
+        serving: The number of pending and active machines of each pool.
+        requesting: The pools with a proposed request.
+        moving: The machines with a proposed command.
+        hooks: The machines whose hook is running, by pool.
+        retries: For machines whose release has failed, the number of failures and the next attempt.
+        idle_since_ms: Since when each machine has been neither used nor wanted.
+        kept: The jobs whose results keep each idle machine, and when to look again.
+        abilities: `can_bridge` and `volume_roots` of the last agent of each pool.
+        requested: The number of machines that this leader has named.
+    """
+
+    demand: Demand = field(default_factory=Demand)
+    steps: Iterator[int] | None = None
+    next_demand: Demand = field(default_factory=Demand)
+    unexamined: list[AgentId] = field(default_factory=list)
+    began_ms: int | None = None
+    now_ms: int = 0
+    serving: Counter[str] = field(default_factory=Counter)
+    requesting: set[str] = field(default_factory=set)
+    moving: set[AgentId] = field(default_factory=set)
+    hooks: dict[str, set[AgentId]] = field(default_factory=dict)
+    retries: dict[AgentId, tuple[int, int]] = field(default_factory=dict)
+    idle_since_ms: dict[AgentId, int] = field(default_factory=dict)
+    kept: dict[AgentId, tuple[list[str], int]] = field(default_factory=dict)
+    abilities: dict[str, tuple[bool, tuple[str, ...]]] = field(default_factory=dict)
+    requested: int = 0

@@ -1,0 +1,139 @@
+"""Views of pools: their listing, and what they mean for a waiting job."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from master.leader.jobs.explanations import format_clock, pluralize
+from master.leader.jobs.feasibility import count_possible
+from master.leader.pools.demand import find_pools
+from master.leader.pools.machines import list_jobs
+from master.leader.state import LeaderState
+from master.registry.pool_records import PoolMachine, PoolRecord, Stage
+from trimast.model.attributes import format_attributes
+from trimast.model.jobs.info import JobInfo
+from trimast.model.units import duration_text
+
+
+@dataclass(frozen=True, slots=True)
+class MachineRow:
+    """A machine of a pool.
+
+    Attributes:
+        id: The id of its request and of its agent.
+        stage: The stage of its life.
+        since_ms: When it entered that stage, in milliseconds since the Unix epoch.
+        detail: Why it is in that stage, or "".
+    """
+
+    id: str
+    stage: Stage
+    since_ms: int
+    detail: str
+
+
+@dataclass(frozen=True, slots=True)
+class PoolRow:
+    """A pool of machines on demand. `PoolSettings` describes its settings.
+
+    Attributes:
+        name: Its name.
+        state: ready, backing_off, paused, or held after a restore.
+        error: Its last failure, or "".
+        hook, resources, attributes, min, max: Its settings.
+        delay, idle, boot_timeout, hook_timeout, keep_results: Its durations.
+        env: The names of the variables of its hook.
+        machines: Its machines.
+    """
+
+    name: str
+    state: str
+    error: str
+    hook: str
+    resources: str
+    attributes: str
+    min: int
+    max: int
+    delay: str
+    idle: str
+    boot_timeout: str
+    hook_timeout: str
+    keep_results: str
+    env: list[str]
+    machines: list[MachineRow]
+
+
+def pool_row(pool: PoolRecord, machines: list[PoolMachine], state: LeaderState | None) -> PoolRow:
+    info = pool.info
+    status = "paused" if pool.is_paused else "backing_off" if pool.failures else "ready"
+    return PoolRow(
+        info.name,
+        "held" if state is not None and state.registry.restore.is_held else status,
+        pool.error,
+        info.hook,
+        str(info.resources),
+        format_attributes(info.attributes),
+        info.min,
+        info.max,
+        duration_text(info.delay_ms),
+        duration_text(info.idle_ms),
+        duration_text(info.boot_timeout_ms),
+        duration_text(info.hook_timeout_ms),
+        duration_text(info.keep_results_ms),
+        [name for name, _ in info.env],
+        [_machine_row(each, state) for each in machines if each.pool == info.name],
+    )
+
+
+def _machine_row(machine: PoolMachine, state: LeaderState | None) -> MachineRow:
+    jobs = [] if state is None else find_kept_results(state, machine)
+    detail = f"kept for the only copy of results of {list_jobs(jobs)}" if jobs else machine.reason
+    return MachineRow(machine.id, machine.stage, machine.changed_at_ms, detail)
+
+
+def find_kept_results(state: LeaderState, machine: PoolMachine) -> list[str]:
+    """Return the jobs whose results keep an idle machine from being released."""
+    return [] if machine.stage.is_leaving else state.pools.kept.get(machine.id, ([], 0))[0]
+
+
+def can_pools_run(state: LeaderState, job: JobInfo, count: int) -> bool:
+    """Return whether `count` instances could run at a time if all pools had their maximum."""
+    pools = find_pools(state, job)
+    if not pools:
+        return False
+    others = count_possible(state, job, without=state.registry.pool_machines)
+    return others + sum(pool.info.max * each for pool, each in pools) >= count
+
+
+def explain_pools(state: LeaderState, job: JobInfo) -> Iterator[str]:
+    """Yield what the pools do for the waiting instances of a job, or why they do nothing."""
+    registry, memory = state.registry, state.pools
+    if not registry.pools:
+        return
+    if not can_pools_run(state, job, job.min_started):
+        yield "no pool has matching machines, or enough of them; see: trimast pool list"
+        return
+    if registry.restore.is_held:
+        yield "pools request no machines during the hold after a restore; see: trimast hold"
+        return
+    wall_ms, since_ms = state.wall_ms(memory.now_ms), memory.demand.since_ms.get(job.name)
+    found = map(registry.pool_machines.get, memory.demand.awaited.get(job.name, ()))
+    awaited = [each for each in found if each is not None and each.stage.is_pending]
+    if awaited:
+        ago_s = max(0, wall_ms - min(each.requested_at_ms for each in awaited)) // 1000
+        names = ", ".join(sorted({each.pool for each in awaited}))
+        machines = pluralize(len(awaited), "machine")
+        yield f"waiting for {machines}, requested {ago_s} s ago from pool {names}"
+    sizes = Counter(e.pool for e in registry.pool_machines.values() if e.stage != Stage.RELEASED)
+    for pool, _ in find_pools(state, job):
+        name, delay_ms = pool.info.name, pool.info.delay_ms
+        if wall_ms < pool.retry_at_ms:
+            verb = "is paused" if pool.is_paused else "backs off"
+            yield f"pool {name} {verb} until {format_clock(pool.retry_at_ms)}: {pool.error}"
+        elif sizes[name] >= pool.info.max:
+            yield f"pool {name} has its maximum of {pluralize(pool.info.max, 'machine')}"
+        elif not awaited and (since_ms is None or memory.now_ms - since_ms <= delay_ms):
+            yield (
+                f"pool {name} adds machines for instances that lack only an agent "
+                f"for {duration_text(delay_ms)}"
+            )

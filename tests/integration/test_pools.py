@@ -1,0 +1,180 @@
+"""Pools with real hooks: from zero agents to a finished job array, and back to zero."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.integration.conftest import StartCluster
+from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
+from tests.integration.slurm import start_slurm
+from trimast import hooks
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+
+LOCAL = Path(hooks.__file__).with_name("local.sh")
+SHAPE = ("--resources", "cpus:4;mem:1024", "--delay", "1s", "--idle", "2s")
+Run = Callable[..., str]
+
+
+@pytest.fixture
+def shared() -> Iterator[Path]:
+    """A directory that the users of tasks can reach, with the results and the pool's files."""
+    directory = Path(tempfile.mkdtemp(prefix="pools-"))
+    directory.chmod(0o755)
+    (directory / "results").mkdir()
+    yield directory
+    environment = {**os.environ, "POOL_DIR": str(directory / "pool"), "POOL_PYTHON": sys.executable}
+    for left in directory.glob("pool/cpu-*/pid"):
+        subprocess.run(["sh", LOCAL, "delete", left.parent.name], env=environment, check=True)
+    shutil.rmtree(directory)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, shared: Path) -> Iterator[JoinedCluster]:
+    """Three masters with certificates, and no agent."""
+    joined = JoinedCluster(tmp_path)
+    try:
+        joined.set_up("init", "--cluster", "blue")
+        for _ in range(2):
+            joined.set_up("join", joined.token("master"))
+        yield joined
+    finally:
+        joined.close()
+
+
+def set_pool(run: Run, shared: Path, hook: str, *options: str) -> None:
+    variables = (f"POOL_DIR={shared}/pool", f"TRIMAST_RESULT_STORES=file://{shared}/results")
+    options += tuple(f"--env={each}" for each in variables)
+    run("pool", "set", "cpu", "--hook", hook, "--max", "3", *SHAPE, *options)
+
+
+def write_hook(shared: Path, body: str) -> str:
+    """Return a hook that logs its calls, runs `body`, and then acts as the local hook."""
+    path = shared / "hook"
+    path.write_text(
+        f'#!/bin/sh\ncd {shared}\necho "$1 $2 $(date +%s.%N)" >>calls\n'
+        f'{body}\nexec sh {LOCAL} "$@"\n'
+    )
+    path.chmod(0o755)
+    return str(path)
+
+
+def called(shared: Path, action: str) -> list[str]:
+    lines = (shared / "calls").read_text().splitlines() if (shared / "calls").exists() else []
+    return [line.split()[1] for line in lines if line.startswith(action)]
+
+
+def pool_of(run: Run) -> Any:
+    return json.loads(run("pools", "--json"))[0]
+
+
+def submit(run: Run, shared: Path, count: int) -> None:
+    options = ("--count", str(count), "--cpus", "1", "--results", f"file://{shared}/results")
+    run("submit", "--name", "array", *options, "--", "echo", "{}")
+
+
+def finish(run: Run, count: int) -> None:
+    """Wait until the job is done and the pool is empty, and then read all results."""
+
+    def is_empty() -> bool:
+        time.sleep(0.5)
+        is_done = json.loads(run("job", "show", "array", "--json"))["job"]["state"] == "done"
+        return is_done and not pool_of(run)["machines"]
+
+    assert until(is_empty, or_s=150), run("events", "--no-follow")[-3000:] + run("explain", "array")
+    assert json.loads(run("agents", "--json")) == []
+    assert run("logs", "array").split() == [str(number) for number in range(count)]
+
+
+def test_a_new_leader_repeats_the_request_of_a_killed_one(
+    cluster: JoinedCluster, shared: Path
+) -> None:
+    # The first call kills its leader. The other calls of that leader go on, and race the new ones.
+    hook = write_hook(shared, "mkdir killed 2>/dev/null && kill -9 $PPID && exit")
+    cluster.log_in("olga", "operator")
+    assert "admin" in cluster.run("pool", "set", "cpu", "--hook", hook, user="olga", code=1)
+    set_pool(cluster.run, shared, hook)
+    submit(cluster.run, shared, 1_000)
+    finish(cluster.run, 1_000)
+    created = called(shared, "create")
+    assert created.count(created[0]) == 2 or len(created) > 3
+    assert len(set(created)) == 3
+    assert sorted(called(shared, "delete")) == sorted(set(created))
+    assert [path.name for path in (shared / "pool").iterdir()] == ["last.log"]
+    assert not any(name in cluster.run("access") for name in created)
+    assert not any(TOKEN.search((m / "master/log").read_text()) for m in cluster.machines)
+
+
+def test_agents_run_in_slurm_allocations(cluster: JoinedCluster, shared: Path) -> None:
+    with start_slurm(shared / "slurm") as slurm:
+        variables = (f"--env=SLURM_CONF={slurm.configuration}", "--env=POOL_ADDRESS=127.0.0.1")
+        hook = write_hook(
+            shared,
+            f'sh {LOCAL.with_name("slurm.sh")} "$@" || exit\n'
+            "mkdir killed 2>/dev/null && kill -9 $PPID\nexit 0",
+        )
+        set_pool(cluster.run, shared, hook, *variables)
+        submit(cluster.run, shared, 1_000)
+        finish(cluster.run, 1_000)
+        assert len(called(shared, "create")) > 3
+        assert len(slurm.run("squeue", "-h", "--states=all").splitlines()) == 3
+        assert until(lambda: not slurm.run("squeue", "-h"), or_s=10)
+
+
+@pytest.fixture
+def local(start_cluster: StartCluster) -> Run:
+    directory = start_cluster(
+        masters=1, agents=0, settings="[master]\nagent_timeout_ms = 8000\n"
+    ).directory
+
+    def run(*arguments: str) -> str:
+        command = [sys.executable, "-P", "-m", "trimast.cli", *arguments]
+        end = command.index("--") if "--" in command else len(command)
+        command.insert(end, f"--dir={directory}")
+        return subprocess.check_output(command, text=True, cwd="/")
+
+    return run
+
+
+def test_hooks_that_fail_hang_or_deliver_nothing_leak_no_machine(local: Run, shared: Path) -> None:
+    body = """if [ $1 = create ]; then
+        mkdir hangs 2>/dev/null && sh LOCAL "$@" && exec sleep 600
+        mkdir lies 2>/dev/null && exit 0
+        mkdir fails 2>/dev/null && echo "no capacity" && exit 3
+    else
+        mkdir refuses 2>/dev/null && exit 4
+    fi""".replace("LOCAL", str(LOCAL))
+    set_pool(local, shared, write_hook(shared, body), "--hook-timeout=8s", "--boot-timeout=12s")
+    submit(local, shared, 100)
+    submitted_s = (
+        json.loads(local("job", "show", "array", "--json"))["job"]["submitted_at_ms"] / 1e3
+    )
+    finish(local, 100)
+    assert 1 <= float((shared / "calls").read_text().split()[2]) - submitted_s <= 2
+    assert set(called(shared, "create")) == set(called(shared, "delete"))
+    assert "hook create exited with 3: no capacity" in local("events", "--no-follow")
+    assert not [*shared.glob("pool/cpu-*/pid")]
+
+
+def test_a_machine_is_kept_for_its_results_and_released_when_it_dies(
+    local: Run, shared: Path
+) -> None:
+    set_pool(local, shared, "local", "--boot-timeout=10s")
+    local("submit", "--name", "one", "--wait", "--", "echo", "result")
+    assert until(lambda: "only copy of results of one" in local("pool", "machines"))
+    assert local("logs", "one") == "result\n"
+    [pid_file] = shared.glob("pool/cpu-*/pid")
+    os.kill(int(pid_file.read_text()), signal.SIGKILL)
+    assert until(lambda: not pool_of(local)["machines"], or_s=90)
+    assert "results of these jobs are lost: one" in local("events", "--no-follow")
+    assert not pid_file.parent.exists()

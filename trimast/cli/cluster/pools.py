@@ -1,0 +1,114 @@
+"""`trimast pool`: machines that are requested when work waits, and released when they idle."""
+
+from collections import Counter
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from trimast.cli.connection import masters_options, open_api
+from trimast.cli.output import Row, format_duration, json_option, print_rows
+from trimast.model.strings import printable
+from trimast.net.api_client import quote_name
+from trimast.process.clock import wall_ms
+
+COLUMNS: Final = ("name", "state", "min", "max", "machines", "resources", "hook", "error")
+MACHINE_COLUMNS: Final = ("id", "pool", "stage", "since", "detail")
+
+
+@click.group()
+def pool() -> None:
+    """Manage pools, which add machines when instances wait and release them when they idle."""
+
+
+@pool.command("list")
+@masters_options
+@json_option
+def list_pools(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+    """List the pools of machines on demand. With --json, all settings are shown."""
+    with open_api(master, directory, timeout_s) as api:
+        rows = list(api.list("/v1/pools"))
+    if not as_json:
+        rows = [{**row, "machines": _count_stages(row)} for row in rows]
+    print_rows(rows, COLUMNS, as_json=as_json, empty_message="no pools; see: trimast pool set -h")
+
+
+def _count_stages(row: Row) -> str:
+    stages = Counter(each["stage"] for each in row["machines"] if each["stage"] != "released")
+    return ", ".join(f"{number} {stage}" for stage, number in stages.items()) or "0"
+
+
+@pool.command()
+@masters_options
+@json_option
+def machines(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+    """List the machines of all pools, and why each one is in its stage."""
+    with open_api(master, directory, timeout_s) as api:
+        pools = list(api.list("/v1/pools"))
+    rows = [{**each, "pool": row["name"]} for row in pools for each in row["machines"]]
+    if not as_json:
+        rows = [{**r, "since": format_duration(max(0, wall_ms() - r["since_ms"]))} for r in rows]
+    print_rows(rows, MACHINE_COLUMNS, as_json=as_json, empty_message="no pool has machines")
+
+
+@pool.command("set")
+@click.argument("name")
+@click.option("--hook", help="local, slurm, or the absolute path of a program on every master.")
+@click.option("--resources", metavar="cpus:8;mem:16GB", help="Resources of one machine.")
+@click.option("--attributes", metavar="zone:a", help="Attributes of its machines.")
+@click.option("--min", type=int, help="Machines to keep even if they are idle.  [default: 0]")
+@click.option("--max", type=int, help="Maximum number of machines.")
+@click.option("--delay", help="How long instances wait before a request.  [default: 10s]")
+@click.option("--idle", help="How long a machine idles before its release.  [default: 5m]")
+@click.option("--boot-timeout", help="How long a machine may take to register.  [default: 10m]")
+@click.option("--hook-timeout", help="How long a call of the hook may take.  [default: 1m]")
+@click.option(
+    "--keep-results",
+    help="How long the only copy of a finished job's results keeps a machine.  [default: 7d]",
+)
+@click.option(
+    "--env",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="A variable for the hook; repeatable. These replace all earlier ones.",
+)
+@masters_options
+def set_pool(
+    name: str,
+    env: tuple[str, ...],
+    master: str | None,
+    directory: Path | None,
+    timeout_s: float,
+    **given: Any,
+) -> None:
+    """Create or change a pool, and end its pause. Omitted settings are unchanged.
+
+    A new pool needs --hook, --resources and --max.
+    """
+    settings = {key: value for key, value in given.items() if value is not None}
+    if any("=" not in each for each in env):
+        raise click.BadParameter("must look like SBATCH_PARTITION=batch", param_hint="--env")
+    if env:
+        settings["env"] = dict(each.split("=", 1) for each in env)
+    with open_api(master, directory, timeout_s) as api:
+        change = api.write("PUT", f"/v1/pools/{quote_name(name)}", settings)
+    for warning in change["warnings"]:
+        click.echo(f"trimast: {printable(warning)}", err=True)
+
+
+@pool.command()
+@click.argument("name")
+@masters_options
+def resume(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+    """End the pause or backoff of a pool whose hook has failed."""
+    with open_api(master, directory, timeout_s) as api:
+        api.write("PUT", f"/v1/pools/{quote_name(name)}", {})
+
+
+@pool.command()
+@click.argument("name")
+@masters_options
+def remove(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+    """Remove a pool. Release its machines first, with --min 0 --max 0."""
+    with open_api(master, directory, timeout_s) as api:
+        api.write("DELETE", f"/v1/pools/{quote_name(name)}")
