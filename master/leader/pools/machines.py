@@ -27,6 +27,7 @@ from trimast.model.refusal import Refused
 from trimast.model.units import duration_text
 
 ROUND_MS: Final = 250
+PAUSE_MAX_MS: Final = 10_000
 COST_MAX: Final = 500
 """The work of one event loop iteration, in units of about 0.01 ms."""
 REQUESTED_MAX: Final = 100
@@ -48,11 +49,15 @@ def scale_pools(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if memory.began_ms is None:
         memory.began_ms = now_ms
     effects: list[LeaderEffect] = []
+    if memory.steps is None and not memory.unexamined:
+        memory.round_began_ms = now_ms
     if not (registry.restore.is_held or memory.requesting):
         effects = _examine_some(state, now_ms) if memory.unexamined else _measure(state, now_ms)
     if memory.steps is not None or memory.unexamined:
         state.reschedule(PeriodicTask.SCALE_POOLS, now_ms, is_more=True)
-    state.schedule_by(PeriodicTask.SCALE_POOLS, now_ms + ROUND_MS, now_ms)
+    else:  # A long queue must not keep the leader busy with rounds.
+        pause_ms = min(max(ROUND_MS, now_ms - memory.round_began_ms), PAUSE_MAX_MS)
+        state.schedule_by(PeriodicTask.SCALE_POOLS, now_ms + pause_ms, now_ms)
     return effects
 
 

@@ -37,6 +37,7 @@ class PoolMemory:
         unexamined: The machines that the current round has yet to examine.
         began_ms: When this leader first looked at the pools.
         now_ms: When it last did.
+        round_began_ms: When the current or last round began.
         serving: The number of pending and active machines of each pool.
         requesting: The pools with a proposed request.
         moving: The machines with a proposed command.
@@ -54,6 +55,7 @@ class PoolMemory:
     unexamined: list[AgentId] = field(default_factory=list)
     began_ms: int | None = None
     now_ms: int = 0
+    round_began_ms: int = 0
     serving: Counter[str] = field(default_factory=Counter)
     requesting: set[str] = field(default_factory=set)
     moving: set[AgentId] = field(default_factory=set)

@@ -289,3 +289,10 @@ def test_no_hook_is_called_during_the_hold_after_a_restore(cluster: PoolCluster)
 def test_an_invalid_setting_is_named_with_an_example(invalid: Any) -> None:
     with pytest.raises(ValueError, match=f"^{next(iter(invalid))}: .*example"):
         change_pool("cpu", None, PoolSettings(**POOL | invalid))
+
+
+def test_a_gang_in_a_cluster_with_guarantees_counts_the_idle_agents(cluster: PoolCluster) -> None:
+    cluster.connect("own", an_agent(cpus=4))
+    cluster.set_role("other", guarantee="cpus:1")
+    cluster.submit(count=8, gang=True)
+    assert len(cluster.deliver()) == 1
