@@ -1,4 +1,4 @@
-"""Whether an instance of a service is up, as rolling updates, drains and surges see it."""
+"""Decides whether an instance of a service is up, for rolling updates, drains and surges."""
 
 from master.leader.state import LeaderState
 from trimast.model.ids import JobName, TaskKey

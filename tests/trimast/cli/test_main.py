@@ -125,7 +125,7 @@ def test_a_group_without_a_command_prints_its_help(group: list[str]) -> None:
     [
         (["rnu"], "unknown command 'rnu'; did you mean `trimast run`?"),
         (["run", "--cpsu", "1", "--", "true"], "No such option '--cpsu'"),
-        (["job", "scale", "web", "3"], "trimast submit --name NAME"),
+        (["job", "update", "web"], "trimast submit --name NAME"),
         (["role", "set", "ml", "--cpus", "4"], "use --limit 'cpus:8"),
         (["run"], "Missing argument '-- CMD ...'"),
         (["run", "--cpus", "none", "--", "true"], "'--cpus'"),

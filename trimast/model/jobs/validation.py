@@ -41,7 +41,9 @@ def check_job(job: JobInfo) -> None:
     if job.is_service and job.count > SERVICE_COUNT_MAX:
         raise ValueError(f"count: a service may have at most {SERVICE_COUNT_MAX} instances")
     if not job.count and (job.is_gang or not job.is_service):
-        raise ValueError("count: must be at least 1; only a service without `gang` may have 0")
+        raise ValueError(
+            "count: only a service without `gang` may have 0 instances; give it at least 1"
+        )
     _check_scale(job)
     if job.cron is not None:
         _check_schedule(job)

@@ -98,7 +98,7 @@ def test_an_update_keeps_the_count_and_a_user_must_stay_within_the_bounds() -> N
         ({"scale": {"max": 2, "cpu": 60}}, "scale.cpu: must be"),
         ({"scale": {"max": 2}, "count": 3}, "count: must be 1 to 2"),
         ({"scale": {"max": 2}, "service": False}, "scale: needs `service`"),
-        ({"count": 0, "service": False}, "count: must be at least 1"),
+        ({"count": 0, "service": False}, "count: only a service"),
     ],
 )
 def test_invalid_settings_are_refused(fields: dict[str, object], message: str) -> None:

@@ -97,7 +97,7 @@ def test_all_fields_are_read() -> None:
         ({"cuont": 3}, "unknown field 'cuont'; did you mean 'count'?"),
         ({"mem_mib": 3}, "unknown field 'mem_mib'; "),
         ({"per_agent": 3}, "unknown field 'per_agent'; did you mean 'max_per_agent'?"),
-        ({"count": 0}, "count: must be at least 1"),
+        ({"count": 0}, "count: only a service"),
         ({"count": True}, "count: must be an integer"),
         ({"gang": 1}, "gang: must be true or false, not 1"),
         ({"cpus": -1}, "cpus: must be a number from 0.001 to 999999999, not -1"),
