@@ -16,6 +16,11 @@ from trimast.model.access import Verb, validate_permission
 from trimast.model.jobs.info import JobInfo
 
 _OBJECT: Final = re.compile(r"traefik\.(?:http|tcp|udp)\.(\w+)\.([^.]+)\.(.*)")
+_NAME: Final = r"[\w-]+"
+_LABEL: Final = re.compile(
+    rf"traefik\.(enable|nomad\.\w+|(http|tcp|udp|tls)\.[a-z]+\.{_NAME}(\.{_NAME}(\[\d\d?\])?)+)",
+    re.ASCII | re.IGNORECASE,
+)
 _MATCHER: Final = r"!?\s*\w+\((?:\s*(?:`[^`]*`|\"[^\"\\]*\")\s*,?)*\)"
 _HOST: Final = re.compile(r"(?:Host|HostSNI)\(\s*[`\"]([a-z0-9_.-]+?)\.?[`\"]\s*\)", re.I)
 _TOKEN: Final = re.compile(rf"\s*({_MATCHER}|&&|\|\||[()])")
@@ -25,7 +30,15 @@ _Labels = tuple[tuple[str, str], ...]
 
 def validate_routes(state: RegistryState, info: JobInfo, commit: Commit) -> str | None:
     """Return an error if a service would claim a route of another user, or None."""
-    if not (info.is_service and commit.by):
+    if not info.is_service:
+        return None
+    for key in _keys_of(info.template.labels):
+        if not _LABEL.fullmatch(key):
+            return (
+                f"{key!r:.80} is not a setting of Traefik, such as traefik.http.routers.web.rule;"
+                " its names may have only ASCII letters, digits, - and _"
+            )
+    if not commit.by:
         return None
     known = state.jobs.records.get(info.name)
     owner = commit.by if known is None else known.owner
@@ -64,6 +77,12 @@ def _claims_of(name: str, labels: _Labels) -> frozenset[str]:
     return frozenset(claims)
 
 
+def _keys_of(labels: _Labels) -> Iterator[str]:
+    """Yield the keys that Traefik reads. Ownership holds only if we read each one as it does."""
+    keys = (label.partition("=")[0].strip() for label, _ in labels)
+    return (key for key in keys if key.casefold().startswith("traefik."))
+
+
 def _settings_of(labels: _Labels) -> Iterator[tuple[str, str, str, str]]:
     for label, text in labels:
         key, _, value = f"{label}={text}".partition("=")  # As Traefik splits the tag.
@@ -73,6 +92,8 @@ def _settings_of(labels: _Labels) -> Iterator[tuple[str, str, str, str]]:
 
 def _validate_confined(labels: _Labels) -> str | None:
     """Return an error if a router could get requests for host names that it does not name."""
+    if any(key.lower().startswith("traefik.tls.") for key in _keys_of(labels)):
+        return "only operators may change traefik.tls, which applies to all services"
     for kind, key, setting, value in _settings_of(labels):
         if kind == "routers" and setting == "rule" and not _names_hosts(value):
             return (

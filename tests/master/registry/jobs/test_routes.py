@@ -56,3 +56,22 @@ def test_a_name_belongs_to_its_first_user(labels: dict[str, str], what: str) -> 
 )
 def test_the_rules_of_developers_name_their_hosts(rule: str, is_allowed: bool) -> None:
     assert (claim("user-b", {RULE: rule}) is None) is is_allowed
+
+
+@pytest.mark.parametrize("user", ["user-b", ""])
+@pytest.mark.parametrize(
+    "key", ["traefik.http.routers.café.rule", "traefik.http.routers.a b.rule", "traefik.other"]
+)
+def test_a_label_of_traefik_that_is_not_understood_is_refused(user: str, key: str) -> None:
+    assert "is not a setting of Traefik" in str(claim(user, {key: "Host(`b.example.org`)"}))
+
+
+def test_developers_have_the_usual_labels_but_no_global_ones() -> None:
+    keys = (
+        "traefik.enable",
+        "traefik.http.routers.my_site-2.tls.domains[0].main",
+        "traefik.http.middlewares.m.headers.customRequestHeaders.X-Team",
+        "team",
+    )
+    assert claim("user-b", dict.fromkeys(keys, "true")) is None
+    assert "only operators" in str(claim("user-b", {"traefik.tls.stores.default.x": "1"}))
