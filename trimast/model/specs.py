@@ -225,9 +225,9 @@ def _describe_one(kind: Any, meta: Meta) -> str:
         return " or ".join(map(repr, get_args(kind)))
     if get_origin(kind) in (list, dict):
         items = " or ".join(f"{_noun(each.type)}s" for each in _alternatives(get_args(kind)[-1]))
+        items += _describe_bounds(next(iter(_alternatives(get_args(kind)[-1])))[1])
         if get_origin(kind) is dict:
-            [(_, of_values), *_] = _alternatives(get_args(kind)[-1])
-            return f"a mapping of names to {items}{_describe_bounds(of_values)}"
+            return f"a mapping of names to {items}"
         noun = f"list of {items}"
     elif issubclass(kind, Enum):
         return f"one of {', '.join(each.value for each in kind)}"
