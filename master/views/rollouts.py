@@ -39,7 +39,7 @@ def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Ro
     instances = registry.jobs.instances.get(name, {})
     tasks = (serving_task(registry, name, number) for number in range(job.info.count))
     is_complete = (
-        not (job.is_updating or name in registry.jobs.surging)
+        not ((job.is_updating and job.info.count) or name in registry.jobs.surging)
         and len(instances) == job.info.count
         and all(
             t and t.fence > job.restart_before and t.launched_at_ms <= started_by_ms for t in tasks
@@ -63,4 +63,10 @@ def _find_failure(registry: RegistryState, job: JobRecord) -> str:
         instance = registry.jobs.instances[name][number]
         if not instance.is_running and number < job.info.count:
             return f"instance {number}: {instance.last_failure}"
+    for number in registry.jobs.waiting.get(name, ()):
+        last = registry.jobs.attempts.latest(name, number)
+        if last is None or last.attempt != registry.jobs.instances[name][number].attempt:
+            continue
+        if last.is_success and last.run_ms < job.info.update.healthy_ms and number < job.info.count:
+            return f"instance {number}: it has exited with code 0 before `min_healthy_time`"
     return ""

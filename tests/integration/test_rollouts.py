@@ -90,6 +90,10 @@ def test_one_instance_is_updated_and_drained_without_a_failed_request(
     for count in (2, 0):
         assert finish(begin(cluster, "job", "scale", "web", str(count), "--wait"))[0] == 0
         assert len(client.show("web")["addresses"]) == count
+    code, errors = finish(deploy(cluster, tmp_path, "exit 1"))
+    assert (code, "rolled out" in errors) == (1, False), errors
+    assert finish(begin(cluster, "job", "restart", "web"))[0] == 0
+    assert finish(begin(cluster, "job", "wait", "--rollout", "web"))[0] == 0
 
 
 def test_a_busy_service_grows(start_cluster: StartCluster) -> None:

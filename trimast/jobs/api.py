@@ -125,15 +125,19 @@ class JobApi:
             ValueError: The job is not a service.
         """
         first: tuple[int, int] | None = None
+        had_instances = False
         for shown in self.api.watch(_path(self._resolve(name)), wait_ms=ROLLOUT_POLL_MS):
             job, rollout = shown["job"], shown["rollout"]
             if rollout is None:
                 raise ValueError(f"{job['name']} is not a service, so it has no rollout")
             newest, failed = rollout["newest_version"], f"the rollout of {job['name']} has failed"
-            version, first = version or newest, first or (job["index"], newest)
+            version = version or (newest if rollout["error"] else job["version"])
+            first, had_instances = first or (job["index"], newest), had_instances or job["count"]
             is_replaced = job["version"] != version and newest != version
             if is_replaced or first != (job["index"], newest):
                 raise JobFailed(f"{job['name']} was submitted again before its rollout was over")
+            if had_instances and not job["count"] and rollout["is_updating"]:
+                raise JobFailed(f"{job['name']} was scaled to 0 before its rollout was over")
             yield shown
             if rollout["state"] == "failed":
                 raise JobFailed(f"{failed}: {rollout['reason']}")

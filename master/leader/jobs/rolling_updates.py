@@ -77,6 +77,8 @@ def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEf
                 proven.add((number, instance.version))
         down += not (is_up and (number, job.version) in proven) or instance.outgoing is not None
     state.jobs.updating[name] = healthy_since_ms
+    if not job.info.count and job.good is not None:
+        return []  # The new version is unproven until the service has instances again.
     if not old and not down:
         if job.is_updating:
             return [propose(state, FinishUpdate(name, job.version), now_ms)]

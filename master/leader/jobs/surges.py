@@ -54,6 +54,8 @@ def _choose_step(state: LeaderState, job: JobRecord, number: int, for_ms: int) -
     if state.registry.restore.protects(task):
         return None
     if is_instance_up(state, name, number):
+        if state.registry.task_of_instance(name, number).agent_id not in state.agents.link_of:
+            return None  # Its health is unknown.
         # Meanwhile, load balancers learn the new address, and the old one finishes its requests.
         return SurgeStep.RETIRE if for_ms >= job.info.update.healthy_ms else None
     is_stuck = not (instance.is_running or instance.failures) and for_ms >= NO_ROOM_MS

@@ -147,9 +147,9 @@ def _finish_attempt(
     if finished.outcome is AttemptOutcome.INVALID and job.info.is_service and not job.is_updating:
         job = replace(job, held=update.message or "its task is invalid")
     step = next_step(job.info, number, instance, finished)
-    # During a rolling update, a failure must cause a rollback instead.
+    # A rolling update rolls back instead, and a surge keeps the attempt that still serves.
     is_final = record.reason is EndReason.EXITED and record.exit_code in job.info.final_exit_codes
-    if is_final and not job.is_updating:
+    if is_final and not job.is_updating and instance.outgoing is None:
         step = Result.FAILED
     if outcome not in NEVER_STARTED:
         state.jobs.attempts.add(name, record)

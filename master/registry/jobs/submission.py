@@ -134,7 +134,8 @@ class SubmitJob(JobCommand):
 def _validate_reuse(jobs: JobsState, job: JobRecord, info: JobInfo) -> str | None:
     """Return an error if nothing would run, because the job of this name is over."""
     is_extended = info.count > job.info.count and info.runs_like(job.info)
-    if not job.cancelled and (job.ended_at_ms is None or is_extended):
+    is_corrected = job.info.is_service and not info.runs_like(job.info)
+    if not job.cancelled and (job.ended_at_ms is None or is_extended or is_corrected):
         return None
     name, is_done = info.name, jobs.state_of(job) is JobState.DONE
     can_retry = not is_done and bool(job.unstarted or not job.info.is_at_most_once)
@@ -285,6 +286,8 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
                 first_attempt=job.highest_attempt + 1,
             )
         case JobAction.RESTART:
+            if not job.is_updating:  # This is a new rollout, with a verdict of its own.
+                job = replace(job, update_error="", rejected=None)
             return replace(job, restart_before=index)
         case JobAction.FORGET:
             return job

@@ -148,3 +148,68 @@ def test_a_final_exit_code_is_not_retried(fields: dict[str, Any]) -> None:
         cluster.report_from(A1, replace(update, exit_code=exit_code))
     cluster.wait(5_000)
     assert (cluster.all_running, cluster.job().number_failed) == (["job.1.1"], 1)
+
+
+def exit_with(cluster: SurgingService, task_id: str, exit_code: int) -> None:
+    state = TaskState.FAILED if exit_code else TaskState.FINISHED
+    update = cluster.ended(TaskId(task_id), state, A1)
+    cluster.report_from(A1, replace(update, exit_code=exit_code))
+
+
+def test_a_final_exit_code_in_a_restart_leaves_the_old_instance() -> None:
+    cluster = start(final_exit_codes=[3])
+    cluster.order(WEB, JobAction.RESTART)
+    cluster.settle(2_000)
+    exit_with(cluster, "web.0.1", 3)
+    assert (cluster.serve(200), cluster.killed) == (["web.0.0"], set())
+    assert cluster.rollout[0] == "failed"
+
+
+def test_a_new_version_revives_a_service_that_has_ended_with_a_final_exit_code() -> None:
+    cluster = start(final_exit_codes=[3])
+    exit_with(cluster, "web.0.0", 3)
+    assert cluster.state(WEB) is JobState.FAILED
+    cluster.deploy("v2", count=1, final_exit_codes=[3])
+    cluster.settle(2 * HEALTHY_MS)
+    assert (cluster.count("v2"), cluster.rollout[0]) == (1, "complete")
+    assert cluster.job(WEB).ended_at_ms is None
+
+
+def test_a_rollout_fails_if_its_program_exits_at_once() -> None:
+    cluster = start()
+    exit_with(cluster, "web.0.0", 0)
+    reason = "instance 0: it has exited with code 0 before `min_healthy_time`"
+    assert cluster.rollout == ("failed", reason)
+    cluster.settle(2 * HEALTHY_MS)
+    assert cluster.rollout == ("complete", "")
+
+
+def test_scaling_to_zero_does_not_approve_an_update() -> None:
+    cluster = start()
+    cluster.deploy("v2", count=1)
+    cluster.settle(2_000)
+    cluster.decide(ScaleJob(WEB, 0))
+    cluster.settle(2 * HEALTHY_MS)
+    assert (cluster.all_running, cluster.rollout[0]) == ([], "complete")
+    cluster.decide(ScaleJob(WEB, 1))
+    cluster.settle(2 * HEALTHY_MS, fails="v2")
+    assert (cluster.count("v1"), cluster.job(WEB).version) == (1, 1)
+
+
+def test_a_restart_dismisses_a_failed_update() -> None:
+    cluster = start()
+    cluster.deploy("v2", count=1)
+    cluster.serve(2 * HEALTHY_MS, fails="v2")
+    assert cluster.job(WEB).update_error
+    cluster.order(WEB, JobAction.RESTART)
+    assert not cluster.job(WEB).update_error
+
+
+def test_the_old_instance_stays_while_the_agent_of_the_new_one_is_disconnected() -> None:
+    cluster = start(cpus=1, lost_after="1m")
+    cluster.connect(A2, an_agent(cpus=1))
+    cluster.deploy("v2", count=1, lost_after="1m")
+    cluster.settle(HEALTHY_MS - 1_000)
+    cluster.disconnect(A2)
+    cluster.wait(HEALTHY_MS)
+    assert "web.0.0" not in cluster.killed
