@@ -12,7 +12,7 @@ SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 REQUEST_FUZZ_SECONDS ?= 3600
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz fuzz-api bench bench-setup pictures protos clean
+.PHONY: help help-all setup demo quick test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz fuzz-api bench bench-setup docs pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
@@ -20,6 +20,7 @@ help:
 	@echo "make check     format, lint, types and unit tests"
 	@echo "make test      everything that CI runs, including real clusters"
 	@echo "make sim       simulate clusters under random faults (SEEDS=n; SEED=k replays one run)"
+	@echo "make docs      build the documentation site in build/site"
 	@echo "make help-all  list the other targets"
 
 help-all: help
@@ -39,7 +40,7 @@ help-all: help
 	@echo "make fuzz-api           check the HTTP API against its OpenAPI document, with schemathesis"
 	@echo "make bench              benchmarks, each beside a peer in the same run"
 	@echo "make bench-setup        install the peers: etcd, nghttp2, HyperQueue and Nomad"
-	@echo "make pictures           retake the screenshots of the README"
+	@echo "make pictures           retake the screenshots of the README and the site"
 	@echo "make protos             regenerate the Python code in protos/"
 
 setup: .venv/ready
@@ -219,6 +220,13 @@ bench-setup: setup
 	@$(call install,hyperqueue)
 	@if command -v micromamba >/dev/null; then micromamba create -qy -p .venv/nomad -c conda-forge nomad; \
 	else echo "Nomad is not installed: micromamba is missing, which installs it from conda-forge."; fi
+
+# Warnings, such as those about broken links between pages, are errors.
+docs: .venv/installed
+	@$(call install,-e '.[docs]')
+	$(BIN)/python -m tests.reference_pages
+	$(BIN)/sphinx-build -q --fail-on-warning --fresh-env docs build/site
+	@echo "Open build/site/index.html"
 
 pictures: setup test-tools
 	$(BIN)/python -m tests.pictures

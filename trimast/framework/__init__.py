@@ -1,5 +1,7 @@
 """The SDK: write a framework as a class with typed callbacks.
 
+For example::
+
     class Mine(Scheduler):
         def offers(self, driver, offers): ...
 

@@ -1,5 +1,7 @@
 """Submit jobs from Python, and wait for their results. This also works in notebooks.
 
+For example::
+
     from trimast.jobs import submit
 
     job = submit(["./simulate", "--seed", "{}"], count=1000)
