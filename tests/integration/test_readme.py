@@ -1,5 +1,5 @@
-"""The commands of the README print what it shows, and its Python programs run as they are, apart
-from addresses and names of programs."""
+"""The commands of the README and the tutorials print what is shown there, and their Python programs
+run as they are, apart from addresses and names of programs."""
 
 import os
 import re
@@ -8,9 +8,12 @@ import sys
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from trimast.local.cluster_file import ClusterFile
 
 README: Final = Path(__file__).parents[2] / "README.md"
+TUTORIALS: Final = README.parent / "docs" / "tutorials"
 
 
 def output_of(program: str, cluster: ClusterFile) -> str:
@@ -25,9 +28,13 @@ def output_of(program: str, cluster: ClusterFile) -> str:
     ).stdout
 
 
-def session_of_readme() -> list[tuple[str, str]]:
-    """Each command of the first session, with its output."""
-    [session] = re.findall(r"```console\n(.*?)```", README.read_text(), re.DOTALL)
+def blocks_of(page: Path, language: str) -> list[str]:
+    return re.findall(rf"```{language}\n(.*?)```", page.read_text(), re.DOTALL)
+
+
+def session_of(page: Path) -> list[tuple[str, str]]:
+    """Return each command with its output."""
+    session = "".join(blocks_of(page, "console"))
     return re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", session, re.MULTILINE)
 
 
@@ -38,7 +45,8 @@ def without_chance(text: str) -> str:
     return re.sub(r"^m\d (led .*) \(pid \d+\)$", r"LEADER \1", text, flags=re.MULTILINE)
 
 
-def test_the_first_session_prints_what_the_readme_shows(tmp_path: Path) -> None:
+@pytest.mark.parametrize("page", [README, TUTORIALS / "first-job.md"], ids=lambda page: page.stem)
+def test_a_session_prints_what_its_page_shows(page: Path, tmp_path: Path) -> None:
     programs = Path(sys.executable).parent
     kept = {name: text for name, text in os.environ.items() if not name.startswith("XDG_")}
     environment = {**kept, "HOME": str(tmp_path), "PATH": f"{programs}:{os.environ['PATH']}"}
@@ -54,26 +62,22 @@ def test_the_first_session_prints_what_the_readme_shows(tmp_path: Path) -> None:
         )
         return done.stdout.replace(str(tmp_path), "/home/ann")
 
-    session = session_of_readme()
+    session = session_of(page)
     assert session[-1][0].startswith("trimast down")
     try:
         for command, output in session:
             assert without_chance(printed(command)) == without_chance(output), command
     finally:
-        printed("trimast down --delete")
-
-
-def programs_of_readme() -> list[str]:
-    return re.findall(r"```python\n(.*?)```", README.read_text(), re.DOTALL)
+        printed("trimast down --delete || true")  # The session may have deleted it.
 
 
 def test_a_job_returns_the_outputs_of_its_tasks(shared_cluster: ClusterFile) -> None:
-    job, _ = programs_of_readme()
+    [job] = blocks_of(README, "python")
     job = job.replace('["./simulate", "--seed", "{}"], count=1000', '["echo", "{}"], count=3')
     outputs = output_of(f"{job}\nprint(squares[-1], results)", shared_cluster)
     assert outputs == "998001 {0: b'0\\n', 1: b'1\\n', 2: b'2\\n'}\n"
 
 
 def test_a_framework_launches_a_task_and_prints_its_states(shared_cluster: ClusterFile) -> None:
-    _, framework = programs_of_readme()
+    [framework] = blocks_of(TUTORIALS / "first-framework.md", "python")
     assert output_of(framework, shared_cluster).splitlines()[-1] == "hello finished"
