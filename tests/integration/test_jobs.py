@@ -145,7 +145,7 @@ def test_a_service_changes_to_a_new_version_without_an_outage(start_cluster: Sta
     described = ("--service", "--name", "web", "--count", "2", "--update-min-healthy-time", "500ms")
     for version in ("1", "2"):
         command = ("sh", "-c", f"echo {version}; exec sleep 100")
-        submitted = trimast(cluster, "submit", *described, "--", *command)
+        submitted = trimast(cluster, "submit", "--wait", *described, "--", *command)
         assert submitted.returncode == 0, submitted.stderr
         outputs: list[str] = []
         for _ in range(100):
@@ -193,9 +193,8 @@ def test_results_are_found_after_the_end_of_a_job(
     assert (tmp_path / "7" / "a.txt").read_text() == "7\n"
     tasks = json.loads(trimast(shared_cluster, "tasks", "--completed", "--json").stdout)
     ended = {row["id"] for row in tasks if row["name"].startswith(f"{job.name}.")}
-    assert len(ended) == 100, "the newest ones"
-    [older, *_] = {f"{job.name}.{number}.0" for number in range(102)} - ended
-    for task in (older, older.removesuffix(".0"), min(ended)):
+    assert ended == {f"{job.name}.{number}.0" for number in range(102)}
+    for task in (f"{job.name}.0.0", f"{job.name}.0", f"{job.name}.101.0"):
         number = task.split(".")[1]
         assert trimast(shared_cluster, "task", "logs", task).stdout == f"out-{number}\n"
         assert "a.txt" in trimast(shared_cluster, "task", "files", task).stdout

@@ -26,7 +26,8 @@ TWO_CAUSES = (
     "case {} in 0|2) echo no file in-{}.csv >&2; exit 1;; 3) echo diverged >&2; exit 2;; esac; "
     "echo result {}"
 )
-SERVICE = {"service": True, "count": 2, "ports": 1, "update": {"min_healthy_time": "1h"}}
+UPDATE = {"min_healthy_time": "1h", "surge": "never"}
+SERVICE = {"service": True, "count": 2, "ports": 1, "update": UPDATE}
 
 pytestmark = needs_browser
 expect.set_options(timeout=20_000)

@@ -72,6 +72,10 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     {"command": "true", "after": ["lasting:any"]},
     {"command": "touch a", "outputs": ["a"], "results": "none"},
     {"command": "true", "input_from": ["lasting"]},
+    {"command": "true", "calls": 3, "oom_policy": "continue", "final_exit_codes": [42]},
+    {"command": "sleep 5", "service": True, "scale": {"min": 1, "max": 2, "cpu": 0.5}},
+    {"image": "busybox", "args": ["true"], "publish": [8000], "volumes": ["/nowhere:/data:ro"]},
+    {"command": "true", "secrets": ["PASSWORD"]},
 )
 
 

@@ -144,7 +144,9 @@ def test_a_retry_gets_the_original_item_and_each_call_the_original_directory(
     assert results == [(2, str(tmp_path)), (10, str(tmp_path))]
 
 
-def test_shared_data_is_sent_once(tmp_path: Path) -> None:
+def test_shared_data_is_sent_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Otherwise, the modules of this checkout may count as those beside the script.
+    monkeypatch.setattr(sys.modules["__main__"], "__file__", str(tmp_path / "a.py"), raising=False)
     shared = [random.Random(0).randbytes(500_000)]
     data = pack_calls(
         lambda item: item[0] is shared and item[1], [(shared, n) for n in range(50)], 25
