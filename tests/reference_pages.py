@@ -97,9 +97,8 @@ def main() -> None:
         cluster = asyncio.run(bring_up(Path(directory), masters=1, agents=1))
         try:
             openapi = _fetch(cluster.masters[0].http, "/openapi.json")
-            metrics = [
-                _fetch(each.http, "/metrics") for each in (*cluster.masters, *cluster.agents)
-            ]
+            addresses = cluster.masters[0].http, cluster.agents[0].http
+            metrics = [_fetch(address, "/metrics") for address in addresses]
         finally:
             bring_down(Path(directory))
     (DIRECTORY / "openapi.json").write_text(openapi, encoding="utf-8")
