@@ -76,7 +76,8 @@ def main() -> None:
     parser.add_argument("--calls", type=int, default=2000)
     options = parser.parse_args()
     with checkouts(options.against) as (own, other):
-        with cluster_of(own) as cluster:
+        # Further agents would offer the same cores again, which Dask does not get either.
+        with cluster_of(own, "--agents", "1") as cluster:
             times_ms = cluster.run(_ENGINES, str(options.rounds), str(options.calls))
         with cluster_of(other) as cluster:
             times_ms |= cluster.run(_EXECUTOR)
