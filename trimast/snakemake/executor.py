@@ -9,14 +9,17 @@ from pathlib import Path
 from shlex import quote
 from typing import Any, Final
 
-from snakemake_interface_common.exceptions import WorkflowError
-from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
-from snakemake_interface_executor_plugins.executors.real import RealExecutor
-from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
-from snakemake_interface_executor_plugins.settings import SharedFSUsage
-
 from trimast import jobs
 from trimast.snakemake import steps
+
+try:
+    from snakemake_interface_common.exceptions import WorkflowError
+    from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
+    from snakemake_interface_executor_plugins.executors.real import RealExecutor
+    from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
+    from snakemake_interface_executor_plugins.settings import SharedFSUsage
+except ImportError as error:
+    raise ImportError("the executor needs an extra: pip install 'trimast[snakemake]'") from error
 
 POLL_S: Final = 0.2
 STOP_MAX_S: Final = 40.0

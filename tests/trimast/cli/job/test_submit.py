@@ -101,7 +101,6 @@ def test_a_file_of_lines_is_refused_with_the_line(text: bytes, told: str, tmp_pa
         (b'command = "a"\nfiles = [""]', "files: must be a list of paths"),
         (b'command = "a"\nfiles = ["."]\nuris = 3', "uris: must be a list of strings or"),
         (b'command = "a"\nclean = "no"', "clean: must be true or false, not 'no'"),
-        (b'command = "a"\nfinal_exit_codes = [300]', "a list of integers from 1 to 255"),
         (b"command = 3", "command: must be a string, or a list of strings"),
         (b"command = [3]", "command: must be a string, or a list of strings"),
         (b'command = "a"\nafter = 2026-01-02', "after: must be a string, number, list or mapping"),

@@ -91,6 +91,7 @@ def test_all_fields_are_read() -> None:
 @pytest.mark.parametrize(
     ("fields", "fault"),
     [
+        ({"final_exit_codes": [300]}, "final_exit_codes: must be a list of integers from 1 to 255"),
         ({"command": None}, "command: is required, and must be a string, or a list"),
         ({"command": []}, "command: must be a non-empty string or a non-empty list of strings"),
         ({"command": [""]}, "command: the program must not be empty"),
