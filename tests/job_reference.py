@@ -1,4 +1,4 @@
-"""Generates the options of `trimast submit` and the field tables of docs/jobs.md from `JobSpec`.
+"""Generates the options of `trimast submit` and the field lists of docs/jobs.md from `JobSpec`.
 
 Run `python -m tests.job_reference` after changing a field. The options are generated, and not
 derived at run time, because importing msgspec would slow `trimast submit` down by a sixth.
@@ -28,7 +28,7 @@ from trimast.model.jobs.spec import (
 from trimast.model.specs import Field, Spec, fields_of
 
 PAGE: Final = Path(__file__).parent.parent / "docs" / "jobs.md"
-_TABLE: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
+_FIELD_LIST: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _SPECS: Final[dict[str, type[Spec]]] = {
     "job": ClientJobSpec,
     "health": HealthSpec,
@@ -93,19 +93,19 @@ def _describe_option(field: Field) -> str:
 
 
 def render_page() -> str:
-    """Return docs/jobs.md with current tables."""
-    page, count = _TABLE.subn(
-        lambda found: found[1] + _render_table(found[2]) + found[3],
+    """Return docs/jobs.md with current field lists."""
+    page, count = _FIELD_LIST.subn(
+        lambda found: found[1] + _render_fields(found[2]) + found[3],
         PAGE.read_text(encoding="utf-8"),
     )
-    assert count == len(_SPECS), f"{PAGE} must have a table for each of {', '.join(_SPECS)}"
+    assert count == len(_SPECS), f"{PAGE} must have a field list for each of {', '.join(_SPECS)}"
     return page
 
 
-def _render_table(name: str) -> str:
+def _render_fields(name: str) -> str:
     parent = "" if name == "job" else name
     flags = {each.field: f"`{each.flag}`" for each in derive_options() if each.parent == parent}
-    lines = ["| field | option | default | description |", "|---|---|---|---|"]
+    lines = []
     for field in fields_of(_SPECS[name]).values():
         text = field.description
         if field.doc.unit:
@@ -117,9 +117,21 @@ def _render_table(name: str) -> str:
             text += f" Example: `{json.dumps(field.examples[0])}`."
         if not parent and field.name in _SPECS:
             text += f" See [`{field.name}`](#{field.name})."
-        cells = (f"`{field.name}`", flags.get(field.name, ""), field.describe_default(), text)
-        lines.append(f"| {' | '.join(cells)} |")
+        default = field.describe_default()
+        if default.startswith("required"):
+            text += f" R{default[1:]}."
+        elif default not in ("none", "see below"):
+            text += f" Default: {default}."
+        option = f" ({flags[field.name]})" if field.name in flags else ""
+        lines.append(_wrap_item(f"**`{field.name}`**{option}: {text}"))
     return "\n".join(lines) + "\n"
+
+
+def _wrap_item(text: str) -> str:
+    """Return a list item. No line begins with a number, which Markdown could take for a list."""
+    glued = re.sub(r" (?=\d)", "\0", text)
+    item = textwrap.fill(f"- {glued}", 120, subsequent_indent="  ", break_on_hyphens=False)
+    return item.replace("\0", " ")
 
 
 def _render_options() -> str:

@@ -6,7 +6,7 @@ from trimast.cli.job.option_table import JOB_OPTIONS
 REMEDY = "run python -m tests.job_reference, and commit the result"
 
 
-def test_the_tables_of_the_guide_are_current() -> None:
+def test_the_field_lists_of_the_guide_are_current() -> None:
     assert PAGE.read_text(encoding="utf-8") == render_page(), REMEDY
 
 
