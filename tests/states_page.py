@@ -14,7 +14,7 @@ PAGE: Final = Path(__file__).parent.parent / "docs" / "states.md"
 _BATCH: Final = job_from_fields({"name": "j", "command": ["x"], "retries": 1})
 _SERVICE: Final = job_from_fields({"name": "j", "command": ["x"], "service": True})
 _ENDS: Final = {
-    AttemptOutcome.SUCCEEDED: "It finished with exit code 0",
+    AttemptOutcome.SUCCEEDED: "It exited with code 0",
     AttemptOutcome.FAILED: "It failed",
     AttemptOutcome.KILLED: "A user killed its task",
     AttemptOutcome.LOST: "It did not start, or its agent was lost",
@@ -23,36 +23,45 @@ _ENDS: Final = {
 
 
 def states_page() -> str:
-    return f"""# States
+    return f"""# States of tasks and instances
 
-Generated from the code. To update this page, run `python -m tests.states_page`.
+This page is the reference of state transitions, for users and for developers of frameworks.
+
+<!-- Generated from the code. To update this page, run `python -m tests.states_page`. -->
 
 ## Tasks
 
-From `trimast/model/task_lifecycle.py`. Every other change of state is ignored.
+A task can make only the following transitions. Every other change of state is ignored.
 
 ```mermaid
 stateDiagram-v2
     [*] --> STAGING
 {_task_arrows()}
-    state ended {{
-{_terminal_states()}
-    }}
+    terminal --> [*]
 ```
 
-* **STAGING**: committed, and sent to the agent. **STARTING**: the agent is preparing it.
-* **RUNNING** may follow RUNNING, for a new result of a health check.
-* **KILLING**: asked to stop, and not reported as finished any more.
-* Custom executors may report STARTING, RUNNING and KILLING in any order.
-* **UNREACHABLE**: the agent is not connected. When it is back, its report about the task counts.
+- **STAGING**: The launch is committed, and was sent to the agent.
+- **STARTING**: The agent is preparing the task.
+- **RUNNING**: The task runs. This state is reported again when a health check has a new result.
+- **KILLING**: The task was asked to stop. It can no longer become FINISHED.
+- **UNREACHABLE**: The agent is not connected. When it returns, it reports the actual state.
+- **terminal**: The task is in one of the following states, which it never leaves:
+  {_terminal_states()}.
+
+Custom executors may report STARTING, RUNNING and KILLING in any order.
 
 ## Instances of jobs
 
-From `next_step` in `master/registry/jobs/lifecycle.py`: the step after an attempt has ended.
+Each attempt to run an instance is a task. When that task terminates, the next step depends on the
+cause and on the kind of job. For example, a batch job with `--retries 1` fails at its second
+failure, while a service is restarted.
 
 | the attempt | batch job with one retry | service |
 | --- | --- | --- |
 {_instance_rows()}
+
+An invalid task also affects the whole job; see
+[what happens when an instance ends](jobs.md#what-happens-when-an-instance-ends).
 """
 
 
@@ -64,12 +73,12 @@ def _task_arrows() -> str:
         missing = [each.name for each in TaskState if each in TERMINAL_STATES - following]
         if following & TERMINAL_STATES:
             label = f" : not {', '.join(missing)}" if missing else ""
-            arrows.append(f"    {state.name} --> ended{label}")
+            arrows.append(f"    {state.name} --> terminal{label}")
     return "\n".join(arrows)
 
 
 def _terminal_states() -> str:
-    return "\n".join(f"        {each.name}" for each in TaskState if each in TERMINAL_STATES)
+    return ", ".join(each.name for each in TaskState if each in TERMINAL_STATES)
 
 
 def _instance_rows() -> str:
@@ -78,7 +87,7 @@ def _instance_rows() -> str:
     rows.insert(2, _row("It failed again", again, AttemptOutcome.FAILED))
     moved = Instance(0, stopping=StopReason.DRAINED)
     return "\n".join(
-        [*rows, _row("The masters stopped it, to move it", moved, AttemptOutcome.KILLED)]
+        [*rows, _row("The masters stopped it to move it", moved, AttemptOutcome.KILLED)]
     )
 
 
@@ -91,7 +100,7 @@ def _row(text: str, instance: Instance, end: AttemptOutcome) -> str:
 def _step(step: Instance | Result) -> str:
     if isinstance(step, Result):
         return f"**{step.name.lower()}**"
-    later = "after a growing delay" if step.failures else "after a second"
+    later = "with backoff" if step.failures else "after a second"
     when = later if step.not_before_ms else "at once"
     return f"starts again {when}{', on another agent if possible' if step.avoid else ''}"
 
