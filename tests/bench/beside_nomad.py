@@ -10,7 +10,6 @@ and until its task runs.
 import argparse
 import asyncio
 import json
-import statistics
 import tempfile
 import time
 from collections.abc import Sequence
@@ -19,6 +18,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from tests.bench import nomad
+from tests.bench.spread import Median
 from trimast.jobs.api import JobApi
 from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
@@ -98,13 +98,8 @@ async def measure(cluster: Cluster, directory: Path, times: int, count: int) -> 
         killed_ns = await cluster.kill_leader()
         failovers.append(await _one_task(cluster, directory, killed_ns))
         await cluster.revive()
-    accepted_s, runs_s = map(statistics.median, zip(*failovers, strict=True))
-    return Found(
-        round(statistics.median(to_run_s), 3),
-        round(count / took_s, 1),
-        round(accepted_s, 3),
-        round(runs_s, 3),
-    )
+    accepted_s, runs_s = map(Median, zip(*failovers, strict=True))
+    return Found(Median(to_run_s), round(count / took_s, 1), accepted_s, runs_s)
 
 
 async def _one_task(cluster: Cluster, directory: Path, began_ns: int) -> tuple[float, float]:
@@ -156,8 +151,9 @@ def main() -> None:
         return
     for name, each in found.items():
         print(
-            f"{name:8} a task runs after {each.to_run_s} s; {each.true_per_s} /bin/true a second; "
-            f"leader killed: job accepted after {each.accepted_s} s, runs after {each.runs_s} s"
+            f"{name:8} a task runs after {each.to_run_s:.2f} s; {each.true_per_s} /bin/true per s; "
+            f"leader killed: job accepted after {each.accepted_s:.2f} s, "
+            f"runs after {each.runs_s:.2f} s"
         )
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.bench.commands import Commands
+from tests.bench.spread import Median
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,12 +21,16 @@ class BuildCluster:
     variables: dict[str, str]
 
     def run(self, program: str, *arguments: str) -> dict[str, float]:
-        """Run Python source with the library of this build, and return the JSON that it prints."""
+        """Run Python source with the library of this build, and return the figures that it prints.
+
+        They are a JSON object. Each list of samples in it is replaced by its median.
+        """
         printed = subprocess.check_output(
             [sys.executable, "-P", "-c", program, *arguments],
             env={**os.environ, **self.variables, "PYTHONPATH": self.checkout},
         )
-        return dict(json.loads(printed))
+        figures = json.loads(printed).items()
+        return {name: Median(each) if isinstance(each, list) else each for name, each in figures}
 
 
 @contextmanager

@@ -12,7 +12,7 @@ from tests.bench.build_cluster import cluster_of
 from tests.bench.other_build import AGAINST, checkouts
 
 _PROGRAM: Final = """
-import json, statistics, sys, time
+import json, sys, time
 from trimast.jobs import submit
 
 steps, rounds = map(int, sys.argv[1:])
@@ -29,7 +29,7 @@ for _ in range(rounds):
         submit(["true"]).wait()
     times_ms["chain"].append(1000 * (chained_s - began_s) / steps)
     times_ms["client"].append(1000 * (time.perf_counter() - chained_s) / steps)
-print(json.dumps({name: statistics.median(each) for name, each in times_ms.items()}))
+print(json.dumps(times_ms))
 """
 
 
@@ -49,8 +49,8 @@ def main() -> None:
     with checkouts(options.against) as builds:
         own, *others = (measure(each, options.steps, options.rounds) for each in builds)
     for name, own_ms in own.items():
-        beside = (f"  other {each[name]:7.1f} ms  {own_ms / each[name]:.3f} x" for each in others)
-        print(f"{name:8} {own_ms:7.1f} ms{''.join(beside)}")
+        beside = (f"  other {each[name]:.1f} ms  {own_ms / each[name]:.3f} x" for each in others)
+        print(f"{name:8} {own_ms:.1f} ms{''.join(beside)}")
     print(f"chain / client: {own['chain'] / own['client']:.2f} x")
 
 

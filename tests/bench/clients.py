@@ -57,8 +57,8 @@ def main() -> None:
         print(json.dumps([own, *others]))
         return
     for name, own_ms in own.items():
-        beside = (f"  other {each[name]:9.1f} ms  {own_ms / each[name]:.3f} x" for each in others)
-        print(f"{name:16} {own_ms:9.1f} ms{''.join(beside)}")
+        beside = (f"  other {each[name]:.1f} ms  {own_ms / each[name]:.3f} x" for each in others)
+        print(f"{name:16} {own_ms:.1f} ms{''.join(beside)}")
 
 
 if __name__ == "__main__":

@@ -10,7 +10,6 @@ import argparse
 import json
 import os
 import resource
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -21,6 +20,7 @@ from typing import Final
 
 from tests.bench.certificates import Quorum
 from tests.bench.other_build import AGAINST, checkouts
+from tests.bench.spread import Median
 from trimast.auth.identity_directory import masters_in, write_identity
 from trimast.jobs.masters import MASTERS_VARIABLE
 from trimast.process.modules import IMPORT_ROOT
@@ -60,7 +60,7 @@ class Commands:
         for checkout in checkouts:
             self.call(checkout, *arguments)  # Compiles it.
         rounds = [[self.call(each, *arguments) for each in checkouts] for _ in range(times)]
-        return [round(statistics.median(each), 1) for each in zip(*rounds, strict=True)]
+        return [Median(each) for each in zip(*rounds, strict=True)]
 
 
 @contextmanager
@@ -132,7 +132,10 @@ def compare_all(checkouts: Sequence[str], *, times: int, is_json: bool) -> None:
 
 
 def _line(row: Mapping[str, object]) -> str:
-    return "  ".join(f"{name}: {value}" for name, value in row.items())
+    return "  ".join(
+        f"{name}: {value:.1f}" if isinstance(value, Median) else f"{name}: {value}"
+        for name, value in row.items()
+    )
 
 
 if __name__ == "__main__":

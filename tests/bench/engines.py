@@ -14,7 +14,7 @@ from tests.bench.other_build import AGAINST, checkouts
 EXECUTOR_BUILD: Final = "d6926b48"
 
 _ENGINES: Final = """
-import collections, json, statistics, sys, time
+import collections, json, sys, time
 from distributed import Client, LocalCluster
 import trimast.jobs
 from trimast.dask import TrimastCluster
@@ -49,11 +49,11 @@ for _ in range(rounds):
                 assert mapped == expected
     mapped = measure("map trimast", lambda: trimast.jobs.map(abs, expected, progress=False))
     assert mapped == expected
-print(json.dumps({name: statistics.median(each) for name, each in times_ms.items()}))
+print(json.dumps(times_ms))
 """
 
 _EXECUTOR: Final = """
-import json, os, statistics, time
+import json, os, time
 from trimast.jobs import Executor
 
 os.chdir(os.environ["PYTHONPATH"])  # Tasks import from the current directory first.
@@ -63,7 +63,7 @@ with Executor() as executor:
         began_s = time.perf_counter()
         executor.submit(abs, number).result()
         times_ms.append(1000 * (time.perf_counter() - began_s))
-print(json.dumps({"call executor": statistics.median(times_ms)}))
+print(json.dumps({"call executor": times_ms}))
 """
 
 
@@ -89,7 +89,7 @@ def main() -> None:
     ):
         own_ms, rival_ms = times_ms[f"{figure} trimast"], times_ms[f"{figure} {rival}"]
         print(
-            f"{title:18} {own_ms:8.1f} ms  {label:12} {rival_ms:8.1f} ms  "
+            f"{title:18} {own_ms:.1f} ms  {label:12} {rival_ms:.1f} ms  "
             f"{own_ms / rival_ms:.3f} x (target: at most {target:.2f} x)"
         )
 

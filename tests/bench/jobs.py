@@ -9,7 +9,6 @@ job.
 import argparse
 import asyncio
 import json
-import statistics
 import tempfile
 import time
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from typing import Any, Final
 from tests.bench import hyperqueue
 from tests.bench.other_build import AGAINST, checkouts, figures_in
 from tests.bench.processes import spent
+from tests.bench.spread import Median
 from tests.bench.tasks import COMMAND, CPUS_A_TASK, RESOURCES, xargs_s
 from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
@@ -87,16 +87,16 @@ async def bench(directory: Path, count: int, rounds: int) -> list[Round]:
 
 
 def summary_of(rounds: list[Round]) -> dict[str, Any]:
-    median = statistics.median
     peers = [each.hyperqueue for each in rounds if each.hyperqueue]
     kinds = rounds[0].cpu_ms
-    cpu_ms = {kind: median(each.cpu_ms[kind] for each in rounds) for kind in kinds}
     return {
-        "tasks_per_s": round(median(each.trimast for each in rounds), 1),
-        "hyperqueue_per_s": round(median(peers), 1) if peers else None,
-        "xargs_per_s": round(median(each.xargs for each in rounds), 1),
-        "cpu_ms_per_task": round(sum(cpu_ms.values()), 3),
-        "cpu_ms_by_process": {kind: round(ms, 3) for kind, ms in cpu_ms.items()},
+        "tasks_per_s": Median(each.trimast for each in rounds),
+        "hyperqueue_per_s": Median(peers) if peers else None,
+        "xargs_per_s": Median(each.xargs for each in rounds),
+        "cpu_ms_per_task": Median(sum(each.cpu_ms.values()) for each in rounds),
+        "cpu_ms_by_process": {
+            kind: round(Median(each.cpu_ms[kind] for each in rounds), 3) for kind in kinds
+        },
     }
 
 
@@ -128,18 +128,19 @@ def main() -> None:
         print(json.dumps(found))
         return
     print(f"array of {options.count} x {' '.join(COMMAND)}, 3 masters, 2 agents")
+    print(f"  tasks per second: {found['tasks_per_s']:.0f}")
     peers = {"xargs -P2": "xargs_per_s", "HyperQueue": "hyperqueue_per_s"}
     for name, peer in {**peers, str(options.against): "other_per_s"}.items():
         if found.get(peer):
             ratio = found["tasks_per_s"] / found[peer]
-            print(f"  {found['tasks_per_s']:.0f}/s, {ratio:.2f} x {name} ({found[peer]:.0f}/s)")
+            print(f"  {ratio:.2f} x {name}, which runs {found[peer]:.0f}")
     by_process = ", ".join(f"{kind} {ms}" for kind, ms in found["cpu_ms_by_process"].items())
-    print(f"  CPU a task: {found['cpu_ms_per_task']} ms ({by_process})")
+    print(f"  ms of CPU per task: {found['cpu_ms_per_task']:.2f}; {by_process}")
     if options.against:
         ratio = _on_agents(found["cpu_ms_by_process"]) / _on_agents(
             found["other_cpu_ms_by_process"]
         )
-        print(f"    {options.against}: {found['other_cpu_ms_per_task']} ms")
+        print(f"    {options.against}: {found['other_cpu_ms_per_task']:.2f} ms")
         print(f"    agents and launchers: {ratio:.2f} x")
 
 

@@ -8,12 +8,12 @@ Runs three masters and three agents. An agent is killed with its launcher and it
 import argparse
 import asyncio
 import json
-import statistics
 import tempfile
 import time
 from pathlib import Path
 from typing import Final
 
+from tests.bench.spread import Median
 from tests.integration.dead_machine import kill_machine
 from trimast.jobs import submit
 from trimast.local.lifecycle import bring_down, bring_up
@@ -56,8 +56,8 @@ def main() -> None:
         for kind in ("service", "batch"):
             directories = (Path(name, f"{kind}-{number}") for number in range(options.rounds))
             took_s = [replaced_after_s(each, is_service=kind == "service") for each in directories]
-            found[f"{kind}_s"] = round(statistics.median(took_s), 1)
-    text = "a service runs elsewhere after {service_s} s, a batch job after {batch_s} s"
+            found[f"{kind}_s"] = Median(took_s)
+    text = "a service runs elsewhere after {service_s:.1f} s, a batch job after {batch_s:.1f} s"
     print(json.dumps(found) if options.json else text.format(**found))
 
 

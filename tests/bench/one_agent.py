@@ -10,7 +10,6 @@ import argparse
 import asyncio
 import json
 import socket
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -27,6 +26,7 @@ from protos.trimast.v1 import agent_link_pb2
 from tests.agent.fake_master import AGENT_ID, FakeMaster
 from tests.bench.other_build import AGAINST, checkouts, figures_in
 from tests.bench.processes import cpu_s
+from tests.bench.spread import Median
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.model.resources import Resources
 
@@ -124,19 +124,18 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     rounds = asyncio.run(bench(options.count, options.rounds))
-    found = {
-        name: round(statistics.median(getattr(each, name) for each in rounds), 3)
-        for name in asdict(rounds[0])
-    }
+    found = {name: Median(getattr(each, name) for each in rounds) for name in asdict(rounds[0])}
     if options.json:
         print(json.dumps(found))
         return
-    print(f"one agent: {found['tasks_per_s']:.0f} tasks/s, {found['cpu_ms_per_task']} ms CPU each")
+    print("one agent: {tasks_per_s:.0f} tasks/s, {cpu_ms_per_task:.2f} ms CPU each".format(**found))
     with checkouts(options.against) as [_, *others]:
         for other in others:
             size = ("--count", str(options.count), "--rounds", str(options.rounds))
             peer = figures_in(other, __spec__.name, *size)
-            print(f"  {options.against}: {peer['tasks_per_s']:.0f}, {peer['cpu_ms_per_task']}")
+            print(
+                f"  {options.against}:", "{tasks_per_s:.0f}, {cpu_ms_per_task:.2f}".format(**peer)
+            )
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from tests.bench.build_cluster import cluster_of
 from tests.bench.other_build import AGAINST, checkouts
 
 _PROGRAM: Final = """
-import json, statistics, sys, time
+import json, sys, time
 from trimast.jobs import submit
 
 count, rounds = map(int, sys.argv[1:])
@@ -22,7 +22,7 @@ for _ in range(rounds):
     outputs = job.outputs()
     times_ms.append(1000 * (time.perf_counter() - began_s))
     assert outputs == {number: b"%d\\n" % number for number in range(count)}
-print(json.dumps({"outputs": statistics.median(times_ms)}))
+print(json.dumps({"outputs": times_ms}))
 """
 
 

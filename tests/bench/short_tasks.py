@@ -16,7 +16,6 @@ import argparse
 import asyncio
 import json
 import shutil
-import statistics
 import tempfile
 import time
 from pathlib import Path
@@ -26,6 +25,7 @@ import psutil
 
 from tests.bench import hyperqueue
 from tests.bench.other_build import AGAINST, checkouts, figures_in
+from tests.bench.spread import Median
 from tests.bench.tasks import xargs_s
 from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
@@ -64,8 +64,9 @@ async def bench(lengths_s: list[float], count: int, rounds: int) -> dict[str, di
                 took_s["hyperqueue"] = [
                     hyperqueue.tasks_s(command, count, directory) for _ in range(rounds)
                 ]
-            medians = {name: statistics.median(each) / least_s for name, each in took_s.items()}
-            found[str(length_s)] = {name: round(ratio, 3) for name, ratio in medians.items()}
+            found[str(length_s)] = {
+                name: Median(each / least_s for each in times) for name, times in took_s.items()
+            }
     finally:
         await asyncio.to_thread(bring_down, directory)
         shutil.rmtree(directory, ignore_errors=True)
@@ -93,8 +94,8 @@ async def bench_results(count: int, rounds: int) -> None:
         await asyncio.to_thread(bring_down, directory / "cluster")
         shutil.rmtree(directory, ignore_errors=True)
     for results, [_warm_up, *runs] in found.items():
-        rate, cpu_s = map(statistics.median, zip(*runs, strict=True))
-        print(f"--results {results[:4]}: {rate:.0f} tasks/s, {cpu_s * 1000:.2f} ms of CPU per task")
+        rate, cpu_ms = Median(rate for rate, _ in runs), Median(1000 * cpu_s for _, cpu_s in runs)
+        print(f"--results {results[:4]}: {rate:.0f} tasks/s, {cpu_ms:.2f} ms of CPU per task")
 
 
 def main() -> None:

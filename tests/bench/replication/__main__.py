@@ -143,8 +143,8 @@ def _print_ways(ways: Sequence[commits.Way], ratios: Sequence[commits.Ratio]) ->
         for number, each in way.results.items():
             failed = f"   {each.failed} FAILED" if each.failed else ""
             print(
-                f"  {way.cluster:8} {way.name:16} {number:5} under way  {each.rate:9.0f}/s"
-                f"   p50 {each.p50_ms:8.2f} ms   p99 {each.p99_ms:8.2f} ms{failed}"
+                f"  {way.cluster:8} {way.name:16} {number:5} under way  {each.rate:.0f}/s"
+                f"   p50 {each.p50_ms:.2f} ms   p99 {each.p99_ms:.2f} ms{failed}"
             )
     for ratio in ratios:
         p50 = "" if ratio.sequential_p50 is None else f", sequential p50 {ratio.sequential_p50:.2f}"
@@ -160,7 +160,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="*", default=list(PARTS))
     parser.add_argument("--seconds", type=float, default=2.0, help="of each load")
-    parser.add_argument("--rounds", type=int, default=1, help="of each load; medians are told")
+    parser.add_argument("--rounds", type=int, default=3, help="of each load")
     parser.add_argument("--outstanding", type=int, nargs="+", default=[1, 16, 64, 256, 1024])
     parser.add_argument(
         "--dir", type=Path, default=Path("/var/tmp"), help="on an ordinary disk, not tmpfs"

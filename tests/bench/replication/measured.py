@@ -1,9 +1,10 @@
 """Results of one load: throughput and latencies."""
 
 import math
-import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
+
+from tests.bench.spread import Median
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,8 +47,8 @@ def median_of(rounds: Sequence[Measured]) -> Measured:
     """The median of each figure over several runs."""
     return Measured(
         rounds[0].outstanding,
-        round(statistics.median(each.rate for each in rounds), 1),
-        round(statistics.median(each.p50_ms for each in rounds), 3),
-        round(statistics.median(each.p99_ms for each in rounds), 3),
+        Median(each.rate for each in rounds),
+        Median(each.p50_ms for each in rounds),
+        Median(each.p99_ms for each in rounds),
         sum(each.failed for each in rounds),
     )
