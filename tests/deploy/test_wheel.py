@@ -8,6 +8,7 @@ import pytest
 
 from setup import PLUGINS
 from tests.wheel import install_wheel, site_packages
+from trimast.model.version import VERSION
 
 IMPORT_ALL = """
 import importlib, pkgutil, protos, trimast
@@ -69,6 +70,6 @@ def cluster(programs: Path, tmp_path: Path) -> Iterator[Path]:
 def test_an_installed_cluster_runs_a_task(programs: Path, cluster: Path) -> None:
     hello = run(programs / "trimast", "run", "--dir", cluster, "--", "echo", "hello")
     assert hello == "hello\n"
-    assert "trimast 0" in run(programs / "trimast", "--version")
+    assert f"trimast {VERSION}" in run(programs / "trimast", "--version")
     assert "Usage" in run(programs / "trimast", "master", "--help", cwd=cluster.parent)
     assert "PYTHONPATH" not in run(programs / "trimast", "run", "--dir", cluster, "--", "env")
