@@ -12,7 +12,7 @@ SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 REQUEST_FUZZ_SECONDS ?= 3600
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz fuzz-api bench bench-setup docs pictures protos clean
+.PHONY: help help-all setup demo quick test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz fuzz-api bench bench-setup docs dist lock pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
@@ -21,6 +21,7 @@ help:
 	@echo "make test      everything that CI runs, including real clusters"
 	@echo "make sim       simulate clusters under random faults (SEEDS=n; SEED=k replays one run)"
 	@echo "make docs      build the documentation site in build/site"
+	@echo "make dist      build the files of a release in dist/"
 	@echo "make help-all  list the other targets"
 
 help-all: help
@@ -41,6 +42,7 @@ help-all: help
 	@echo "make bench              benchmarks, each beside a peer in the same run"
 	@echo "make bench-setup        install the peers: etcd, nghttp2, HyperQueue and Nomad"
 	@echo "make pictures           retake the screenshots of the README and the site"
+	@echo "make lock               update the versions of dependencies in the image and the packages"
 	@echo "make protos             regenerate the Python code in protos/"
 
 setup: .venv/ready
@@ -91,7 +93,7 @@ install_tools = for tool in $(1); do command -v $$tool >/dev/null || missing=1; 
 	if [ -n "$$missing" ] && [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
 		apt-get update -q && apt-get install -qy --no-install-recommends $(2); \
 	elif [ -n "$$missing" ]; then \
-		echo "Some tests are skipped without the Debian packages $(2)."; \
+		echo "These Debian packages are missing, and tests that need them are skipped: $(2)."; \
 	fi
 test-tools:
 	@$(call install_tools,$(TEST_TOOLS),$(TEST_PACKAGES))
@@ -228,6 +230,17 @@ docs: .venv/installed
 	$(BIN)/sphinx-build -q --fail-on-warning --fresh-env docs build/site
 	@echo "Open build/site/index.html"
 
+# The sdist, the wheel, the packages and the image. ARTIFACTS names a subset: wheel, packages, image.
+dist: .venv/installed
+	@$(if $(filter image,$(or $(ARTIFACTS),image)),$(call install_tools,podman mmdebstrap,podman mmdebstrap))
+	@$(call install,-e '.[dist]')
+	$(BIN)/python -m deploy.release $(ARTIFACTS)
+
+# Selects the newest dependencies that pyproject.toml allows.
+lock: .venv/installed
+	$(BIN)/uv pip compile -q --system-certs --upgrade --python-version 3.11 --python-platform linux --extra results \
+		--generate-hashes --no-annotate --custom-compile-command 'make lock' -o deploy/requirements.lock pyproject.toml
+
 pictures: setup test-tools
 	$(BIN)/python -m tests.pictures
 
@@ -235,4 +248,4 @@ protos: setup
 	$(BIN)/python -m protos.generate
 
 clean:
-	rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis build *.egg-info
+	rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis build dist *.egg-info

@@ -1,26 +1,26 @@
-# Packages for Debian 12 (deb), and for Fedora and Enterprise Linux 9 (rpm), with their own Python environment, both
-# systemd units and their user. In the root of the repository, with an image that was built on Debian 12, whose Python
-# is /usr/bin/python3.11, as in those distributions (see deploy/container/Containerfile):
-#
-#   podman create --name trimast-files trimast && podman cp trimast-files:/opt/trimast build/trimast
-#   VERSION=0.1.0 nfpm package -f deploy/packages/nfpm.yaml -p deb -t build/
-#   VERSION=0.1.0 nfpm package -f deploy/packages/nfpm.yaml -p rpm -t build/
+# The Debian and RPM packages, which `make dist` builds (deploy/release.py). They contain their own Python, both
+# systemd units and the documentation.
 name: trimast
-arch: amd64
+arch: ${ARCH}
 platform: linux
 version: ${VERSION}
 section: admin
 maintainer: The Trimast developers
-description: Runs tasks on a cluster of machines
+description: A cluster manager and job scheduler whose jobs keep running when its leader fails
 license: Apache-2.0
-# The environment belongs to one version of Python.
 overrides:
-  deb: {depends: [python3.11, passwd]}
-  rpm: {depends: [python3.11, shadow-utils]}
+  deb: {depends: ["libc6 (>= 2.28)", libstdc++6, ca-certificates, passwd]}
+  rpm: {depends: ["glibc >= 2.28", libstdc++, ca-certificates, shadow-utils]}
 recommends: [podman, containernetworking-plugins]
 contents:
-  - {src: build/trimast, dst: /opt/trimast, type: tree}
-  - {src: /opt/trimast/.venv/bin/trimast, dst: /usr/bin/trimast, type: symlink}
+  - {src: environment, dst: /opt/trimast, type: tree}
+  - {src: /opt/trimast/bin/trimast, dst: /usr/bin/trimast, type: symlink}
+  # The bundled OpenSSL trusts the certificate authorities of the machine.
+  - {src: /etc/ssl/certs/ca-certificates.crt, dst: /opt/trimast/ssl/cert.pem, type: symlink, packager: deb}
+  - {src: /etc/pki/tls/certs/ca-bundle.crt, dst: /opt/trimast/ssl/cert.pem, type: symlink, packager: rpm}
+  - {src: docs, dst: /usr/share/doc/trimast/docs, type: tree}
+  - {src: deploy, dst: /usr/share/doc/trimast/deploy, type: tree}
+  - {src: LICENSE, dst: /usr/share/doc/trimast/LICENSE}
   - {src: deploy/systemd/trimast-master.service, dst: /usr/lib/systemd/system/trimast-master.service}
   - {src: deploy/systemd/trimast-agent.service, dst: /usr/lib/systemd/system/trimast-agent.service}
   - {dst: /etc/trimast, type: dir, file_info: {mode: 0755}}

@@ -1,0 +1,196 @@
+"""Builds the files of a release in dist/: `python -m deploy.release [ARTIFACT ...]`.
+
+The image and the packages contain the dependencies in `deploy/requirements.lock`. The packages also
+contain a Python from conda-forge, so they need none from their distribution. Nothing is published.
+"""
+
+import argparse
+import hashlib
+import json
+import os
+import platform
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from trimast.model.version import VERSION
+
+ROOT: Final = Path(__file__).parents[1]
+LOCK: Final = ROOT / "deploy" / "requirements.lock"
+PREFIX: Final = Path("/opt/trimast")
+PYTHON: Final = "3.11"
+GLIBC_MINOR: Final = 28
+"""The packages run with glibc 2.28 or later, as `nfpm.yaml` declares."""
+BASE_IMAGE: Final = "localhost/trimast-base"
+IMAGE: Final = f"trimast:{VERSION}"
+ARCHITECTURE: Final = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine())
+PROGRAMS: Final = {"wheel": (), "packages": ("micromamba",), "image": ("podman", "mmdebstrap")}
+"""The artifacts, and the programs that each one needs beside the extra `dist`."""
+
+_PIP: Final = (sys.executable, "-m", "pip", "-q", "--disable-pip-version-check")
+_PACKAGING_TOOLS: Final = ("pip", "setuptools", "wheel", "packaging")
+_UNUSED: Final = (
+    *("compiler_compat", "conda-meta", "include", "man", "share", "*-conda*-linux-gnu"),
+    *("lib/*.a", "lib/libpython*", "lib/lib[tT]cl*", "lib/libtk*", "lib/*tcl*", "lib/tk*"),
+    *("lib/python*/config-*", "lib/python*/ensurepip", "lib/python*/idlelib", "ssl/c*ert.pem"),
+)
+"""Parts of the bundled Python for compilers, installers and desktops, and its own list of CAs."""
+
+
+def build_wheel(output: Path) -> Path:
+    """Build the sdist and, from it, the wheel. Return the path of the wheel."""
+    _run(sys.executable, "-m", "build", "--quiet", "--outdir", output, ROOT)
+    return output / f"trimast-{VERSION}-py3-none-any.whl"
+
+
+def download_dependencies(directory: Path) -> None:
+    """Download the locked dependencies for the oldest supported glibc, and what builds them."""
+    tags = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, GLIBC_MINOR + 1))]
+    platforms = [f"--platform={tag}_{platform.machine()}" for tag in tags]
+    download = (*_PIP, "download", "--no-deps", "--dest", directory)
+    _run(*download, f"--python-version={PYTHON}", *platforms, "--require-hashes", "-r", LOCK)
+    _run(*download, "setuptools")
+
+
+def build_packages(output: Path, wheel: Path, dependencies: Path) -> None:
+    """Build the Debian and RPM packages."""
+    with tempfile.TemporaryDirectory(prefix="trimast-packages-") as name:
+        directory = Path(name)
+        _install_environment(directory / "environment", wheel, dependencies)
+        for kind in ("deb", "rpm"):
+            pack(kind, directory, output)
+
+
+def pack(kind: str, directory: Path, output: Path) -> None:
+    """Write a package of the kind `deb` or `rpm`, with `directory/environment` at `PREFIX`."""
+    generated = shutil.ignore_patterns("__pycache__", "*.py", "reference")
+    for name in ("deploy", "docs"):
+        shutil.copytree(ROOT / name, directory / name, ignore=generated, dirs_exist_ok=True)
+    shutil.copy(ROOT / "LICENSE", directory)
+    nfpm = Path(sys.executable).with_name("nfpm")
+    options = ("--config", "deploy/packages/nfpm.yaml", "--packager", kind, "--target", output)
+    _run("env", f"VERSION={VERSION}", f"ARCH={ARCHITECTURE}", nfpm, "pkg", *options, cwd=directory)
+
+
+def build_image(name: str, dependencies: Path) -> None:
+    """Build the image on a minimal Debian 12, which needs no image registry."""
+    packages = "--include=python3,python3-venv,ca-certificates"
+    with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
+        _run("mmdebstrap", "--quiet", "--variant=minbase", packages, "bookworm", archive.name)
+        _run("podman", "import", "--quiet", archive.name, BASE_IMAGE)
+    arguments = {"BASE": BASE_IMAGE, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "/wheels"}
+    _run(
+        *("podman", "build", "--quiet", "--format=docker", "--tag", name),
+        # These let the build run inside a container, as in many CI systems.
+        *("--isolation=chroot", "--ulimit=nofile=1024:1024", "--ulimit=nproc=1000:1000"),
+        *(f"--build-arg={key}={value}" for key, value in arguments.items()),
+        f"--volume={dependencies}:/wheels:ro",
+        *("--file=deploy/container/Containerfile", "."),
+    )
+
+
+def write_checksums(output: Path) -> None:
+    """Write SHA256SUMS for all files of the directory, in the format of `sha256sum`."""
+    lines = []
+    for path in sorted(output.iterdir()):
+        with path.open("rb") as file:
+            lines.append(f"{hashlib.file_digest(file, 'sha256').hexdigest()}  {path.name}\n")
+    (output / "SHA256SUMS").write_text("".join(lines))
+
+
+def _install_environment(environment: Path, wheel: Path, dependencies: Path) -> None:
+    """Install Python and Trimast into a directory that works once it is moved to `PREFIX`."""
+    _run(
+        *("micromamba", "create", "--quiet", "--yes", "--always-copy", "--no-pyc"),
+        *("--prefix", environment, "--relocate-prefix", PREFIX),
+        *("--override-channels", "--channel=conda-forge", f"python={PYTHON}", "pip"),
+    )
+    python = environment / "bin" / f"python{PYTHON}"
+    pip = (python, "-I", "-m", "pip", "-q", "--disable-pip-version-check")
+    install = (*pip, "install", "--no-compile", "--no-index", "--find-links", dependencies)
+    _run(*install, "--require-hashes", "-r", LOCK)
+    _run(*install, f"{wheel}[results]")  # This fails if the lock file lacks a dependency.
+    _run(*pip, "uninstall", "--yes", *_PACKAGING_TOOLS)
+    _copy_licenses(environment)
+    for path in [path for pattern in _UNUSED for path in environment.glob(pattern)]:
+        _remove(path)
+    for path in (environment / "bin").iterdir():
+        if path.name not in ("trimast", "python", "python3", python.name):
+            _remove(path)
+    script = environment / "bin" / "trimast"
+    script.write_text(script.read_text().replace(str(environment), str(PREFIX)))
+    # Package managers need not preserve modification times, and only root could compile again.
+    compile_all = ("-m", "compileall", "-q", "-f", "-j0", "--invalidation-mode=unchecked-hash")
+    library = environment / "lib" / python.name
+    _run(python, "-I", *compile_all, "-x", "/tests?/", "-s", environment, "-p", PREFIX, library)
+
+
+def _copy_licenses(environment: Path) -> None:
+    """Keep the license of each conda package in a directory that also records its version."""
+    for path in (environment / "conda-meta").glob("*.json"):
+        record = json.loads(path.read_text())
+        licenses = Path(record["link"]["source"], "info", "licenses")
+        if record["name"] not in _PACKAGING_TOOLS and licenses.is_dir():
+            shutil.copytree(licenses, environment / "licenses" / path.stem)
+
+
+def _remove(path: Path) -> None:
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def _run(*command: str | Path, cwd: Path = ROOT) -> None:
+    """Run a command, and show its output only if it fails."""
+    output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    done = subprocess.run(command, cwd=cwd, text=True, check=False, **output)
+    if done.returncode:
+        raise SystemExit(f"{done.stdout}\nThis command failed: {' '.join(map(str, command))}")
+
+
+def build_release(artifacts: Sequence[str], output: Path) -> None:
+    """Fill an empty directory. The wheel is always built, and SHA256SUMS is written last."""
+    wheel = build_wheel(output)
+    shutil.copy(LOCK, output)
+    with tempfile.TemporaryDirectory(prefix="trimast-dependencies-") as name:
+        dependencies = Path(name)
+        if {"packages", "image"} & set(artifacts):
+            download_dependencies(dependencies)
+        if "packages" in artifacts:
+            build_packages(output, wheel, dependencies)
+        if "image" in artifacts:
+            build_image(IMAGE, dependencies)
+            archive = output / f"trimast-{VERSION}-image-{ARCHITECTURE}.tar"
+            _run("podman", "save", "--quiet", "--output", archive, IMAGE)
+    write_checksums(output)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("artifacts", nargs="*", metavar="ARTIFACT", help=", ".join(PROGRAMS))
+    artifacts = parser.parse_args().artifacts or list(PROGRAMS)
+    for artifact in artifacts:
+        if artifact not in PROGRAMS:
+            parser.error(f"unknown artifact {artifact!r}; choose from {', '.join(PROGRAMS)}")
+        if missing := [each for each in PROGRAMS[artifact] if shutil.which(each) is None]:
+            parser.error(
+                f"cannot build the {artifact} without {' and '.join(missing)}; install what is "
+                "missing, or name other artifacts, as in `make dist ARTIFACTS=wheel`"
+            )
+    if ARCHITECTURE is None and artifacts != ["wheel"]:
+        parser.error("the image and the packages can be built only on x86_64 and aarch64")
+    os.umask(0o022)  # All users must be able to read the installed files.
+    output = ROOT / "dist"
+    shutil.rmtree(output, ignore_errors=True)
+    output.mkdir()
+    build_release(artifacts, output)
+    sys.stdout.write((output / "SHA256SUMS").read_text())
+
+
+if __name__ == "__main__":
+    main()
