@@ -4,20 +4,32 @@ The namespaces have no names, and last only while a process reads from a pipe of
 process, interface or mount remains, even if the test is killed.
 """
 
+import os
 import shlex
+import shutil
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import psutil
+import pytest
 
-from tests.integration.clocks import Clocks
+from tests.integration.clocks import Clocks, needs_clocks
 
 NETWORK: Final = "10.45.0"
 SHARED: Final = "/mnt"
 """A directory that all machines and their tasks share with the test."""
 COMMAND_TIMEOUT_S: Final = 300.0
+
+needs_machines: Final = (
+    needs_clocks,
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces"),
+    pytest.mark.skipif(
+        not all(map(shutil.which, ("ip", "prometheus", "prometheus-alertmanager"))),
+        reason="needs the Debian packages iproute2, prometheus and prometheus-alertmanager",
+    ),
+)
 
 _SWITCH: Final = """
 ip link add switch type bridge

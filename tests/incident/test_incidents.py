@@ -6,7 +6,6 @@ work was lost or repeated, all alerts have cleared, and only the expected ones h
 `pytest -s -m long tests/incident` prints what the operator sees and does. `-k` selects incidents.
 """
 
-import os
 import re
 import shutil
 import time
@@ -17,23 +16,13 @@ import pytest
 from tests.incident.conftest import Sites
 from tests.incident.documents import fill_in, remedy, section
 from tests.incident.load import INSTANCES
-from tests.incident.machines import SHARED, Machine, say
+from tests.incident.machines import SHARED, Machine, needs_machines, say
 from tests.incident.site import MASTERS, SETUP, Site, id_of, in_parallel
 from tests.incident.waiting import wait_until
-from tests.integration.clocks import needs_clocks
 from tests.integration.joined_cluster import RECOVERY_KEY, TOKEN
 from tests.wheel import site_packages
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.timeout(900),
-    needs_clocks,
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces"),
-    pytest.mark.skipif(
-        not all(map(shutil.which, ("ip", "prometheus", "prometheus-alertmanager"))),
-        reason="needs the Debian packages iproute2, prometheus and prometheus-alertmanager",
-    ),
-]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900), *needs_machines]
 
 DATA = "/var/lib/trimast/master/data"
 SIGNAL_MASTER = "kill -s {} $(grep -oP '\"pid\": *\\K\\d+' /var/lib/trimast/master/ready)"

@@ -34,7 +34,8 @@ def blocks_of(page: Path, language: str) -> list[str]:
 
 def session_of(page: Path) -> list[tuple[str, str]]:
     """Return each command with its output."""
-    session = "".join(blocks_of(page, "console"))
+    # Sessions on several machines are tested in tests/incident/test_getting_started.py.
+    session = "".join(each for each in blocks_of(page, "console") if each.startswith("$ "))
     return re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", session, re.MULTILINE)
 
 
