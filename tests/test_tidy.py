@@ -37,6 +37,8 @@ MAY_IMPORT = {
     "agent/core": _MODEL | {"agent.core", *_LAUNCHER_VALUES},
     "agent/launcher": {
         "agent.launcher",
+        "trimast.process.durable_files",
+        "trimast.process.mounts",
         "trimast.process.system_calls",
         "trimast.model.ids",
         "trimast.model.value",

@@ -9,13 +9,13 @@ name of the copy, and the intact records remain in use.
 import os
 from typing import Final
 
-from agent.launcher.durable_files import sync_directory, write_all
 from agent.launcher.journal_format import Preallocator, frame, free_bytes, read_intact_frames
 from agent.launcher.json_codec import DecodeError, Decoder, encode
 from agent.launcher.launch import Launch
 from agent.launcher.messages import NO_TOTALS, LaunchPhase, Totals
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
+from trimast.process.durable_files import sync_directory, write_all
 
 NAME: Final = "journal"
 BYTES_MAX: Final = 1024 * 1024

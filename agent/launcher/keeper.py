@@ -18,7 +18,6 @@ import time
 from typing import Any, Final
 
 from agent.launcher.__main__ import main as launch
-from agent.launcher.durable_files import sync_directory, write_all
 from agent.launcher.json_codec import encode
 from agent.launcher.orphans import CHILDREN, ORPHANS, Orphan, OrphanExit
 from agent.launcher.proc_stat import (
@@ -32,6 +31,7 @@ from agent.launcher.proc_stat import (
     mark_of,
     stat_of,
 )
+from trimast.process.durable_files import sync_directory, write_all
 
 LAUNCHER_NAME: Final = "launcher"
 """The process name that distinguishes the launcher from its keeper in `ps` and `top`."""

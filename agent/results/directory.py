@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from agent.launcher.durable_files import write_all
 from agent.results.syncfs import can_sync_whole, sync_whole
 from trimast.net.result_store import StoreError
+from trimast.process.durable_files import write_all
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC

@@ -23,8 +23,8 @@ from typing import Final, Protocol
 import structlog
 from prometheus_client import CollectorRegistry, Counter
 
-from agent.launcher.durable_files import write_all
 from trimast.model.jobs.choices import ROTATED
+from trimast.process.durable_files import write_all
 
 log = structlog.get_logger()
 

@@ -20,10 +20,10 @@ import structlog
 from agent.core.effects import LinkVolumes
 from agent.core.events import VolumesGone, VolumesLinked
 from agent.core.volumes import Step, plan
-from agent.launcher.durable_files import sync_directory
 from agent.sandbox.sandboxes import PASSABLE, PRIVATE
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
+from trimast.process.durable_files import sync_directory
 from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()

@@ -12,7 +12,6 @@ from typing import Final
 import structlog
 
 from agent.core.records import Record, records_from_bytes, records_to_bytes
-from agent.launcher.durable_files import sync_directory, write_all
 from agent.launcher.journal_format import (
     JournalDamagedError,
     JournalVersionError,
@@ -22,6 +21,7 @@ from agent.launcher.journal_format import (
     read_frames,
 )
 from agent.launcher.json_codec import DecodeError
+from trimast.process.durable_files import sync_directory, write_all
 from trimast.process.fatal import abort_process, start_critical_task
 
 log = structlog.get_logger()

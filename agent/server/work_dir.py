@@ -5,9 +5,9 @@ import os
 from pathlib import Path
 from typing import Final
 
-from agent.launcher.durable_files import sync_directory
 from agent.launcher.journal import NAME as LAUNCHER_JOURNAL
 from agent.launcher.journal_format import HEADER_BYTES, JournalVersionError, check_version
+from trimast.process.durable_files import sync_directory
 
 _JOURNAL: Final = "meta/journal"
 _LAUNCHER: Final = "launcher"

@@ -30,6 +30,7 @@ from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.net.content import CONTENT_BYTES_MAX, PIECE_BYTES
+from trimast.process.durable_files import sync_directory
 
 ALL_BYTES_MAX: Final = 1024 * 1024 * 1024
 USER_BYTES_MAX: Final = ALL_BYTES_MAX // 4
@@ -149,7 +150,7 @@ class ContentStore:
         self._counts = 0
         self._counting = asyncio.Lock()  # No upload completes while this is held.
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _sync_directory(directory.parent)
+        sync_directory(directory.parent)
         for partial_path in directory.glob(".*"):  # Partial uploads left by a crash.
             partial_path.unlink()
         self.held_bytes = self._count_bytes()
@@ -196,7 +197,7 @@ class ContentStore:
         finally:
             self._uploading[user] -= size
             os.close(file)
-        await asyncio.to_thread(_sync_directory, self._directory)
+        await asyncio.to_thread(sync_directory, self._directory)
         return digest.hexdigest()
 
     def has(self, name: str) -> bool:
@@ -332,14 +333,6 @@ class ContentStore:
 
 def _size_of(file_stat: os.stat_result) -> int:
     return max(file_stat.st_size, FILE_BYTES_MIN)
-
-
-def _sync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _mib(size: int) -> str:

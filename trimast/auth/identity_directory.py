@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from trimast.process.durable_files import sync_directory
+
 FRESH_S: Final = 86_400.0
 AUTHORITIES_HEADER: Final = "trimast-authorities"
 """The response header with the SHA-256 of the authorities that a master trusts, in hexadecimal."""
@@ -77,11 +79,7 @@ def write_private(path: Path, content: bytes) -> None:
         draft.replace(path)
     finally:
         draft.unlink(missing_ok=True)
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    sync_directory(path.parent)
 
 
 def are_fresh(directory: Path) -> bool:

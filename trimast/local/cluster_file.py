@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from trimast.local.processes import ProcessIdentity, is_alive, own_local_directories
 from trimast.model.addresses import is_loopback, split_host_port
+from trimast.process.durable_files import sync_directory
 
 FILE_NAME: Final = "cluster.json"
 TARGETS_NAME: Final = "targets.json"
@@ -191,6 +192,7 @@ def write_atomically(path: Path, text: str) -> None:
         file.flush()
         os.fsync(file.fileno())
     draft.replace(path)
+    sync_directory(path.parent)
 
 
 def plan_cluster(

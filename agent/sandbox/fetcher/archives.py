@@ -17,11 +17,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any, Final
 
-from agent.launcher.durable_files import write_all
 from agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
 from agent.sandbox.fetcher.settings import MIB, FetchFailed, FetchRules
 from agent.sandbox.fetcher.transfer import CHUNK_BYTES, StopFlag, Stopped
 from trimast.model.command import ArchiveKind
+from trimast.process.durable_files import write_all
 
 HEADER_BYTES_MAX: Final = 8 * MIB
 """The largest header, or central directory of a zip file, that is read into memory."""

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import Any, Final, TypeVar
 
-from agent.launcher.durable_files import write_all
 from agent.sandbox.fetcher.settings import FetchFailed
+from trimast.process.durable_files import write_all
 
 T = TypeVar("T")
 

@@ -9,7 +9,6 @@ import pytest
 
 from agent.core.effects import LinkVolumes
 from agent.core.events import VolumesGone, VolumesLinked
-from agent.launcher.durable_files import sync_directory
 from agent.sandbox import volumes as volumes_module
 from agent.sandbox.volumes import VolumeMissing, Volumes
 from tests.agent.core.executors.one_executor import EXECUTOR
@@ -17,6 +16,7 @@ from tests.agent.one_agent import AGENT, KEY
 from tests.agent.server import conditions
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
+from trimast.process.durable_files import sync_directory
 
 VOLUME = HeldVolume("eng/db", "files", 7)
 KEPT = VolumeRecord(VOLUME)

@@ -20,6 +20,7 @@ from trimast.cli.leader import connect_to_leader, poll_masters
 from trimast.cli.servers import exec_module
 from trimast.net.errors import NoLeader, OutcomeUnknown
 from trimast.net.leader_finder import LeaderFinder
+from trimast.process.durable_files import sync_directory
 
 _MIB: Final = 1024 * 1024
 
@@ -156,7 +157,7 @@ async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSumm
         async with asked as stub:
             written = await _receive(stub, draft, any_master=any_master)
         draft.rename(out)
-        _sync_directory(out.parent)
+        sync_directory(out.parent)
     except OSError as error:
         raise Failed(f"{error.filename or draft}: {error.strerror}") from error
     finally:
@@ -226,11 +227,3 @@ def _show_progress(size_bytes: int) -> None:
 def _clear_progress() -> None:
     if sys.stderr.isatty():
         click.echo("\r\033[K", err=True, nl=False)
-
-
-def _sync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
