@@ -12,6 +12,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from trimast.process.mounts import read_mounts
+
 _DIRTY_KIB_MAX: Final = 64 * 1024
 _LOCAL: Final = ("ext4", "xfs", "tmpfs")
 _libc: Final = ctypes.CDLL(None, use_errno=True)
@@ -35,10 +37,9 @@ def _find_devices(_second: int) -> frozenset[int]:
         return frozenset()
     try:
         memory = Path("/proc/meminfo").read_text()
-        mounts = Path("/proc/self/mountinfo").read_bytes()
+        mounts = read_mounts()
     except OSError:
         return frozenset()
     if sum(map(int, re.findall(r"^(?:Dirty|Writeback): +(\d+)", memory, re.M))) > _DIRTY_KIB_MAX:
         return frozenset()
-    found = re.findall(r"^\d+ \d+ (\d+):(\d+) .*? - (\S+)", os.fsdecode(mounts), re.M)
-    return frozenset(os.makedev(int(a), int(b)) for a, b, kind in found if kind in _LOCAL)
+    return frozenset(each.device for each in mounts if each.kind in _LOCAL)

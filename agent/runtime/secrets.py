@@ -24,6 +24,7 @@ from agent.runtime.podman.records import container_name, owner_of
 from agent.sandbox.last_line import read_last_line
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.secrets import DIRECTORY, to_variable
+from trimast.process.mounts import read_mounts
 
 IN_IMAGE: Final = "/run/secrets"
 """The directory of the files in a container."""
@@ -184,6 +185,4 @@ def _make_tmpfs(path: Path) -> bool:
 
 def _is_on_tmpfs(path: Path) -> bool:
     device = path.stat().st_dev
-    number = f"{os.major(device)}:{os.minor(device)}".encode()
-    lines = Path("/proc/self/mountinfo").read_bytes().splitlines()
-    return any(line.split()[2] == number and b" - tmpfs " in line for line in lines)
+    return any(each.device == device and each.kind == "tmpfs" for each in read_mounts())

@@ -19,6 +19,7 @@ from agent.launcher.cgroups.interface import LAUNCHER, PROCESS, Bounds, Groups, 
 from agent.launcher.cgroups.v1 import V1Groups
 from agent.launcher.cgroups.v2 import V2Groups
 from agent.launcher.log import log
+from trimast.process.mounts import Mount, read_mounts
 
 _SYSTEMD = "name=systemd"
 
@@ -32,8 +33,7 @@ def find_groups(root: str) -> Groups:
     """
     if not root:
         return NoGroups("cgroups are disabled")
-    with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as file:
-        unified, mounts = cgroup_mounts(file.read())
+    unified, mounts = cgroup_mounts(read_mounts())
     if not unified and not mounts:
         return NoGroups("no cgroups are mounted on this machine")
     reason = ""
@@ -94,18 +94,16 @@ def _lacking(available: "dict[str, str] | list[str]", needed: tuple[str, ...]) -
     return ", ".join(name for name in needed if name not in available)
 
 
-def cgroup_mounts(mountinfo: str) -> tuple[str, dict[str, str]]:
+def cgroup_mounts(table: Iterable[Mount]) -> tuple[str, dict[str, str]]:
     """Return the cgroup v2 mount point (or ""), and the mount point of each v1 controller."""
     unified = ""
     mounts: dict[str, str] = {}
-    for line in mountinfo.splitlines():
-        before, _, after = line.partition(" - ")
-        mount_point, fields = before.split()[4], after.split()
-        if fields[0] == "cgroup2":
-            unified = unified or mount_point
-        elif fields[0] == "cgroup":
-            for option in fields[2].split(","):
-                mounts.setdefault(option, mount_point)
+    for mount in table:
+        if mount.kind == "cgroup2":
+            unified = unified or mount.path
+        elif mount.kind == "cgroup":
+            for option in mount.options:
+                mounts.setdefault(option, mount.path)
     return unified, mounts
 
 

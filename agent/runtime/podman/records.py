@@ -15,6 +15,7 @@ from agent.launcher.json_codec import DecodeError, Decoder, encode
 from agent.sandbox.last_line import read_last_line
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
+from trimast.process.mounts import read_mounts
 
 _SUFFIX: Final = ".json"
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -146,9 +147,7 @@ def remove_empty_cgroups(group: str, *, with_parents: bool = False) -> None:
         with_parents: Remove the parents too. Safe only if no other container can start now.
     """
     remove = os.removedirs if with_parents else os.rmdir
-    with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as file:
-        mounts = hierarchies(*cgroup_mounts(file.read()))
-    for mount in mounts:
+    for mount in hierarchies(*cgroup_mounts(read_mounts())):
         for directory, _, _ in os.walk(mount + group, topdown=False):
             with contextlib.suppress(OSError):
                 remove(directory)

@@ -28,6 +28,7 @@ from tests.agent.runtime import fake_podman
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping
 from trimast.model.ids import LaunchId, TaskKey
+from trimast.process.mounts import read_mounts
 
 EventT = TypeVar("EventT")
 REAL_IMAGE = "localhost/trimast-test:1"
@@ -68,7 +69,7 @@ class ContainerNode:
     def left_cgroups(self) -> list[str]:
         """Cgroups that remain after the node was closed with all its tasks."""
         root = self._isolation_settings.root_for(self.root / "launcher")
-        mounts = hierarchies(*cgroup_mounts(Path("/proc/self/mountinfo").read_text()))
+        mounts = hierarchies(*cgroup_mounts(read_mounts()))
         paths = [f"{mount}/{root}" for mount in mounts if root]
         return [path for path in paths if os.path.exists(path)]
 

@@ -14,6 +14,7 @@ from agent.launcher.cgroups.detection import (
     lock_mount,
 )
 from agent.launcher.cgroups.interface import PROCESS
+from trimast.process.mounts import parse_mounts
 
 HYBRID = """\
 25 30 0:22 / /proc rw,nosuid - proc proc rw
@@ -25,7 +26,7 @@ HYBRID = """\
 
 
 def test_mounts_of_v1_and_v2_are_distinguished() -> None:
-    unified, mounts = cgroup_mounts(HYBRID)
+    unified, mounts = cgroup_mounts(parse_mounts(HYBRID))
     assert unified == "/sys/fs/cgroup/unified"
     assert mounts["cpu"] == mounts["cpuacct"] == "/sys/fs/cgroup/cpu,cpuacct"
     assert mounts["memory"] == "/sys/fs/cgroup/memory"
@@ -40,7 +41,7 @@ def test_each_hierarchy_is_listed_once() -> None:
 
 
 def test_without_cgroup_mounts_nothing_is_found() -> None:
-    assert cgroup_mounts("25 30 0:22 / /proc rw - proc proc rw\n") == ("", {})
+    assert cgroup_mounts(parse_mounts("25 30 0:22 / /proc rw - proc proc rw\n")) == ("", {})
 
 
 def test_without_a_root_no_cgroups_are_used() -> None:

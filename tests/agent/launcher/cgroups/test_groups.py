@@ -16,6 +16,7 @@ from agent.launcher.cgroups.v2 import V2Groups
 from tests.agent.cgroup_root import cgroup_root
 from tests.agent.launcher.cgroups.fake_cgroup2 import FakeCgroup2
 from tests.agent.launcher.rig import await_that
+from trimast.process.mounts import read_mounts
 
 BOUNDS = Bounds(102, 50_000, 64 << 20, 32 << 20, 50)
 
@@ -26,7 +27,7 @@ def groups(
 ) -> Iterator[Groups]:
     """If the machine lacks this version, the groups are `NoGroups` with a reason."""
     root = cgroup_root(tmp_path)
-    unified, mounts = cgroup_mounts(Path("/proc/self/mountinfo").read_text())
+    unified, mounts = cgroup_mounts(read_mounts())
     made: Groups = NoGroups(f"no {request.param} here")
     try:
         if request.param == "simulated v2":

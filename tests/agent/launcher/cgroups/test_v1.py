@@ -10,6 +10,7 @@ from agent.launcher.cgroups.detection import cgroup_mounts
 from agent.launcher.cgroups.interface import Bounds
 from agent.launcher.cgroups.v1 import NEEDED, WITH_SWAP, V1Groups
 from tests.agent.cgroup_root import cgroup_root
+from trimast.process.mounts import read_mounts
 
 MIB = 1 << 20
 
@@ -17,7 +18,7 @@ MIB = 1 << 20
 @pytest.fixture
 def memory(tmp_path: Path) -> Iterator[tuple[V1Groups, Path] | None]:
     """None where the kernel has no such groups, or does not count swap."""
-    _, mounts = cgroup_mounts(Path("/proc/self/mountinfo").read_text())
+    _, mounts = cgroup_mounts(read_mounts())
     if not set(NEEDED) <= mounts.keys() or not (Path(mounts["memory"]) / WITH_SWAP).exists():
         yield None
         return
