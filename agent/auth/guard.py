@@ -151,7 +151,7 @@ def add_audit_routes(app: web.Application, file: ChainedFile) -> None:
             checked = await asyncio.to_thread(file.check())
         except OSError as error:
             return json_error(500, f"the access log is unreadable: {error}")
-        return web.json_response({"entries": checked.lines, "errors": checked.faults})
+        return web.json_response({"entries": checked.lines, "errors": checked.errors})
 
     app.router.add_get("/audit", entries)
     app.router.add_get("/audit/check", check)

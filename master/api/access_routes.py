@@ -291,7 +291,7 @@ class AccessRoutes:
             launches = await asyncio.to_thread(access.launch_log.check())
         except OSError as error:
             raise ApiError(500, f"the audit log is unreadable: {error}") from None
-        errors = [*found.faults, *attempts.faults, *launches.faults]
+        errors = [*found.errors, *attempts.errors, *launches.errors]
         return AuditCheck(
             errors, found.lines, found.first_index, found.last_index, found.digest.hex()
         )

@@ -29,14 +29,14 @@ class AuditCheck:
     """The result of an integrity check of the audit log.
 
     Attributes:
-        faults: The evidence that the file was modified. It is empty if the file is intact.
+        errors: The evidence that the file was modified. It is empty if the file is intact.
         lines: The number of lines in the range.
         first_index, last_index: The log indexes of the oldest and newest line in the range, or 0 if
             there is none. Lines before a gap are excluded.
         digest: The hash of the lines in the range, which is the same on all masters.
     """
 
-    faults: tuple[str, ...]
+    errors: tuple[str, ...]
     lines: int
     first_index: int
     last_index: int
@@ -110,8 +110,8 @@ class AuditLog:
         check = self._file.check(lines.add)
 
         def run() -> AuditCheck:
-            faults = check().faults
-            return AuditCheck(faults, lines.count, lines.first, lines.last, lines.digest.digest())
+            errors = check().errors
+            return AuditCheck(errors, lines.count, lines.first, lines.last, lines.digest.digest())
 
         return run
 

@@ -65,7 +65,7 @@ class ForwardedStreams:
             del self._known[next(iter(self._known))]
 
     async def forward(
-        self, request: web.Request, answer: aiohttp.ClientResponse, leader: str
+        self, request: web.Request, response: aiohttp.ClientResponse, leader: str
     ) -> web.StreamResponse:
         """Relay a stream until the leader closes it or either side disconnects.
 
@@ -75,13 +75,13 @@ class ForwardedStreams:
         Args:
             leader: The leader's HTTP address.
         """
-        headers = {STREAM_ID: answer.headers[STREAM_ID]}
-        self.remember(answer.headers[STREAM_ID])
-        stream = LiveStream(request, answer.content_type, self._throttle, answer.close, headers)
-        self._leaders[answer] = leader
+        headers = {STREAM_ID: response.headers[STREAM_ID]}
+        self.remember(response.headers[STREAM_ID])
+        stream = LiveStream(request, response.content_type, self._throttle, response.close, headers)
+        self._leaders[response] = leader
         try:
             await stream.begin()
-            async for record in whole_chunks(answer):
+            async for record in whole_chunks(response):
                 await stream.send_record(record)
         except aiohttp.ClientError:
             stream.end_early()
@@ -91,16 +91,16 @@ class ForwardedStreams:
             log.warning("slow_reader_disconnected", peer=request.remote)
             stream.break_off()
         finally:
-            del self._leaders[answer]
+            del self._leaders[response]
             stream.end()
-            answer.close()
+            response.close()
         return stream.response
 
     async def close_other_leaders(self, leader: str) -> None:
         """Close all streams of earlier leaders, whose connections may stay open after a crash."""
-        outdated = [answer for answer, address in self._leaders.items() if address != leader]
-        for number, answer in enumerate(outdated, 1):
-            answer.close()
+        outdated = [response for response, address in self._leaders.items() if address != leader]
+        for number, response in enumerate(outdated, 1):
+            response.close()
             if number % CLOSE_BATCH_SIZE == 0:
                 await rest()
 
@@ -195,18 +195,18 @@ class CallForwarder:
     async def _forward_call(self, request: web.Request, body: bytes) -> web.StreamResponse:
         """Forward a call other than SUBSCRIBE. Raises `Refusal` if no leader is available."""
         try:
-            answer = await self._forward(request, body)
+            response = await self._forward(request, body)
         except _Overloaded:
             raise
         except Refusal:
             if self._is_routine(request, body):
                 return hang_up(request)
             raise
-        text = (isinstance(answer, web.Response) and answer.text) or ""
+        text = (isinstance(response, web.Response) and response.text) or ""
         is_of_lost_stream = any(known in text for known in _STALE_STREAM_ERRORS)
         if is_of_lost_stream and self._is_routine(request, body):
             return hang_up(request)
-        return answer
+        return response
 
     def _is_routine(self, request: web.Request, body: bytes) -> bool:
         """Parse the call and apply `is_routine`. Raises `Refusal` if it is invalid."""
@@ -241,22 +241,22 @@ class CallForwarder:
             async with asyncio.timeout(TIMEOUT_S), self._slots:
                 if STREAM_ID not in request.headers:
                     refuse_if_gone(request)
-                answer = await self._send(request, body, address)
-                is_stream = STREAM_ID in answer.headers
-                text = b"" if is_stream else await answer.read()
+                response = await self._send(request, body, address)
+                is_stream = STREAM_ID in response.headers
+                text = b"" if is_stream else await response.read()
         except (aiohttp.ClientError, TimeoutError) as error:
             self._forwarded.labels("failed").inc()
-            reason = str(error) or "no answer in time"
+            reason = str(error) or "no response in time"
             raise Refusal(503, f"The leader at {address} cannot be reached: {reason}") from None
         finally:
             self._in_progress -= 1
         self._forwarded.labels("answered").inc()
         if is_stream:
-            return await self._streams.forward(request, answer, address)
-        if answer.status == 503:
+            return await self._streams.forward(request, response, address)
+        if response.status == 503:
             raise Refusal(503, text.decode(errors="replace") or "Leadership has changed")
-        kept = {n: answer.headers[n] for n in _RESPONSE_HEADERS if n in answer.headers}
-        return web.Response(status=answer.status, body=text or None, headers=kept)
+        kept = {n: response.headers[n] for n in _RESPONSE_HEADERS if n in response.headers}
+        return web.Response(status=response.status, body=text or None, headers=kept)
 
     def leader_changed(self) -> None:
         """Handle the news that another master leads."""

@@ -155,12 +155,12 @@ class SchedulerApi:
     ) -> None:
         """Submit a call, and wait until the log has committed or refused it."""
         try:
-            answer = await self._operator_requests.execute(
+            response = await self._operator_requests.execute(
                 leader, lambda n: replace(event, request=n)
             )
         except LeadershipLost as lost:
             raise Refusal(503, str(lost)) from None
-        outcome = answer.outcome
+        outcome = response.outcome
         # A task may finish before it is killed, which does not make the KILL invalid.
         if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.TASK_UNKNOWN:
             raise Refusal(mesos_status_of(outcome.reason), outcome.detail)

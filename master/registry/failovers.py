@@ -55,7 +55,7 @@ class RecordFailover(Command):
         first_offer_ms: When it sent its first offer, or None if it has sent none.
         tasks: The number of tasks that were running when the new leader took over.
         lost: The number of tasks that their agents no longer had.
-        doubled: The number of duplicated tasks, which the registry did not expect on their agents.
+        duplicated: The number of tasks that the registry did not expect on their agents.
         restarted: The number of job instances that restarted elsewhere because their agent was
             lost.
     """
@@ -73,7 +73,7 @@ class RecordFailover(Command):
     frameworks: Reconnections
     tasks: int
     lost: int = 0
-    doubled: int = 0
+    duplicated: int = 0
     restarted: int = 0
 
     def apply(self, _state: RegistryState, _commit: Commit) -> Outcome:

@@ -79,12 +79,12 @@ class OperatorRequests:
         self._waiting[number] = future
         try:
             leader.submit(event)
-            answer = await future
+            response = await future
         finally:
             self._waiting.pop(number, None)
-        if answer is None:
+        if response is None:
             raise LeadershipLost
-        return answer
+        return response
 
     def resolve(self, effect: RespondToOperator) -> None:
         future = self._waiting.pop(effect.request, None)

@@ -101,7 +101,7 @@ class Takeover:
                 task = self._registry.tasks.get(kill.key)
                 if task is None or task.kill is None:
                     # No kill was requested, so the agent has a task that it should not have.
-                    self._record = replace(self._record, doubled=self._record.doubled + 1)
+                    self._record = replace(self._record, duplicated=self._record.duplicated + 1)
             case _:
                 pass
 

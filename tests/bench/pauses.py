@@ -4,9 +4,9 @@ python -m tests.bench.pauses [--tasks 1000000] [--count 3000] [--json]
 
 Restores three masters from a registry with that many tasks. Then tasks run on two agents, masters
 write snapshots, all tasks are listed, and the leader is killed. For each master it prints the
-longest turn of the event loop without waiting for a core, the largest delay of a timer, and the
-growth of its memory. Three masters, two agents and all tasks share the cores, so timers are delayed
-by that, too.
+longest iteration of the event loop without waiting for a core, the largest delay of a timer, and
+the growth of its memory. Three masters, two agents and all tasks share the cores, which delays
+timers, too.
 """
 
 import argparse
@@ -34,8 +34,8 @@ from replication.config import PeerAddress
 from replication.membership import Configuration, Member
 from replication.recovery.backup_file import BackupHeader, backup_parts, write_backup
 from tests.bench.crowded import FRAMEWORKS, TASKS_AN_AGENT, crowded_registry
+from tests.bench.loop_iterations import DIRECTORY_VARIABLE, iterations_of
 from tests.bench.tasks import AsFastAsOffered
-from tests.bench.turns import DIRECTORY_VARIABLE, turns_of
 from trimast.framework import SchedulerDriver
 from trimast.local import startup
 from trimast.local.cluster_file import ClusterFile, Master
@@ -55,9 +55,9 @@ class Held:
     """Figures of one master during one phase.
 
     Attributes:
-        turn_s: the longest turn of its event loop, without waiting for a core.
-        turns_above_50_ms: number of longer turns.
-        waited_s: the longest wait for a core in a turn.
+        iteration_s: the longest iteration of its event loop, without waiting for a core.
+        iterations_above_50_ms: number of longer iterations.
+        waited_s: the longest wait for a core in an iteration.
         late_s: largest delay of a timer: the upper bound of a histogram's bucket.
         late_above_50_ms: number of timers with a longer delay.
         grew: growth of the peak memory during the phase.
@@ -66,8 +66,8 @@ class Held:
     master: str
     while_: str
     led: bool
-    turn_s: float
-    turns_above_50_ms: int
+    iteration_s: float
+    iterations_above_50_ms: int
     waited_s: float
     late_s: float
     late_above_50_ms: int
@@ -89,8 +89,8 @@ _FRESH: Final = _Seen({}, 0, leads=False, memory_kib=0)
 class Watched:
     """Differences of the masters' metrics between two moments."""
 
-    def __init__(self, cluster: ClusterFile, turns: Path) -> None:
-        self._turns = turns
+    def __init__(self, cluster: ClusterFile, iterations: Path) -> None:
+        self._iterations = iterations
         self._began_s = 0.0
         self._pids = {m.id: m.process.pid for m in cluster.masters if m.process is not None}
         self._urls = {m.id: f"http://{m.http}/metrics" for m in cluster.masters}
@@ -121,18 +121,18 @@ class Watched:
         before = self._before.get(master_id, _FRESH)
         new = {le: number - before.late.get(le, 0.0) for le, number in after.late.items()}
         total = max(new.values())
-        turns = [
-            turn
-            for turn in turns_of(self._turns, self._pids[master_id])
-            if turn.ended_s >= self._began_s
+        iterations = [
+            iteration
+            for iteration in iterations_of(self._iterations, self._pids[master_id])
+            if iteration.ended_s >= self._began_s
         ]
         return Held(
             master_id,
             while_,
             before.leads or after.leads,
-            turn_s=max((turn.took_s for turn in turns), default=0.0),
-            turns_above_50_ms=sum(turn.took_s > 0.05 for turn in turns),
-            waited_s=max((turn.waited_s for turn in turns), default=0.0),
+            iteration_s=max((iteration.took_s for iteration in iterations), default=0.0),
+            iterations_above_50_ms=sum(iteration.took_s > 0.05 for iteration in iterations),
+            waited_s=max((iteration.waited_s for iteration in iterations), default=0.0),
             late_s=min(le for le, number in new.items() if number == total),
             late_above_50_ms=round(total - new[0.05]),
             snapshots=after.snapshots - before.snapshots,
@@ -241,11 +241,13 @@ def list_tasks(cluster: ClusterFile) -> None:
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
 
 
-def _time_turns(directory: Path) -> None:
+def _time_iterations(directory: Path) -> None:
     os.environ[DIRECTORY_VARIABLE] = str(directory)
 
     def start(module: str, arguments: Sequence[str], log: Path) -> ProcessIdentity:
-        return start_detached("tests.bench.turns" if module == "master" else module, arguments, log)
+        return start_detached(
+            "tests.bench.loop_iterations" if module == "master" else module, arguments, log
+        )
 
     patch.object(startup, "start_detached", start).start()
 
@@ -287,7 +289,7 @@ def main() -> None:
     options = parser.parse_args()
     _write_snapshots_often()
     directory = Path(tempfile.mkdtemp(prefix="trimast-bench-", dir=options.dir))
-    _time_turns(directory)
+    _time_iterations(directory)
     try:
         found = asyncio.run(bench(directory, options.tasks, options.count))
     finally:
@@ -300,8 +302,9 @@ def main() -> None:
     for held in found:
         role = "leader" if held.led else "follower"
         print(
-            f"  while {held.while_:14} {held.master} {role:8}  turns at most {held.turn_s:6.3f} s, "
-            f"{held.turns_above_50_ms:3} above 0.05 s; beside that waited for a core at most "
+            f"  while {held.while_:14} {held.master} {role:8}  "
+            f"iterations at most {held.iteration_s:6.3f} s, "
+            f"{held.iterations_above_50_ms:3} above 0.05 s; beside that waited for a core at most "
             f"{held.waited_s:5.3f} s; late at most {held.late_s:5.3f} s, {held.late_above_50_ms:3} "
             f"times above 0.05 s;  {held.snapshots:3} snapshots, memory at most {held.grew:+.0%}"
         )

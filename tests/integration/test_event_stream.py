@@ -70,7 +70,7 @@ def test_every_master_has_the_same_events_under_the_same_index(
     assert reports[0] == reports[1]
     assert reports[0]["old_leader"] == leader.id
     assert reports[0]["new_leader"] in {master.id for master in others}
-    assert (reports[0]["lost"], reports[0]["doubled"], reports[0]["restarted"]) == (0, 0, 0)
+    assert (reports[0]["lost"], reports[0]["duplicated"], reports[0]["restarted"]) == (0, 0, 0)
 
 
 def submit_to(cluster: ClusterFile, name: str) -> None:

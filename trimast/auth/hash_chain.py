@@ -38,11 +38,11 @@ class VerificationResult:
 
     Attributes:
         lines: The number of lines with a digest.
-        faults: Descriptions of the first PROBLEMS_MAX signs of tampering.
+        errors: Descriptions of the first PROBLEMS_MAX signs of tampering.
     """
 
     lines: int
-    faults: tuple[str, ...]
+    errors: tuple[str, ...]
 
 
 class ChainedFile:
@@ -192,7 +192,7 @@ def _check(
         files: The files with their sizes, oldest first.
         newest: The digest of the newest line; None if unknown.
     """
-    count, faults = 0, list[str]()
+    count, errors = 0, list[str]()
     before: str | None = None
     for path, file, size in files:
         with file:
@@ -202,24 +202,24 @@ def _check(
                     break  # This line was appended after the check began.
                 found = _CHAINED.fullmatch(line)
                 if found is None:
-                    faults.append(f"{path.name}, line {number}: it has no digest")
+                    errors.append(f"{path.name}, line {number}: it has no digest")
                 else:
                     count += 1
                     previous = found[2].decode()
                     # Only a full file is ever replaced, and its first line follows a removed one.
                     was_replaced = path.suffix == ".1" and path.stat().st_size >= bytes_max
                     if before is None and previous and not was_replaced:
-                        faults.append(f"{path.name}, line {number}: lines before it are missing")
+                        errors.append(f"{path.name}, line {number}: lines before it are missing")
                     elif before is not None and previous != before:
-                        faults.append(
+                        errors.append(
                             f"{path.name}, line {number}: the line before it was changed, or lines"
                             " between them were removed or added"
                         )
                     on_line(found[1])
                 before = _digest(line)
     if newest is not None and newest != (before or ""):
-        faults.append(f"{name}: the newest line was changed, or lines after it were removed")
-    return VerificationResult(count, tuple(faults[:PROBLEMS_MAX]))
+        errors.append(f"{name}: the newest line was changed, or lines after it were removed")
+    return VerificationResult(count, tuple(errors[:PROBLEMS_MAX]))
 
 
 def _by(line: bytes) -> str:

@@ -96,6 +96,6 @@ def _check_value(ctx: click.Context, parameter: click.Parameter, value: Any) -> 
         if parameter.type is click.STRING and each is not None and not each.isascii():
             from trimast.jobs.description import validate_utf8
 
-            if fault := validate_utf8(each):
-                raise click.BadParameter(fault, ctx, parameter)
+            if error := validate_utf8(each):
+                raise click.BadParameter(error, ctx, parameter)
     return value

@@ -203,7 +203,7 @@ class SchedulerDriver:
         encoded = calls.message(self.framework_id, agent_id, ExecutorId(executor_id), data)
         self._state.send(encoded)
 
-    def shut_executor_down(self, agent_id: AgentId, executor_id: str) -> None:
+    def shutdown_executor(self, agent_id: AgentId, executor_id: str) -> None:
         """Shut down an executor and all its tasks. A lost request is not retried."""
         encoded = calls.shutdown(self.framework_id, agent_id, ExecutorId(executor_id))
         self._state.send(encoded)

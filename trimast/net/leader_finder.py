@@ -89,22 +89,22 @@ class NoLeader(Exception):
     """No leader was found.
 
     Attributes:
-        answers: The last response or error of each master, by address.
+        responses: The last response or error of each master, by address.
         is_refusal: The masters deny access to this user, so waiting does not help.
     """
 
     def __init__(
-        self, answers: Mapping[str, MasterResponse], certificate: MasterResponse | None = None
+        self, responses: Mapping[str, MasterResponse], certificate: MasterResponse | None = None
     ) -> None:
         """Describe the responses or, if it is their cause, the error of this user's certificate."""
-        details = "; ".join(f"{address} {response.text}" for address, response in answers.items())
-        self.is_refusal = _are_refusals(answers)
+        details = "; ".join(f"{address} {response.text}" for address, response in responses.items())
+        self.is_refusal = _are_refusals(responses)
         what = "no master serves this user" if self.is_refusal else "no master leads"
         text = f"{what}: {details or 'no master has been asked'}"
-        if certificate is not None and not _has(ResponseKind.SERVES, answers):
+        if certificate is not None and not _has(ResponseKind.SERVES, responses):
             self.is_refusal, text = certificate.kind is ResponseKind.REFUSES, certificate.text
         super().__init__(text)
-        self.answers = {address: response.text for address, response in answers.items()}
+        self.responses = {address: response.text for address, response in responses.items()}
 
 
 class LeaderFinder:
@@ -260,8 +260,8 @@ class LeaderFinder:
             epoch_min: ignore leaders of earlier epochs, which may be deposed without knowing it.
 
         Raises:
-            NoLeader: the timeout passed, or the masters do not serve this user. Contains the answer
-                of each master. Agents retry until the timeout in both cases.
+            NoLeader: the timeout passed, or the masters do not serve this user. Contains the
+                response of each master. Agents retry until the timeout in both cases.
         """
         self._certificate_error = None
         await self._use_renewed_certificate()
@@ -472,13 +472,13 @@ class LeaderFinder:
         return new
 
 
-def _has(kind: ResponseKind, answers: Mapping[str, MasterResponse]) -> bool:
-    return any(response.kind is kind for response in answers.values())
+def _has(kind: ResponseKind, responses: Mapping[str, MasterResponse]) -> bool:
+    return any(response.kind is kind for response in responses.values())
 
 
-def _are_refusals(answers: Mapping[str, MasterResponse]) -> bool:
+def _are_refusals(responses: Mapping[str, MasterResponse]) -> bool:
     """Return whether a master denies access to this user and no other master allows it."""
-    return _has(ResponseKind.REFUSES, answers) and not _has(ResponseKind.SERVES, answers)
+    return _has(ResponseKind.REFUSES, responses) and not _has(ResponseKind.SERVES, responses)
 
 
 def _failure(error: grpc.aio.AioRpcError) -> MasterResponse:

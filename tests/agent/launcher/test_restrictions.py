@@ -29,7 +29,7 @@ def status(text: str) -> dict[str, int]:
     return {name: int(number, 16) for name, number in lines}
 
 
-def why_not(rig: Rig, box: dict[str, Any]) -> str:
+def refusal_of(rig: Rig, box: dict[str, Any]) -> str:
     rig.start("t", "touch ran", restrictions=box)
     news = rig.next()
     assert news["phase"] == "failed"
@@ -60,7 +60,7 @@ def test_root_keeps_the_capabilities_that_are_named(rig: Rig) -> None:
 
 def test_other_users_have_no_capabilities(rig: Rig) -> None:
     if not IS_ROOT:
-        assert "not permitted" in why_not(rig, {"namespaces": ["ipc"]})
+        assert "not permitted" in refusal_of(rig, {"namespaces": ["ipc"]})
         return
     for name in ("t.stdout", "t.stderr"):
         (rig.boxes / name).touch()
@@ -77,13 +77,13 @@ def test_rlimits_are_set(rig: Rig) -> None:
 
 
 def test_an_invalid_rlimit_is_reported(rig: Rig) -> None:
-    assert "exceeds maximum" in why_not(rig, {"rlimits": [[resource.RLIMIT_NOFILE, 9, 8]]})
+    assert "exceeds maximum" in refusal_of(rig, {"rlimits": [[resource.RLIMIT_NOFILE, 9, 8]]})
 
 
 def test_in_its_own_pid_namespace_a_task_sees_only_its_processes(rig: Rig) -> None:
     box = {"namespaces": ["pid", "ipc"]}
     if not IS_ROOT:
-        assert "not permitted" in why_not(rig, box)
+        assert "not permitted" in refusal_of(rig, box)
         return
     pids = ran(rig, "for each in /proc/[0-9]*; do echo ${each#/proc/}; done", box).split()
     assert pids == ["1", "2"]
@@ -92,7 +92,7 @@ def test_in_its_own_pid_namespace_a_task_sees_only_its_processes(rig: Rig) -> No
 def test_its_own_network_has_a_working_loopback(rig: Rig) -> None:
     box = {"namespaces": ["net"]}
     if not IS_ROOT:
-        assert "not permitted" in why_not(rig, box)
+        assert "not permitted" in refusal_of(rig, box)
         return
     talk = (
         "import socket; server = socket.create_server(('127.0.0.1', 0));"
@@ -105,7 +105,7 @@ def test_its_own_network_has_a_working_loopback(rig: Rig) -> None:
 @pytest.mark.parametrize(("line", "exit_code"), [("exit 7", 7), ("kill -9 $$", 137)])
 def test_the_exit_status_leaves_the_pid_namespace(rig: Rig, line: str, exit_code: int) -> None:
     if not IS_ROOT:
-        assert "not permitted" in why_not(rig, {"namespaces": ["pid"]})
+        assert "not permitted" in refusal_of(rig, {"namespaces": ["pid"]})
         return
     rig.start("t", line, restrictions={"namespaces": ["pid"]})
     assert rig.next()["phase"] == "running"
@@ -115,7 +115,7 @@ def test_the_exit_status_leaves_the_pid_namespace(rig: Rig, line: str, exit_code
 
 def test_a_failed_start_in_a_pid_namespace_is_reported(rig: Rig) -> None:
     if not IS_ROOT:
-        assert "not permitted" in why_not(rig, {"namespaces": ["pid"]})
+        assert "not permitted" in refusal_of(rig, {"namespaces": ["pid"]})
         return
     rig.start("t", "", program="/no/such", restrictions={"namespaces": ["pid"]})
     news = rig.next()
@@ -125,7 +125,7 @@ def test_a_failed_start_in_a_pid_namespace_is_reported(rig: Rig) -> None:
 
 def test_signals_reach_a_task_in_a_pid_namespace(rig: Rig) -> None:
     if not IS_ROOT:
-        assert "not permitted" in why_not(rig, {"namespaces": ["pid"]})
+        assert "not permitted" in refusal_of(rig, {"namespaces": ["pid"]})
         return
     line = "trap 'exit 5' TERM; touch ready; while :; do sleep 0.01; done"
     rig.start("t", line, restrictions={"namespaces": ["pid"]})

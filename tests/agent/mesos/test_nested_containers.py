@@ -182,7 +182,7 @@ def parents(agent: Agent, *, in_container: bool = False) -> Parents:
     return Parents(agent.state, boxes, lambda key, fence: in_container)
 
 
-def why_not(found: Parents, name: str) -> tuple[int, str]:
+def refusal_of(found: Parents, name: str) -> tuple[int, str]:
     with pytest.raises(Refusal) as refusal:
         found.find(name)
     return refusal.value.status, str(refusal.value)
@@ -200,16 +200,16 @@ def test_an_executor_is_found_and_its_tasks_are_not() -> None:
     executor.phase = Phase.RUNNING
     parent = parents(agent).find(container_id(EXECUTOR.process_key, executor.fence))
     assert parent.key == EXECUTOR.process_key
-    assert why_not(parents(agent), TASK)[0] == 404
+    assert refusal_of(parents(agent), TASK)[0] == 404
 
 
 def test_only_running_tasks_outside_podman_have_nested_containers() -> None:
     agent = agent_with_running_task()
-    assert why_not(parents(agent, in_container=True), TASK)[0] == 409
+    assert refusal_of(parents(agent, in_container=True), TASK)[0] == 409
     agent.state.tasks[KEY].is_paused = True
-    assert "paused" in why_not(parents(agent), TASK)[1]
+    assert "paused" in refusal_of(parents(agent), TASK)[1]
     agent.state.tasks[KEY].phase = Phase.ENDED
-    assert why_not(parents(agent), TASK) == (404, f"Container '{TASK}' cannot be found")
+    assert refusal_of(parents(agent), TASK) == (404, f"Container '{TASK}' cannot be found")
 
 
 def test_a_command_inherits_the_settings_of_its_task(tmp_path: Path) -> None:

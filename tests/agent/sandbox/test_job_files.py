@@ -107,9 +107,9 @@ def test_a_client_gets_files_of_its_own_launches_only(tmp_path: Path) -> None:
     found = {}
     for name in ("ann", "bob", "eve"):
         with acting_for(Principal(IdentityKind.USER, name, Grant(Level.DEVELOPER))):
-            runs, why_not = newest_runs(boxes, JobName("job"), 0)
+            runs, reason = newest_runs(boxes, JobName("job"), 0)
         found[name] = [run.fence for run in runs.values()]
-        assert why_not, "those of others are left out"
+        assert reason, "those of others are left out"
     assert found == {"ann": [0], "bob": [1, 10], "eve": []}
 
 

@@ -107,7 +107,7 @@ LOST: Final = (
     "missing",
     "ended",
     "ends",
-    "doubled",
+    "duplicated",
     "killed",
     "unreachable",
     "leaders_lost",

@@ -63,7 +63,7 @@ class Totals:
         complete_s: since when all agents are connected, monotonic; None if one is not.
         started: tasks that ran.
         started_s: when the latest of them began, monotonic.
-        doubled: tasks that were sent again with another fence.
+        duplicated: tasks that were sent again with another fence.
         killed: orders to kill a task.
         links_lost: reasons why links were closed.
     """
@@ -74,7 +74,7 @@ class Totals:
         self.complete_s: float | None = None
         self.started = 0
         self.started_s = 0.0
-        self.doubled = 0
+        self.duplicated = 0
         self.killed = 0
         self.links_lost: Counter[str] = Counter()
 
@@ -93,7 +93,7 @@ class Totals:
             "complete_s": self.complete_s,
             "started": self.started,
             "started_s": self.started_s,
-            "doubled": self.doubled,
+            "duplicated": self.duplicated,
             "killed": self.killed,
             "links_lost": self.links_lost,
         }
@@ -167,7 +167,7 @@ class Agent:
         for run in runs:
             key = run.framework_id, run.task.task_id
             if key in self._held:
-                self._totals.doubled += self._held[key] != run.fence
+                self._totals.duplicated += self._held[key] != run.fence
                 continue
             self._held[key], self._sequences[key] = run.fence, 0
             begun.append(key)

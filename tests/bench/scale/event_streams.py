@@ -73,7 +73,7 @@ async def watching(
             },
             **watched,
             "leaders_lost": after.epoch - before.epoch if after else None,
-            "doubled": linked.figures["doubled"],
+            "duplicated": linked.figures["duplicated"],
         }
 
 

@@ -124,7 +124,7 @@ class _Watched:
             "lost": self._tasks - heard["open_tasks"],
             "ended": sum(heard["ends"].values()) - ends_before,
             "unreachable": masters.count_logged("agent_unreachable") - unreachable_before,
-            "doubled": sum(self._of_agents("doubled")),
+            "duplicated": sum(self._of_agents("duplicated")),
             "killed": sum(self._of_agents("killed")),
             "links_lost": self._links_lost() - links_before,
             "cpu_s": {name: round(s - cpu_before_s[name], 2) for name, s in cpu_after_s.items()},

@@ -50,5 +50,5 @@ async def jobs(directory: Path, *, agents: int, tasks: int, patience_s: float) -
             "all_answered": all_started,
             "starts_per_s": round((linked.figures["started"] - started) / took_s),
             "leaders_lost": after.epoch - before.epoch if after else None,
-            "doubled": linked.figures["doubled"],
+            "duplicated": linked.figures["duplicated"],
         }

@@ -69,7 +69,7 @@ async def launches(
                     "all_answered": _answered(launching) >= tasks,
                     "running": heard["running"],
                     "ends": heard["ends"],
-                    "doubled": linked.figures["doubled"],
+                    "duplicated": linked.figures["duplicated"],
                 }
         cpu_before_s = _cpu_s(masters, before.master_id, linked)
         async with Simulator("frameworks", *arguments, *burst) as launching:
@@ -90,7 +90,7 @@ async def launches(
                 "running_per_s": round(heard["running"] / took_s, 1) if took_s > 0 else 0,
                 "cpu_ms_per_task": {kind: round(ms, 2) for kind, ms in cpu_ms.items()},
                 "leaders_lost": after.epoch - before.epoch if after else None,
-                "doubled": linked.figures["doubled"],
+                "duplicated": linked.figures["duplicated"],
             }
 
 
@@ -119,7 +119,7 @@ async def mesos_launches(
                 "tasks": tasks,
                 "leaders_killed": killed,
                 **client.figures,
-                "doubled": linked.figures["doubled"],
+                "duplicated": linked.figures["duplicated"],
             }
 
 

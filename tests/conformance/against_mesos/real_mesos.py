@@ -40,7 +40,7 @@ _FROM_DEBIAN: Final = (
 )
 
 
-def why_not() -> str:
+def find_missing() -> str:
     """Why this machine cannot run a real Mesos; "" if it can."""
     if (DIRECTORY / "ready").exists():
         return ""

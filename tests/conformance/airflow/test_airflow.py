@@ -42,9 +42,9 @@ def home(tmp_path: Path) -> Iterator[Path]:
     To be named before `start_cluster`: if podman removes volumes while containers with them end,
     both wait for each other.
     """
-    why_not = why_no_real_podman()
-    if why_not:
-        pytest.skip(why_not)
+    reason = why_no_real_podman()
+    if reason:
+        pytest.skip(reason)
     home, root = tmp_path / "airflow", tmp_path / "root"
     for name in ("tmp", "proc", "sys", "dev", "etc", "run", "var"):
         (root / name).mkdir(parents=True)

@@ -19,8 +19,8 @@ from trimast.model.operation import Operation, OperationKind
 from trimast.model.refusal import RefusalReason
 
 
-def act(log: AuditLog, index: int, by: str = "alice", why_not: str = "", *, place: int = 0) -> None:
-    outcome = refused(RefusalReason.INVALID, why_not) if why_not else APPLIED
+def act(log: AuditLog, index: int, by: str = "alice", reason: str = "", *, place: int = 0) -> None:
+    outcome = refused(RefusalReason.INVALID, reason) if reason else APPLIED
     log.record(
         (index, place), Entry(1, 1_700_000_000_123, RecordAction("pause task t1"), by), outcome
     )
@@ -80,7 +80,7 @@ def test_masters_compare_a_range_of_their_entries(tmp_path: Path) -> None:
         for index in range(1 + number, 6):
             act(log, index)
     whole, part = (log.check()() for log in logs)
-    assert (whole.lines, whole.first_index, whole.last_index, whole.faults) == (5, 1, 5, ())
+    assert (whole.lines, whole.first_index, whole.last_index, whole.errors) == (5, 1, 5, ())
     assert (part.lines, part.first_index) == (4, 2)
     assert whole.digest != part.digest
     first, second = (log.check(2, 4)() for log in logs)
@@ -97,7 +97,7 @@ def test_a_snapshot_of_another_master_leaves_a_gap(tmp_path: Path) -> None:
     act(log, 10)
     assert [json.loads(line)["by"] for line in log.lines("", 0)] == ["alice", "", "alice"]
     checked = log.check()()
-    assert (checked.faults, checked.lines, checked.first_index) == ((), 1, 10)
+    assert (checked.errors, checked.lines, checked.first_index) == ((), 1, 10)
 
 
 class Launches:
@@ -107,12 +107,12 @@ class Launches:
         self.turns: list[Callable[[], None]] = []
         self.log = LaunchLog(directory, soon=self.turns.append)
 
-    def apply(self, index: int, *tasks: str, why_not: str = "") -> None:
+    def apply(self, index: int, *tasks: str, reason: str = "") -> None:
         """
         Args:
             tasks: each with its framework, as in "f1:t1".
         """
-        outcome = refused(RefusalReason.AGENT_GONE, why_not) if why_not else APPLIED
+        outcome = refused(RefusalReason.AGENT_GONE, reason) if reason else APPLIED
         for place, text in enumerate(tasks):
             framework, task = text.split(":")
             command = LaunchTask(FrameworkId(framework), a_task(TaskId(task)))
@@ -152,7 +152,7 @@ def test_launches_are_written_once_also_after_a_restart(tmp_path: Path) -> None:
 
 def test_a_refused_launch_has_its_reason(tmp_path: Path) -> None:
     launches = Launches(tmp_path)
-    launches.apply(5, "f1:a", why_not="Agent removed")
+    launches.apply(5, "f1:a", reason="Agent removed")
     launches.log.flush()
     assert lines_in(tmp_path)[0]["refused"] == "Agent removed"
 

@@ -200,7 +200,7 @@ def registry_with_operation() -> Registry:
     return registry
 
 
-def why_not(registry: Registry, operation: Operation) -> str:
+def refusal_of(registry: Registry, operation: Operation) -> str:
     refused = registry.convert(operation)
     assert isinstance(refused, Refused)
     assert refused.reason is RefusalReason.INVALID
@@ -225,7 +225,7 @@ def test_an_operation_without_an_id_is_not_kept() -> None:
 def test_a_duplicate_operation_id_is_refused() -> None:
     registry = registry_with_operation()
     before = registry.state.reserved.copy()
-    assert why_not(registry, RESERVE) == "Operation has duplicate ID: op-1"
+    assert refusal_of(registry, RESERVE) == "Operation has duplicate ID: op-1"
     assert registry.state.reserved == before
 
 
@@ -247,7 +247,7 @@ def test_an_acknowledged_operation_id_can_be_reused() -> None:
 def test_unacknowledged_operations_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reservations, "UNACKNOWLEDGED_MAX", 1)
     registry = registry_with_operation()
-    assert "1 unacknowledged operations" in why_not(registry, tracked(RESERVE, "op-2"))
+    assert "1 unacknowledged operations" in refusal_of(registry, tracked(RESERVE, "op-2"))
 
 
 def test_operations_of_a_removed_framework_are_forgotten() -> None:

@@ -41,7 +41,7 @@ def founded(*more: AccessCommand) -> AccessState:
     return state
 
 
-def why_not(state: AccessState, command: AccessCommand, at_ms: int = 1_000) -> str:
+def refusal_of(state: AccessState, command: AccessCommand, at_ms: int = 1_000) -> str:
     version = state.version
     outcome = command.change(state, at_ms)
     assert isinstance(outcome, Refused)
@@ -61,14 +61,14 @@ def test_a_founded_cluster_has_an_authority_and_an_administrator() -> None:
     assert state.knows(IdentityKind.MASTER, "m1", M1.keys[0])
     assert not state.knows(IdentityKind.AGENT, "m1", M1.keys[0])
     assert not state.knows(IdentityKind.MASTER, "m1", b"another key")
-    assert why_not(state, FOUND) == "the cluster has an authority already"
+    assert refusal_of(state, FOUND) == "the cluster has an authority already"
 
 
 def test_without_an_authority_in_the_registry_its_certificates_are_enough() -> None:
     state = AccessState()
     assert state.knows(IdentityKind.USER, "anybody", b"any key")
     assert state.grant_of("anybody") == FULL_ACCESS
-    assert "no authority" in why_not(state, CreateToken(FOR_AGENTS))
+    assert "no authority" in refusal_of(state, CreateToken(FOR_AGENTS))
 
 
 def test_a_token_is_exchanged_for_identities_until_it_is_used_up() -> None:
@@ -80,7 +80,7 @@ def test_a_token_is_exchanged_for_identities_until_it_is_used_up() -> None:
     assert state.names_of_keys[AGENT.keys[0]] == (IdentityKind.AGENT, "S7")
     assert state.tokens[FOR_AGENTS.digest].uses == 1
     EnrollIdentity(FOR_AGENTS.digest, an_agent("S8", b"8")).change(state, 1_000)
-    used_up = why_not(state, EnrollIdentity(FOR_AGENTS.digest, an_agent("S9", b"9")))
+    used_up = refusal_of(state, EnrollIdentity(FOR_AGENTS.digest, an_agent("S9", b"9")))
     assert used_up == "the token is used up"
 
 
@@ -103,12 +103,12 @@ def test_a_token_is_exchanged_for_identities_until_it_is_used_up() -> None:
 )
 def test_other_tokens_are_refused(enroll: EnrollIdentity, at_ms: int, reason: str) -> None:
     state = founded(CreateToken(FOR_AGENTS), CreateToken(FOR_ALICE))
-    assert reason in why_not(state, enroll, at_ms)
+    assert reason in refusal_of(state, enroll, at_ms)
 
 
 def test_a_machine_cannot_take_the_name_of_another() -> None:
     state = founded(CreateToken(FOR_AGENTS), EnrollIdentity(FOR_AGENTS.digest, AGENT))
-    taken = why_not(state, EnrollIdentity(FOR_AGENTS.digest, replace(AGENT, keys=(b"x",))))
+    taken = refusal_of(state, EnrollIdentity(FOR_AGENTS.digest, replace(AGENT, keys=(b"x",))))
     assert taken == "another machine is agent S7; choose another id, or revoke that agent first"
 
 
@@ -119,7 +119,7 @@ def test_the_id_of_a_retired_master_is_not_given_out_again() -> None:
     assert state.revoked_masters == M1.keys
     assert state.new_master_id() == "m2"
     again = EnrollIdentity(token.digest, replace(M1, keys=(b"new",)))
-    assert why_not(state, again) == "m1 is the id of a retired master; choose another id"
+    assert refusal_of(state, again) == "m1 is the id of a retired master; choose another id"
 
 
 def test_a_master_that_joins_again_changes_its_addresses_without_a_token() -> None:
@@ -137,7 +137,7 @@ def test_a_client_may_have_several_machines() -> None:
     for number in range(KEYS_MAX - 2):
         key = str(number).encode()
         EnrollIdentity(many.digest, replace(ALICE, keys=(key,))).change(state, 1_000)
-    too_many = why_not(state, EnrollIdentity(many.digest, replace(ALICE, keys=(b"x",))))
+    too_many = refusal_of(state, EnrollIdentity(many.digest, replace(ALICE, keys=(b"x",))))
     assert "has 16 machines already" in too_many
 
 
@@ -153,13 +153,13 @@ def test_a_revoked_identity_is_refused_at_once() -> None:
     )
     assert not state.knows(IdentityKind.AGENT, "S7", AGENT.keys[0])
     assert state.grant_of("alice") is None
-    assert "no agent S7" in why_not(state, RevokeIdentity(IdentityKind.AGENT, "S7"))
+    assert "no agent S7" in refusal_of(state, RevokeIdentity(IdentityKind.AGENT, "S7"))
 
 
 def test_a_revoked_master_cannot_join_again_with_its_key() -> None:
     state = founded(CreateToken(replace(FOR_AGENTS, kind=M1.kind)), RevokeIdentity(M1.kind, "m1"))
     assert state.revoked_masters == M1.keys
-    assert "was revoked" in why_not(state, EnrollIdentity(FOR_AGENTS.digest, M1))
+    assert "was revoked" in refusal_of(state, EnrollIdentity(FOR_AGENTS.digest, M1))
 
 
 def test_the_last_administrator_stays() -> None:
@@ -170,13 +170,13 @@ def test_the_last_administrator_stays() -> None:
         GrantAccess("alice", None),
     ):
         # bob has never logged in.
-        assert "alice is the last administrator" in why_not(state, command)
+        assert "alice is the last administrator" in refusal_of(state, command)
 
 
 def test_permissions_are_changed_and_taken_away() -> None:
     state = founded(GrantAccess("bob", DEVELOPER))
     assert state.grant_of("bob") == DEVELOPER
-    assert "already" in why_not(state, GrantAccess("bob", DEVELOPER))
+    assert "already" in refusal_of(state, GrantAccess("bob", DEVELOPER))
     GrantAccess("bob", None).change(state, 1_000)
     assert state.grant_of("bob") is None
 
@@ -184,7 +184,7 @@ def test_permissions_are_changed_and_taken_away() -> None:
 def test_an_authority_is_replaced_in_three_steps() -> None:
     state = founded()
     for too_early in (SwitchAuthority(), FinishRotation()):
-        assert "no rotation" in why_not(state, too_early)
+        assert "no rotation" in refusal_of(state, too_early)
     for step, authorities in (
         (RotateAuthority(NEXT_AUTHORITY), [AUTHORITY, NEXT_AUTHORITY]),
         (SwitchAuthority(), [NEXT_AUTHORITY, replace(AUTHORITY, is_retired=True)]),
@@ -197,7 +197,7 @@ def test_an_authority_is_replaced_in_three_steps() -> None:
 def test_ended_tokens_are_forgotten() -> None:
     state = founded(CreateToken(FOR_AGENTS), CreateToken(FOR_ALICE))
     DeleteToken(FOR_ALICE.digest).change(state, 1_000)
-    assert "no such token" in why_not(state, DeleteToken(FOR_ALICE.digest))
+    assert "no such token" in refusal_of(state, DeleteToken(FOR_ALICE.digest))
     CreateToken(replace(FOR_ALICE, ends_at_ms=9_000)).change(state, 6_000)
     assert list(state.tokens) == [FOR_ALICE.digest]
 

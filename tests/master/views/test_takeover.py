@@ -49,12 +49,12 @@ def test_expected_clients_are_counted_once() -> None:
     assert takeover.report.frameworks.is_complete
 
 
-def test_lost_and_doubled_tasks_are_counted() -> None:
+def test_lost_and_duplicated_tasks_are_counted() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     takeover = Takeover(cluster.registry, BEGUN)
     gone = replace(a_report(TaskState.GONE, 0, fence=0), source=StatusSource.MASTER)
     takeover.decided(MarkTaskGone(fence, gone), Applied(reports=(gone,)))
     takeover.performed(SendOrder(LINK, KillTask(FRAMEWORK, TaskId("surplus"), None)), 90)
-    assert (takeover.report.lost, takeover.report.doubled) == (1, 1)
+    assert (takeover.report.lost, takeover.report.duplicated) == (1, 1)
     assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].kill is None

@@ -315,9 +315,11 @@ class Story:
         lost = [command for command in ledger.acknowledged if command not in times]
         if lost:
             raise Violation(f"{len(lost)} acknowledged commands are lost: {lost[0][:20]!r}")
-        doubled = [command for command, count in times.items() if count > 1]
-        if doubled:
-            raise Violation(f"{len(doubled)} commands were applied twice: {doubled[0][:20]!r}")
+        duplicated = [command for command, count in times.items() if count > 1]
+        if duplicated:
+            raise Violation(
+                f"{len(duplicated)} commands were applied twice: {duplicated[0][:20]!r}"
+            )
         refused = [command for command in times if command in ledger.refused]
         if refused:
             raise Violation(f"a refused command was committed: {refused[0][:20]!r}")

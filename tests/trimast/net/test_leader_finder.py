@@ -179,7 +179,7 @@ def test_the_error_after_a_timeout_quotes_each_master() -> None:
         ):
             with pytest.raises(NoLeader) as error:
                 await finding.find(1.0)
-            assert error.value.answers == {
+            assert error.value.responses == {
                 NOBODY: "cannot be reached (UNAVAILABLE)",
                 first.address: "is m-1 and knows no leader (term 3)",
                 second.address: "is m-2 and knows m-9 to lead (term 3)",
@@ -243,7 +243,7 @@ def test_a_poll_does_not_wait_for_a_frozen_master() -> None:
             frozen = f"127.0.0.1:{listener.getsockname()[1]}"
             async with master(master_id="m-2") as second, finder(frozen, second.address) as finding:
                 replies = await finding.poll(timeout_s=600, stragglers_s=0)
-                assert finding.no_leader().answers.keys() == {second.address}
+                assert finding.no_leader().responses.keys() == {second.address}
                 assert replies[frozen] is None
 
     asyncio.run(main())

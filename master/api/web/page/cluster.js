@@ -53,7 +53,7 @@ function masters(state, actions) {
 
 function stateOf(state, master, leading) {
   if (!master.connected) return isRunning(state, master) ? "not reachable" : "no connection";
-  // A frozen or cut off leader does not know yet that another one leads.
+  // A frozen or partitioned leader does not know yet that another one leads.
   return master.state === "leading" && master !== leading ? "unresponsive" : master.state;
 }
 

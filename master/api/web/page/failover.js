@@ -34,13 +34,13 @@ export function end_ms(failover) {
 }
 
 export function verdict(failover) {
-  const { old_leader, new_leader, committed_ms, tasks, lost, doubled, restarted, agents } = failover;
+  const { old_leader, new_leader, committed_ms, tasks, lost, duplicated, restarted, agents } = failover;
   const cause = failover.is_handover ? `${old_leader} transferred leadership.` : `${old_leader} failed.`;
   const away = agents.expected - agents.returned;
   return h("p", { class: "verdict", "aria-live": "polite" },
     `${cause} `, h("strong", {}, `${new_leader} leads after ${committed_ms} ms.`),
     ` ${count(tasks, "task")} ran on: `,
-    h("strong", { class: lost + doubled ? "bad" : "good" }, `${lost} lost`), `, ${doubled} duplicated, ${restarted} restarted.`,
+    h("strong", { class: lost + duplicated ? "bad" : "good" }, `${lost} lost`), `, ${duplicated} duplicated, ${restarted} restarted.`,
     away > 0 && ` ${count(away, "agent")} not back yet.`);
 }
 

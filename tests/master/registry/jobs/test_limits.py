@@ -33,9 +33,9 @@ def a_job(name: str, mib: int = 0, **more: object) -> JobInfo:
 class Told(Cluster):
     def submit(self, job: JobInfo, budget: JobBudget, by: str = "dora") -> str:
         """Why it was refused; "" if it was not."""
-        return self.why_not(SubmitJob(job), budget, by)
+        return self.refusal_of(SubmitJob(job), budget, by)
 
-    def why_not(self, command: SubmitJob | RunCronJob, budget: JobBudget, by: str = "") -> str:
+    def refusal_of(self, command: SubmitJob | RunCronJob, budget: JobBudget, by: str = "") -> str:
         self._index += 1
         entry = Entry(0, 300_000, command, by, is_enrolled=bool(by), budget=budget)
         assert command_from_bytes(command_to_bytes(entry)) == entry
@@ -99,12 +99,12 @@ def test_a_schedule_skips_runs_for_which_there_is_no_room() -> None:
     told = Told()
     name = JobName("tick")
     told.submit(a_job("tick", cron="* * * * *"), AMPLE)
-    told.why_not(RunCronJob(name, 360_000), replace(AMPLE, user_jobs=1))
+    told.refusal_of(RunCronJob(name, 360_000), replace(AMPLE, user_jobs=1))
     schedule = told.state.jobs.records[name].schedule
     assert schedule is not None
     assert (schedule.runs, schedule.skipped_ms) == ((), 360_000)
     assert schedule.skip_reason == "dora has reached the limit of open jobs (1)"
-    told.why_not(RunCronJob(name, 420_000), AMPLE)
+    told.refusal_of(RunCronJob(name, 420_000), AMPLE)
     [run] = told.state.jobs.records[name].schedule.runs  # type: ignore[union-attr]
     assert told.state.jobs.state_of(told.state.jobs.records[run]) is JobState.WAITING
 

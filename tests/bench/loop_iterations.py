@@ -1,8 +1,8 @@
-"""Runs a master that records long turns of its event loop: `python -m tests.bench.turns`.
+"""Runs a master that records long iterations of its event loop.
 
-Its arguments are those of `python -m master`. A turn is the time between two polls of the selector.
-It consists of the loop's own work, waiting for the interpreter or a disk, and waiting for a core,
-which the kernel counts separately.
+Its arguments are those of `python -m master`. An iteration is the time between two polls of the
+selector. It consists of the loop's own work, waiting for the interpreter or a disk, and waiting for
+a core, which the kernel counts separately.
 """
 
 import asyncio
@@ -18,13 +18,13 @@ from typing import Final
 
 from master.__main__ import main
 
-DIRECTORY_VARIABLE: Final = "BENCH_TURNS"
+DIRECTORY_VARIABLE: Final = "BENCH_ITERATIONS"
 """Directory for the records, one file for each process."""
 NOTED_FROM_S: Final = 0.01
 
 
 @dataclass(frozen=True, slots=True)
-class Turn:
+class Iteration:
     """
     Attributes:
         ended_s: wall clock.
@@ -37,9 +37,9 @@ class Turn:
     waited_s: float
 
 
-def turns_of(directory: Path, pid: int) -> Iterator[Turn]:
+def iterations_of(directory: Path, pid: int) -> Iterator[Iteration]:
     for line in (directory / str(pid)).read_text().splitlines():
-        yield Turn(**json.loads(line))
+        yield Iteration(**json.loads(line))
 
 
 class TimedSelector(selectors.EpollSelector):
@@ -55,8 +55,8 @@ class TimedSelector(selectors.EpollSelector):
         whole_s = time.perf_counter() - self._began_s
         if whole_s >= NOTED_FROM_S:
             waited_s = min((self._waited() - self._waited_ns) / 1e9, whole_s)
-            turn = Turn(time.time(), whole_s - waited_s, waited_s)
-            self._notes.write(json.dumps(asdict(turn)) + "\n")
+            iteration = Iteration(time.time(), whole_s - waited_s, waited_s)
+            self._notes.write(json.dumps(asdict(iteration)) + "\n")
         ready = super().select(timeout)
         self._waited_ns = self._waited()
         self._began_s = time.perf_counter()
