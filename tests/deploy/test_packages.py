@@ -27,7 +27,7 @@ needs_rpm = pytest.mark.skipif(shutil.which("rpm") is None, reason="needs Debian
 
 
 def package(directory: Path, kind: str) -> Path:
-    """Pack a small environment. tests/integration/test_release.py builds the real one."""
+    """Pack a small environment. test_release.py builds the real one."""
     program = directory / "environment" / "bin" / "trimast"
     program.parent.mkdir(parents=True)
     program.write_text("#!/opt/trimast/bin/python3\n")

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[2]
-BASE: Final = "localhost/trimast-test-base"
 IMAGE: Final = "localhost/trimast-test-image"
 PROGRAMS: Final = ("podman", "runc", "mmdebstrap", "iptables", "catatonit", "nsenter")
 # Without privileges, a container cannot have higher limits than the tests themselves.
@@ -22,6 +21,12 @@ default_ulimits = ["nofile=1024:1024", "nproc=1000:1000"]
 runtime = "runc"
 cgroup_manager = "cgroupfs"
 events_logger = "file"
+"""
+_BUILD: Final = """
+import pathlib, sys
+from deploy.release import build_image, download_dependencies
+download_dependencies(pathlib.Path(sys.argv[2]))
+build_image(sys.argv[1], pathlib.Path(sys.argv[2]))
 """
 
 
@@ -71,24 +76,9 @@ class Podman:
         return done.stdout
 
     def build(self) -> None:
-        """Builds the image on Debian's Python instead of the official Python image."""
-        if not self.run("podman", "images", "-q", BASE):
-            archive = str(self._directory / "base.tar")
-            packages = "--include=python3,python3-venv,ca-certificates"
-            suite = "bookworm"
-            self.run("mmdebstrap", "--variant=minbase", packages, suite, archive, timeout_s=400)
-            self.run("podman", "import", archive, BASE)
-        wheels = self._directory / "wheels"
-        pip = (sys.executable, "-m", "pip", "wheel", "-q", "-w", str(wheels))
-        self.run(*pip, ".", "setuptools", timeout_s=200)
-        arguments = {"BASE": BASE, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "/wheels"}
+        """Build the image as `make dist` does."""
         self.run(
-            *("podman", "build", "--format", "docker", "--network", "host", "-t", IMAGE),
-            *(f"--build-arg={name}={value}" for name, value in arguments.items()),
-            f"--volume={wheels}:/wheels:ro",
-            "--file=deploy/container/Containerfile",
-            ".",
-            timeout_s=300,
+            sys.executable, "-c", _BUILD, IMAGE, str(self._directory / "wheels"), timeout_s=800
         )
 
     @contextmanager

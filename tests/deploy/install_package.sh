@@ -1,0 +1,14 @@
+# Runs in a minimal Debian without Python. Installs the package with the command in $1, uses it, and purges it.
+# Prints what is left.
+set -e
+cd /dist
+sh -c "$1" >/dev/null 2>&1
+if command -v python3; then exit 1; fi
+/opt/trimast/bin/python3 -c 'import obstore, ssl; assert ssl.create_default_context().get_ca_certs()'
+install -d -o trimast /var/lib/trimast
+cd /var/lib/trimast
+HOME=$PWD runuser -m -u trimast -- trimast demo >&2
+cd /
+dpkg --purge trimast >/dev/null
+find / -xdev -name '*trimast*' -not -path '/proc/*' -not -path '/dist/*'
+grep trimast /etc/passwd /etc/group || true
