@@ -6,7 +6,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 _RUN: Final = """
 import json, os, sys, time
@@ -19,19 +19,27 @@ with LocalCluster() as cluster:
     for number in (max(50, count // 10), count):
         job = Job()
         job.program(["touch", "end"], deps=[job.program(command) for _ in range(number)])
-        began_s = time.time()
+        began_s, before_s = time.time(), sum(os.times()[:4])
         client.wait_for_jobs([client.submit(job)])
         took_s = os.stat("end").st_mtime - began_s
-print(json.dumps(took_s), file=sys.stderr)
+        cpu_s = sum(os.times()[:4]) - before_s
+print(json.dumps([took_s, cpu_s]), file=sys.stderr)
 """
+
+
+class Times(NamedTuple):
+    """The elapsed time of a job, and the CPU time of the server, the worker and the tasks."""
+
+    elapsed_s: float
+    cpu_s: float
 
 
 def is_installed() -> bool:
     return importlib.util.find_spec("hyperqueue") is not None
 
 
-def tasks_s(command: list[str], count: int, directory: Path) -> float:
-    """Time for these tasks, after some others to warm up.
+def run_tasks(command: list[str], count: int, directory: Path) -> Times:
+    """Run the command `count` times, after some runs to warm up.
 
     A last task notes the end: the client of HyperQueue learns of it only at the next whole second.
 
@@ -47,4 +55,4 @@ def tasks_s(command: list[str], count: int, directory: Path) -> float:
         text=True,
         timeout=600,
     )
-    return float(json.loads(done.stderr.splitlines()[-1]))
+    return Times(*json.loads(done.stderr.splitlines()[-1]))

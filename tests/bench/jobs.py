@@ -31,7 +31,7 @@ TIMEOUT_S: Final = 30.0
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """Rates are tasks per second.
+    """Rates are tasks per second. The figures of HyperQueue are 0 if it is not installed.
 
     Attributes:
         cpu_ms: of each kind of process, for each task.
@@ -39,7 +39,8 @@ class Round:
 
     trimast: float
     xargs: float
-    hyperqueue: float | None
+    hyperqueue: float
+    hyperqueue_cpu_ms: float
     cpu_ms: dict[str, float]
 
 
@@ -66,13 +67,14 @@ async def one_round(cluster: ClusterFile, count: int) -> Round:
     before = spent(cluster)
     took_s = await job_s(cluster, count)
     cpu_ms = {kind: s * 1000 / count for kind, s in spent(cluster).since(before).items()}
-    peer_s = (
-        hyperqueue.tasks_s(COMMAND, count, cluster.directory) if hyperqueue.is_installed() else None
-    )
+    peer = None
+    if hyperqueue.is_installed():
+        peer = hyperqueue.run_tasks(COMMAND, count, cluster.directory)
     return Round(
         count / took_s,
         count / xargs_s(count),
-        None if peer_s is None else count / peer_s,
+        count / peer.elapsed_s if peer else 0.0,
+        1000 * peer.cpu_s / count if peer else 0.0,
         cpu_ms,
     )
 
@@ -87,11 +89,11 @@ async def bench(directory: Path, count: int, rounds: int) -> list[Round]:
 
 
 def summary_of(rounds: list[Round]) -> dict[str, Any]:
-    peers = [each.hyperqueue for each in rounds if each.hyperqueue]
     kinds = rounds[0].cpu_ms
     return {
         "tasks_per_s": Median(each.trimast for each in rounds),
-        "hyperqueue_per_s": Median(peers) if peers else None,
+        "hyperqueue_per_s": Median(each.hyperqueue for each in rounds),
+        "hyperqueue_cpu_ms_per_task": Median(each.hyperqueue_cpu_ms for each in rounds),
         "xargs_per_s": Median(each.xargs for each in rounds),
         "cpu_ms_per_task": Median(sum(each.cpu_ms.values()) for each in rounds),
         "cpu_ms_by_process": {
@@ -136,6 +138,8 @@ def main() -> None:
             print(f"  {ratio:.2f} x {name}, which runs {found[peer]:.0f}")
     by_process = ", ".join(f"{kind} {ms}" for kind, ms in found["cpu_ms_by_process"].items())
     print(f"  ms of CPU per task: {found['cpu_ms_per_task']:.2f}; {by_process}")
+    if found["hyperqueue_per_s"]:
+        print(f"    HyperQueue: {found['hyperqueue_cpu_ms_per_task']:.2f} ms")
     if options.against:
         ratio = _on_agents(found["cpu_ms_by_process"]) / _on_agents(
             found["other_cpu_ms_by_process"]

@@ -62,7 +62,7 @@ async def bench(lengths_s: list[float], count: int, rounds: int) -> dict[str, di
             }
             if hyperqueue.is_installed():
                 took_s["hyperqueue"] = [
-                    hyperqueue.tasks_s(command, count, directory) for _ in range(rounds)
+                    hyperqueue.run_tasks(command, count, directory).elapsed_s for _ in range(rounds)
                 ]
             found[str(length_s)] = {
                 name: Median(each / least_s for each in times) for name, times in took_s.items()

@@ -125,7 +125,7 @@ async def one_round(cluster: ClusterFile, count: int, seconds: float | None) -> 
     cpu_ms = {kind: s * 1000 / done for kind, s in spent(cluster).since(before).items()}
     to_compare = PEERS_COUNT if seconds else count
     peer_s = (
-        hyperqueue.tasks_s(COMMAND, to_compare, cluster.directory)
+        hyperqueue.run_tasks(COMMAND, to_compare, cluster.directory).elapsed_s
         if hyperqueue.is_installed()
         else None
     )
