@@ -209,6 +209,7 @@ bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.certificates
 	$(BIN)/python -m tests.bench.commands
 	$(BIN)/python -m tests.bench.clients
+	$(BIN)/python -m tests.bench.chain
 	$(BIN)/python -m tests.bench.memory
 	$(BIN)/python -m tests.bench.snapshots
 	$(BIN)/python -m tests.bench.lost_machine
