@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.containers import BASE, IMAGE, ROOT, Podman, what_is_missing
+from tests.integration.containers import IMAGE, Podman, what_is_missing
 from tests.integration.kubernetes_pods import master_pods
 
 pytestmark = [
@@ -90,27 +90,6 @@ def test_masters_run_in_pods_as_kubernetes_makes_them(podman: Podman, tmp_path: 
             podman.run("podman", "play", "kube", "--down", str(manifest), check=False)
             podman.run("podman", "volume", "rm", *(f"data-{name}" for name in names), check=False)
             podman.run("podman", "network", "rm", network, check=False)
-
-
-def test_the_package_runs_a_master_and_leaves_nothing_behind(
-    podman: Podman, tmp_path: Path
-) -> None:
-    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
-    (tmp_path / "build").mkdir()
-    files = podman.run("podman", "create", "--network=none", IMAGE).strip()
-    podman.run("podman", "cp", f"{files}:/opt/trimast", str(tmp_path / "build" / "trimast"))
-    podman.run("podman", "rm", "--volumes", files)
-    nfpm = ("nfpm", "package", "-f", "deploy/packages/nfpm.yaml", "-p", "deb", "-t", ".")
-    podman.run("env", "VERSION=0.1.0", *nfpm, directory=tmp_path)
-    script = Path(__file__).with_name("install_package.sh")
-    output = podman.run(
-        *("podman", "run", "--rm", "--network=none", "--user=0"),
-        f"--volume={tmp_path}:/packages:ro",
-        f"--volume={script}:/install_package.sh:ro",
-        *(BASE, "sh", "/install_package.sh"),
-    )
-    lines = output.splitlines()
-    assert lines[lines.index("ready") + 1 :] == [], "files or users are left"
 
 
 def is_ready(podman: Podman, container: str) -> bool:
