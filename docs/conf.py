@@ -19,6 +19,9 @@ myst_fence_as_directive = ["mermaid"]
 default_role = "literal"
 highlight_language = "none"
 
+mermaid_height = "auto"
+mermaid_fullscreen = False
+
 autodoc_default_options = {"members": True, "undoc-members": True, "member-order": "bysource"}
 napoleon_use_ivar = True
 suppress_warnings = ["ref.python"]  # Many classes have attributes with the same name.
@@ -38,5 +41,12 @@ def _name_repository_pages(_app: Any, page: str, source: list[str]) -> None:
     source[0] = re.sub(r"\[([^]]+)\]\((\.\./[^)]+)\)", replace, source[0])
 
 
+def _join_attribute_names(*arguments: Any) -> None:
+    """Write "a/b" for attributes with one description. Sphinx takes the "a" of "a, b" as a type."""
+    lines = arguments[-1]
+    lines[:] = [re.sub(r"^:ivar [^:]+", lambda it: it[0].replace(", ", "/"), x) for x in lines]
+
+
 def setup(app: Any) -> None:
     app.connect("source-read", _name_repository_pages)
+    app.connect("autodoc-process-docstring", _join_attribute_names, priority=600)  # After napoleon.
