@@ -147,8 +147,9 @@ def _remove(path: Path) -> None:
 
 def _run(*command: str | Path, cwd: Path = ROOT) -> None:
     """Run a command, and show its output only if it fails."""
-    output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    done = subprocess.run(command, cwd=cwd, text=True, check=False, **output)
+    done = subprocess.run(
+        command, cwd=cwd, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
+    )
     if done.returncode:
         raise SystemExit(f"{done.stdout}\nThis command failed: {' '.join(map(str, command))}")
 
