@@ -34,11 +34,12 @@ PROGRAMS: Final = {"wheel": (), "packages": ("micromamba",), "image": ("podman",
 _PIP: Final = (sys.executable, "-m", "pip", "-q", "--disable-pip-version-check")
 _PACKAGING_TOOLS: Final = ("pip", "setuptools", "wheel", "packaging")
 _UNUSED: Final = (
-    *("compiler_compat", "conda-meta", "include", "man", "share", "*-conda*-linux-gnu"),
+    *("compiler_compat", "conda-meta", "etc", "include", "man", "share", "*-conda*-linux-gnu"),
     *("lib/*.a", "lib/libpython*", "lib/lib[tT]cl*", "lib/libtk*", "lib/*tcl*", "lib/tk*"),
+    *("lib/terminfo", "lib/pkgconfig", "lib/sqlite3*", "lib/tdbc*", "lib/thread*"),
     *("lib/python*/config-*", "lib/python*/ensurepip", "lib/python*/idlelib", "ssl/c*ert.pem"),
 )
-"""Parts of the bundled Python for compilers, installers and desktops, and its own list of CAs."""
+"""Parts of the bundled Python for compilers and desktops, and its CAs and time zones."""
 
 
 def build_wheel(output: Path) -> Path:
@@ -113,7 +114,8 @@ def _install_environment(environment: Path, wheel: Path, dependencies: Path) -> 
     pip = (python, "-I", "-m", "pip", "-q", "--disable-pip-version-check")
     install = (*pip, "install", "--no-compile", "--no-index", "--find-links", dependencies)
     _run(*install, "--require-hashes", "-r", LOCK)
-    _run(*install, f"{wheel}[results]")  # This fails if the lock file lacks a dependency.
+    # This fails if the lock file lacks a dependency.
+    _run(*install, "--find-links", wheel.parent, f"trimast[results]=={VERSION}")
     _run(*pip, "uninstall", "--yes", *_PACKAGING_TOOLS)
     _copy_licenses(environment)
     for path in [path for pattern in _UNUSED for path in environment.glob(pattern)]:

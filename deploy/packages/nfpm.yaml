@@ -9,13 +9,14 @@ maintainer: The Trimast developers
 description: A cluster manager and job scheduler whose jobs keep running when its leader fails
 license: Apache-2.0
 overrides:
-  deb: {depends: ["libc6 (>= 2.28)", libstdc++6, ca-certificates, passwd]}
-  rpm: {depends: ["glibc >= 2.28", libstdc++, ca-certificates, shadow-utils]}
+  deb: {depends: ["libc6 (>= 2.28)", libstdc++6, ca-certificates, tzdata, passwd]}
+  rpm: {depends: ["glibc >= 2.28", libstdc++, ca-certificates, tzdata, shadow-utils]}
 recommends: [podman, containernetworking-plugins]
 contents:
   - {src: environment, dst: /opt/trimast, type: tree}
   - {src: /opt/trimast/bin/trimast, dst: /usr/bin/trimast, type: symlink}
-  # The bundled OpenSSL trusts the certificate authorities of the machine.
+  # The bundled Python uses the time zones and the certificate authorities of the machine.
+  - {src: /usr/share/zoneinfo, dst: /opt/trimast/share/zoneinfo, type: symlink}
   - {src: /etc/ssl/certs/ca-certificates.crt, dst: /opt/trimast/ssl/cert.pem, type: symlink, packager: deb}
   - {src: /etc/pki/tls/certs/ca-bundle.crt, dst: /opt/trimast/ssl/cert.pem, type: symlink, packager: rpm}
   - {src: docs, dst: /usr/share/doc/trimast/docs, type: tree}

@@ -5,6 +5,7 @@ cd /dist
 sh -c "$1" >/dev/null 2>&1
 if command -v python3; then exit 1; fi
 /opt/trimast/bin/python3 -c 'import obstore, ssl; assert ssl.create_default_context().get_ca_certs()'
+/opt/trimast/bin/python3 -c 'import zoneinfo; zoneinfo.ZoneInfo("Europe/Berlin")'
 install -d -o trimast /var/lib/trimast
 cd /var/lib/trimast
 HOME=$PWD runuser -m -u trimast -- trimast demo >&2

@@ -57,7 +57,12 @@ def test_the_package_survives_a_failover_and_leaves_nothing_behind(
 ) -> None:
     root = str(tmp_path / "root")
     podman.run(
-        "mmdebstrap", "--variant=apt", "--include=ca-certificates", suite, root, timeout_s=400
+        "mmdebstrap",
+        "--variant=apt",
+        "--include=ca-certificates,tzdata",
+        suite,
+        root,
+        timeout_s=400,
     )
     install = section("tutorials/production-quorum", "Install the package").command("apt-get")
     script = Path(__file__).with_name("install_package.sh")
