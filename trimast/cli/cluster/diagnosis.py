@@ -22,6 +22,7 @@ CERTIFICATE_LEFT_MIN_MS: Final = 14 * 86_400_000
 CLOCK_ERROR_MAX_MS: Final = 30_000
 JOB_WAIT_MAX_MS: Final = 3_600_000
 
+REVIVE: Final = "restart the stopped processes: trimast revive"
 NAMED_MAX: Final = 3
 """How many agents or jobs with the same problem are named, so that the output fits on a screen."""
 
@@ -90,13 +91,18 @@ def best_informed(reports: Mapping[str, MasterStatus]) -> MasterStatus:
 
 
 def diagnose(
-    reports: Mapping[str, MasterStatus], summary: ClusterSummary | None, now_ms: int
+    reports: Mapping[str, MasterStatus],
+    summary: ClusterSummary | None,
+    now_ms: int,
+    *,
+    is_local: bool = False,
 ) -> Diagnosis:
     """Judge a cluster.
 
     Args:
         reports: The reports of all masters that responded, by id; at least one.
         now_ms: The wall clock time of this machine when they responded.
+        is_local: Whether `trimast up` has started the cluster, which changes the remedies.
     """
     best = best_informed(reports)
     members = {each.id: each for each in best.members}
@@ -119,13 +125,15 @@ def diagnose(
     versions.update({} if summary is None else summary.agents.versions)
     certificate = min(_certificates(reports), key=lambda each: each.expires_at_ms, default=None)
     problems = [
-        *_quorum_problems(best, reports),
-        *_master_problems(masters, errors, reports, has_leader=best.leader is not None),
+        *_quorum_problems(best, reports, is_local=is_local),
+        *_master_problems(
+            masters, errors, reports, has_leader=best.leader is not None, is_local=is_local
+        ),
         *_clock_problems(reports, now_ms),
         *_certificate_problems(certificate, now_ms),
         *_version_problems(versions),
         *(() if summary is None else _backup_problems(summary.backup, now_ms)),
-        *(() if summary is None else _agent_problems(summary)),
+        *(() if summary is None else _agent_problems(summary, is_local=is_local)),
         *(() if summary is None else _job_problems(summary)),
         *(
             Problem(f"pool {name} is paused: {error}", f"fix the cause: trimast pool resume {name}")
@@ -166,7 +174,9 @@ def _state_of(report: MasterStatus | None) -> str:
     return "leading" if report.is_leader else "following" if report.leader else "no leader"
 
 
-def _quorum_problems(best: MasterStatus, reports: Mapping[str, MasterStatus]) -> Iterator[Problem]:
+def _quorum_problems(
+    best: MasterStatus, reports: Mapping[str, MasterStatus], *, is_local: bool
+) -> Iterator[Problem]:
     if best.leader is not None:
         return
     needed = majority_of(len(best.members))
@@ -184,7 +194,8 @@ def _quorum_problems(best: MasterStatus, reports: Mapping[str, MasterStatus]) ->
     elif len(best.members) - len(emptied) < needed:
         yield Problem(f"{problem}; {', '.join(emptied)} lost their data", recovery)
     elif len(voters) < needed:
-        yield Problem(problem, f"start the missing masters; if they are lost for good, {recovery}")
+        remedy = f"start the missing masters; if they are lost for good, {recovery}"
+        yield Problem(problem, REVIVE if is_local else remedy)
     else:
         yield Problem(
             "no master leads, although a majority runs",
@@ -198,6 +209,7 @@ def _master_problems(
     reports: Mapping[str, MasterStatus],
     *,
     has_leader: bool,
+    is_local: bool,
 ) -> Iterator[Problem]:
     for master in masters:
         report, error = reports.get(master.id), errors[master.id]
@@ -211,7 +223,7 @@ def _master_problems(
             remedy = "on its machine: trimast start"
             if has_leader:
                 remedy += f"; if that is lost, on a new one: trimast join --replace {master.id}"
-            yield Problem(f"{name} is down: {error}", remedy)
+            yield Problem(f"{name} is down: {error}", REVIVE if is_local else remedy)
         elif report.is_short_of_space:
             yield Problem(
                 f"the disk of {name} is nearly full", "free space outside its data directory"
@@ -285,7 +297,7 @@ def _backup_problems(backup: BackupSummary, now_ms: int) -> Iterator[Problem]:
         yield Problem(f"the last backup is {age} old", "trimast backup --out FILE")
 
 
-def _agent_problems(summary: ClusterSummary) -> Iterator[Problem]:
+def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Problem]:
     agents = summary.agents
     if agents.backlog:
         yield Problem(
@@ -301,10 +313,9 @@ def _agent_problems(summary: ClusterSummary) -> Iterator[Problem]:
             BRAKE_REMEDY,
         )
     for agent in agents.missing[:NAMED_MAX]:
-        yield Problem(
-            f"agent {agent.id} ({agent.hostname}) is {agent.state}",
-            f"on its machine: trimast start; if that is lost: trimast agent remove {agent.id}",
-        )
+        remedy = f"on its machine: trimast start; if that is lost: trimast agent remove {agent.id}"
+        problem = f"agent {agent.id} ({agent.hostname}) is {agent.state}"
+        yield Problem(problem, REVIVE if is_local else remedy)
     more = sum(agents.states.get(each, 0) for each in ("disconnected", "unreachable")) - NAMED_MAX
     if more > 0:
         yield Problem(f"{more + NAMED_MAX} agents in total are not connected", "trimast agents")

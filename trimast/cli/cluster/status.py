@@ -78,7 +78,7 @@ def examine(masters: Masters) -> Diagnosis:
         summary = msgspec.json.decode(body, type=ClusterSummary)
     except (ClusterError, msgspec.DecodeError):
         summary = None
-    return diagnose(reports, summary, now_ms)
+    return diagnose(reports, summary, now_ms, is_local=masters.directory is not None)
 
 
 def fetch(peer: HttpPeer, path: str) -> bytes:

@@ -29,6 +29,7 @@ from trimast.local.lifecycle import (
     revive,
     start_one,
 )
+from trimast.local.processes import is_alive
 from trimast.model.resource_syntax import resources_from_text
 from trimast.process.settings import StringList
 
@@ -177,6 +178,10 @@ def kill_local_leader(directory: Path, timeout_s: float, *, as_json: bool) -> No
         print(json.dumps({"id": killed.id, "pid": killed.process.pid}))
     else:
         print(f"{killed.id} led the local cluster and was killed (pid {killed.process.pid})")
+    masters = [each for each in cluster.members if isinstance(each, Master)]
+    running = sum(is_alive(each.process) for each in masters)
+    outcome = "" if 2 * running > len(masters) else ", and without a quorum nothing is scheduled"
+    click.echo(f"note: it stays down until you run `trimast revive`{outcome}", err=True)
 
 
 @click.command("start-master")

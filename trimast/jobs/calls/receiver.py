@@ -1,5 +1,6 @@
 """Collects the outcomes of a job's calls from the agents, or from its result store."""
 
+import logging
 import time
 from collections.abc import Iterator
 from typing import Final
@@ -22,6 +23,7 @@ UNREACHABLE_TIMEOUT_S: Final = 600.0
 """How long the masters may be unreachable."""
 AGENT_TIMEOUT_S: Final = 45.0
 """How long an agent with results may not respond. The masters usually give up on it earlier."""
+_log: Final = logging.getLogger("trimast")
 STDERR_CHARS: Final = 2_000
 
 
@@ -47,7 +49,7 @@ class Receiver:
             ResultsMissing: Outcomes are lost, or on an agent that stays unreachable.
             ClusterError: The masters were unreachable for longer than UNREACHABLE_TIMEOUT_S.
         """
-        poll_s, name = POLL_FIRST_S, self._job.name
+        poll_s, name, is_reachable = POLL_FIRST_S, self._job.name, True
         reached_s = complete_s = time.monotonic()
         while self._missing:
             try:
@@ -55,7 +57,11 @@ class Receiver:
             except (NoLeader, OutcomeUnknown) as error:
                 if time.monotonic() - reached_s > UNREACHABLE_TIMEOUT_S:
                     raise ClusterError(f"cannot read the results of {name}: {error}") from None
+                if is_reachable:
+                    _log.warning("trimast: waiting for a leader to follow %s: %s", name, error)
+                is_reachable = False
             else:
+                is_reachable = True
                 self._job.check_row(found.job)
                 outcomes, problems = self._read_new(found)
                 unfinished, gaps = self._close_finished(found.only(self._missing), problems)

@@ -117,6 +117,11 @@ def test_without_a_majority_the_missing_masters_are_started() -> None:
     assert len(diagnosis.problems) == 4
 
 
+def test_the_masters_of_a_local_cluster_are_revived() -> None:
+    diagnosis = diagnose(reports(IDS[:2], leader=None), None, 0, is_local=True)
+    assert {each.remedy.rpartition(": ")[2] for each in diagnosis.problems} == {"trimast revive"}
+
+
 def test_a_majority_of_emptied_disks_needs_a_recovery() -> None:
     found = reports(leader=None)
     for name in IDS[:3]:
