@@ -140,6 +140,7 @@ class ProcessExited(Value):
 
     Attributes:
         memory: Set if the kernel killed a process for exceeding the memory limit.
+        last_output_line: The last line of stdout, if a job's task has failed with an empty stderr.
     """
 
     key: TaskKey
@@ -148,6 +149,7 @@ class ProcessExited(Value):
     signal: int | None
     memory: MemoryExceeded | None = None
     summary: RunSummary = NO_SUMMARY
+    last_output_line: str = ""
 
 
 class UploadEnded(Value):

@@ -191,8 +191,8 @@ def termination_event(
 ) -> ContainerEvent:
     match report.phase:
         case LaunchPhase.ENDED:
-            memory, summary = _memory_exceeded(report), _summarize(report, sandbox, secrets)
-            return ev.ProcessExited(*run, report.exit_code, report.signal, memory, summary)
+            status = (report.exit_code, report.signal, _memory_exceeded(report))
+            return ev.ProcessExited(*run, *status, *_summarize(report, sandbox, secrets))
         case LaunchPhase.FAILED:
             return start_failed(run, report.reason)
         case LaunchPhase.REVOKED:
@@ -204,14 +204,19 @@ def termination_event(
             return ev.ProcessMissing(*run)
 
 
-def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> RunSummary:
+def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[RunSummary, str]:
+    """Return the last two fields of `ProcessExited`."""
+
+    def read_last_line(name: str) -> str:
+        return secrets.read_last_line(report.launch, f"{sandbox}/{name}")[:ERROR_LINE_CHARS_MAX]
+
     if report.launch.key.framework_id != JOBS:
-        return NO_SUMMARY
+        return NO_SUMMARY, ""
     has_succeeded = report.exit_code == 0 and not report.mark and not report.memory
-    line = "" if has_succeeded else secrets.read_last_line(report.launch, f"{sandbox}/stderr")
-    line = line[:ERROR_LINE_CHARS_MAX]
+    line = "" if has_succeeded else read_last_line("stderr")
     totals, calls = report.totals, read_call_counts(sandbox)
-    return RunSummary(totals.run_ms, totals.peak_bytes, totals.cpu_ms, line, calls=calls)
+    summary = RunSummary(totals.run_ms, totals.peak_bytes, totals.cpu_ms, line, calls=calls)
+    return summary, "" if has_succeeded or line else read_last_line("stdout")
 
 
 def _memory_exceeded(report: TaskReport) -> ev.MemoryExceeded | None:

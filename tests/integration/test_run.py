@@ -16,6 +16,7 @@ import pytest
 
 from agent.launcher.terminal import set_size
 from tests.integration.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
+from trimast.jobs import Job
 from trimast.local.cluster_file import ClusterFile
 
 RUN = (sys.executable, "-P", "-m", "trimast.cli", "run")
@@ -47,6 +48,16 @@ def test_an_output_file_is_opened_as_the_user_of_the_task(
     done = run(shared_cluster, tmp_path, *user, "--output", str(tmp_path / "out"), "true")
     assert done.returncode == 1
     assert f"output file {tmp_path}/out: Permission denied".encode() in done.stderr
+
+
+@pytest.mark.parametrize(("options", "line"), [(("-o", "out"), "bad input"), ((), "")])
+def test_stdout_describes_a_failure_only_if_it_includes_stderr(
+    shared_cluster: ClusterFile, tmp_path: Path, options: tuple[str, ...], line: str
+) -> None:
+    name = f"merged-{len(options)}"
+    run(shared_cluster, tmp_path, "--name", name, *options, "sh", "-c", "echo bad input; exit 3")
+    [attempt] = Job(name, tuple(shared_cluster.master_addresses)).attempts
+    assert attempt.last_error_line == line
 
 
 def test_a_time_limit_is_named(shared_cluster: ClusterFile, tmp_path: Path) -> None:

@@ -3,6 +3,8 @@
 from signal import strsignal
 from typing import Final
 
+from msgspec.structs import replace
+
 from agent.core.effects import AgentEffect
 from agent.core.events import ProcessExited, ProcessMissing, ProcessVanished, VanishReason
 from agent.core.state import AgentState, Stamps
@@ -46,9 +48,10 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         message += time_remedy(task.metadata.watch) if is_job else ""
     elif task.kill is not None and not task.kill.by_order:
         message += " because the agent was stopped"
-    end = Exit(
-        task_state, reason, message, event.exit_code, event.signal, limitation, event.summary
-    )
+    summary = event.summary
+    if task.metadata.merges_stderr and event.last_output_line:
+        summary = replace(summary, last_error_line=event.last_output_line)
+    end = Exit(task_state, reason, message, event.exit_code, event.signal, limitation, summary)
     return conclude(state, stamps, task, end)
 
 

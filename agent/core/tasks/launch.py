@@ -25,7 +25,7 @@ from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.choices import KILL_SIGNALS
-from trimast.model.jobs.info import CALLS, JOBS, KILL_SIGNAL, SERVICE
+from trimast.model.jobs.info import CALLS, ERROR, JOBS, KILL_SIGNAL, OUTPUT, SERVICE
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
@@ -202,7 +202,8 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
     info, is_custom = run.task, _is_custom(run)
     is_job = run.framework_id == JOBS
     variables = dict(info.command.environment) if is_job else {}
-    name = variables.get(KILL_SIGNAL, "")
+    name, output = variables.get(KILL_SIGNAL, ""), variables.get(OUTPUT, "")
+    has_terminal = is_job and info.container is not None and info.container.terminal is not None
     return TaskMetadata(
         state.info.boot_id,
         info.kill_grace_ms,
@@ -220,6 +221,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         kill_signal=int(Signals[name] if name in KILL_SIGNALS else Signals.SIGTERM),
         counts_calls=CALLS in variables,
         is_service=SERVICE in variables,
+        merges_stderr=has_terminal or (bool(output) and variables.get(ERROR, output) == output),
     )
 
 

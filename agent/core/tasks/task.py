@@ -179,6 +179,7 @@ class TaskMetadata(Value):
         kill_signal: the signal that asks the task to stop.
         counts_calls: True if the task belongs to a job with `calls`.
         is_service: True if the task belongs to a service.
+        merges_stderr: True if a terminal or an output file makes its stderr a part of its stdout.
     """
 
     boot_id: str = ""
@@ -197,6 +198,7 @@ class TaskMetadata(Value):
     kill_signal: int = int(SIGTERM)
     counts_calls: bool = False
     is_service: bool = False
+    merges_stderr: bool = False
 
 
 NO_METADATA: Final = TaskMetadata()
