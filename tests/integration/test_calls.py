@@ -87,3 +87,15 @@ def test_results_and_counts_arrive_while_a_call_still_runs(shared_cluster: Clust
     del calls
     with pytest.raises(JobFailed, match="cancelled: its map was interrupted"):
         job.wait()
+
+
+def test_a_map_with_a_failure_can_be_retried_at_once(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    late, masters = tmp_path / "late", shared_cluster.master_addresses
+    options = {"name": "retried", "return_exceptions": True, **where(shared_cluster)}
+    [error] = jobs.map(Path.read_text, [late], **options)
+    assert isinstance(error, FileNotFoundError)
+    late.write_text("here")
+    assert jobs.Job("retried", tuple(masters)).retry()
+    assert jobs.results("retried", masters=masters) == ["here"]

@@ -22,6 +22,7 @@ from trimast.net.errors import ClusterError
 
 RETURNS_EXCEPTIONS: Final = "trimast.return_exceptions"
 """The label from which `results` learns how `map` was called."""
+FINISH_TIMEOUT_S: Final = 30.0
 _RESERVED: Final = ("command", "count", "array", "calls", "service", "gang", "cron", "oom_policy")
 
 
@@ -92,6 +93,7 @@ def _call_all(
     job, count = _submit(function, items, name=name, **options)
     cluster, bar = connect(job.masters), ProgressBar(name, len(items), is_shown=progress)
     left, with_output, reason = len(items), 0, "its map was interrupted"
+    has_failed = False
     try:
         for outcomes in Receiver(cluster, job, len(items), count).batches():
             bar.add(len(outcomes))
@@ -100,6 +102,7 @@ def _call_all(
             for outcome in outcomes:
                 index, call = outcome[0], ""
                 if outcome[1] != RETURNED:
+                    has_failed = True
                     call = f"item {index} ({reprlib.repr(items[index])}) of {name}"
                     if not return_exceptions:
                         reason = f"item {index} has failed"  # Other users can read this.
@@ -108,6 +111,9 @@ def _call_all(
         if left:
             with suppress(ClusterError):
                 job.cancel(reason)
+        elif has_failed:  # The caller may retry at once, which needs the failure to be recorded.
+            with suppress(ClusterError, TimeoutError):
+                cluster.wait([job.name], timeout_s=FINISH_TIMEOUT_S)
         bar.close()
         if progress and with_output:
             note = f"{with_output} of the calls wrote output; see: trimast logs [--stderr] {name}"
