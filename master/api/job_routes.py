@@ -31,7 +31,7 @@ from master.views.attempts import (
     deciding_attempt,
     locate_outputs,
 )
-from master.views.failure_groups import FailureGroup, select_like
+from master.views.failure_groups import FailureGroup, item_of, select_like
 from master.views.job_rows import (
     InstanceRow,
     JobDetails,
@@ -39,7 +39,6 @@ from master.views.job_rows import (
     brief_details,
     explanation,
     instance_row,
-    item_of,
     job_details,
     job_row,
     warnings_about,

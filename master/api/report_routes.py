@@ -18,9 +18,10 @@ from master.registry.records import TaskRecord
 from master.views.attempts import InstanceStates
 from master.views.event_rows import EventRow, select_events
 from master.views.events import ClusterHistory, Subject
+from master.views.failure_groups import item_of
 from master.views.job_definition import define_job
 from master.views.job_report import JobReport, report_job
-from master.views.job_rows import InstanceRow, count_calls, instance_row, item_of
+from master.views.job_rows import InstanceRow, count_calls, instance_row
 from master.views.timeline import Timeline, build_timeline
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb

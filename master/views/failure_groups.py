@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from master.registry.jobs.attempts import Attempt, EndReason, JobAttempts
+from master.registry.jobs.records import JobRecord
 from master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 
@@ -49,6 +50,7 @@ class FailureGroup:
             the job's output.
         number: The instance of an example. It is one that has failed, unless `count` is 0.
         attempt: The attempt of the example.
+        item: The item or array index of the example, or "" if the job has none.
         numbers: The first 20 of the instances that have failed.
         agents: The five agents with the most of these attempts.
         agent_count: The number of agents with such attempts.
@@ -63,6 +65,7 @@ class FailureGroup:
     last_error_line: str
     number: int
     attempt: int
+    item: str
     numbers: list[int]
     agents: list[AgentCount]
     agent_count: int
@@ -109,14 +112,14 @@ class FailureCounter:
         if is_deciding and len(tally.numbers) < NUMBERS_SHOWN:
             tally.numbers.append(number)
 
-    def groups(self, registry: RegistryState) -> list[FailureGroup]:
+    def groups(self, registry: RegistryState, job: JobRecord) -> list[FailureGroup]:
         """Return the largest groups, largest first."""
         tallies = [each for each in self._by_cause.values() if each.agents]
         tallies.sort(key=lambda each: (-each.count, -each.retried))
-        return [_group(registry, each) for each in tallies[:GROUPS_MAX]]
+        return [_group(registry, job, each) for each in tallies[:GROUPS_MAX]]
 
 
-def _group(registry: RegistryState, tally: _Tally) -> FailureGroup:
+def _group(registry: RegistryState, job: JobRecord, tally: _Tally) -> FailureGroup:
     example, most = tally.example, tally.agents.most_common(AGENTS_SHOWN)
     return FailureGroup(
         tally.count,
@@ -128,10 +131,15 @@ def _group(registry: RegistryState, tally: _Tally) -> FailureGroup:
         example.last_error_line,
         example.number,
         example.attempt,
+        item_of(job, example.number),
         tally.numbers,
         [AgentCount(each, hostname_of(registry, each), count) for each, count in most],
         len(tally.agents),
     )
+
+
+def item_of(job: JobRecord, number: int) -> str:
+    return job.info.items[number] if number < len(job.info.items) else ""
 
 
 def hostname_of(registry: RegistryState, agent_id: AgentId) -> str:

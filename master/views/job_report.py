@@ -223,7 +223,7 @@ def report_job(
         for span in [each for each in spans if each[7] is not None]:
             failures.add(span[0], span[2], span[7], is_deciding=letters[span[0]] == "f")
         yield
-    groups = failures.groups(registry)
+    groups = failures.groups(registry, job)
     ages = [max(0, now_ms - started_at_ms(task)) for task in running]
     yield
     return JobReport(

@@ -46,7 +46,7 @@ from master.views.attempts import (
     deciding_attempt,
     first_successes,
 )
-from master.views.failure_groups import hostname_of
+from master.views.failure_groups import hostname_of, item_of
 from master.views.job_health import find_failure
 from master.views.job_report import started_at_ms
 from master.views.pools import can_pools_run, explain_pools
@@ -276,10 +276,6 @@ def instance_row(registry: RegistryState, job: JobRecord, number: int) -> Instan
         state = "cancelled"
     exit_code, item = 0 if state == "done" else None, item_of(job, number)
     return InstanceRow(number, TaskId(""), state, AgentId(""), "", exit_code, item=item)
-
-
-def item_of(job: JobRecord, number: int) -> str:
-    return job.info.items[number] if number < len(job.info.items) else ""
 
 
 def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> InstanceRow:

@@ -227,8 +227,10 @@ class Job:
     def outputs(self, file: str = "stdout", *, partial: bool = False) -> dict[int, bytes]:
         """Return the stdout or stderr of each instance's deciding attempt, by instance number.
 
-        That is its successful attempt or, if the instance has failed, its last one. The stdout of
-        a failed instance comes with the warning `FailedInstances`, as do its files.
+        Numbers start at 0, also with `array="1-30"`: instance N has the Nth index or item.
+
+        The deciding attempt is the successful one or, if the instance has failed, the last one. The
+        stdout of a failed instance comes with the warning `FailedInstances`, as do its files.
 
         Args:
             partial: Return what can be read, and warn with `PartialResults` about the rest.

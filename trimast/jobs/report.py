@@ -47,6 +47,8 @@ def describe_group(name: str, group: Document) -> str:
     if group["retried"]:
         retried = f"; {group['retried']} more were retried" if group["count"] else "; retried"
     notes = f"{where}{retried}; example: {name}.{group['number']}"
+    if group["item"] not in ("", str(group["number"])):
+        notes += f", item {group['item'][:60]}"
     return f"{group['count'] or total} x {': '.join(filter(None, cause))} ({notes})"
 
 

@@ -26,7 +26,7 @@ def _failing(served: ServedCluster) -> ServedCluster:
 
 def test_show_prints_groups_and_durations(failing: ServedCluster) -> None:
     text = run("show", "job").stdout
-    assert "  failures:  2 x exit 1: <full> 1 (on 2 agents; example: job.1)\n" in text
+    assert "  failures:  2 x exit 1: <full> 1 (on 2 agents; example: job.1, item b)\n" in text
     assert "  durations: min 2.0s, median 2.0s, p95 2.0s, max 2.0s\n" in text
     shown = json.loads(run("show", "job", "--json").stdout)
     assert ([each["count"] for each in shown["failure_groups"]], shown["durations"]["count"]) == (

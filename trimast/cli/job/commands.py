@@ -147,7 +147,8 @@ def parse_instance(text: str) -> tuple[str, int | None]:
 def _require_job(text: str, action: str) -> str:
     name, number = parse_instance(text)
     if number is not None:
-        raise InvalidUsage(f"`{action}` applies to a whole job: trimast job {action} {name}")
+        like = f" [--like {number}]" if action == "retry" else ""
+        raise InvalidUsage(f"`{action}` applies to a whole job: trimast job {action} {name}{like}")
     return name
 
 
