@@ -365,3 +365,6 @@ def fetch(
     if not (fetched or is_partial):
         raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")
     click.echo(f"copied {len(fetched)} file{'s' * (len(fetched) != 1)} to {target}", err=True)
+    if pattern == "*" and {path.name for path in fetched} == {"stdout", "stderr"}:
+        note = "the sandboxes have only stdout and stderr; files written elsewhere are not copied"
+        click.echo(f"note: {note}", err=True)

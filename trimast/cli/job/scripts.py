@@ -24,8 +24,8 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     text, job = _read_script(program), dict(fields)
     if _ARRAY_INDEX in _read_script(_script_of(fields["command"])) and is_job_array(fields):
         job["env"] = {_ARRAY_INDEX: "{}", **fields.get("env", {})}
-    is_shell_script = program.endswith(_SUFFIXES) or _DIRECTIVE in text
-    if not text or not (text.startswith("#!") or is_shell_script) or _is_on_path(program):
+    is_script = text.startswith("#!") or program.endswith((*_SUFFIXES, ".py")) or _DIRECTIVE in text
+    if not text or not is_script or _is_on_path(program):
         return job
     in_cwd = os.path.join(fields.get("cwd", ""), program)
     if os.path.exists(in_cwd) and not os.path.samefile(in_cwd, program):
@@ -34,7 +34,7 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     if not is_visible and _may_exist_on_agent(program, fields):
         return job
     shebang = text[2:].partition("\n")[0].strip() if text.startswith("#!") else ""
-    interpreter = shebang.split(maxsplit=1) or ["/bin/sh"]
+    interpreter = shebang.split(maxsplit=1) or ["python3" if program.endswith(".py") else "/bin/sh"]
     path = os.path.abspath(program)
     if is_visible:
         return {**job, "command": [*interpreter, path if "cwd" in job else program, *arguments]}

@@ -64,6 +64,11 @@ def test_a_script_is_uploaded_unless_the_cluster_is_local(script: str) -> None:
     assert with_script(job, is_local=False) == {**local, "files": [script]}
 
 
+def test_a_python_file_needs_no_shebang(tmp_path: Path) -> None:
+    (path := tmp_path / "sim.py").write_text("print(1)")
+    assert with_script({"command": [str(path)]}, is_local=True)["command"] == ["python3", str(path)]
+
+
 def test_other_programs_are_left_alone() -> None:
     job = {"command": ["/bin/true"]}
     assert with_script(job, is_local=False) == job
