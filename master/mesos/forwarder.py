@@ -301,6 +301,7 @@ class CallForwarder:
                 timeout=aiohttp.ClientTimeout(total=None),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 auto_decompress=False,
+                skip_auto_headers=["Accept-Encoding"],  # Bodies are passed on as they are.
             )
         return self._session
 

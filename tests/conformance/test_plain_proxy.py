@@ -1,6 +1,9 @@
 """`trimast proxy` serves clusters without certificates, and hides failovers from frameworks."""
 
 import asyncio
+import json
+from contextlib import closing
+from http.client import HTTPConnection
 
 from tests.conformance.outages import LEADER_WITHIN_S, proxy_to
 from tests.conformance.scenarios import Framework, Served, a_task, subscribe
@@ -29,6 +32,10 @@ def test_the_proxy_serves_a_cluster_without_certificates(served: Served) -> None
             assert state.status == 200
 
         served.run(story)
+        with closing(HTTPConnection(address)) as connection:  # As curl, it accepts no encoding.
+            connection.putrequest("GET", "/state", skip_accept_encoding=True)
+            connection.endheaders()
+            assert json.load(connection.getresponse())["slaves"]
 
 
 def test_a_framework_keeps_its_stream_over_a_failover(start_cluster: StartCluster) -> None:

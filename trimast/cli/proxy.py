@@ -209,6 +209,7 @@ class Forwarder:
             connector=aiohttp.TCPConnector(limit=0),  # Each open stream holds a connection.
             timeout=timeout,
             auto_decompress=False,
+            skip_auto_headers=["Accept-Encoding"],  # Only the client knows what it can decode.
             cookie_jar=aiohttp.DummyCookieJar(),
             trace_configs=[tracing],
         )

@@ -39,7 +39,7 @@ class CallQueue:
         on_accepted: called with each call that a leader has not rejected.
 
     Attributes:
-        has_ended: the leader has received TEARDOWN.
+        has_ended: the leader has accepted TEARDOWN.
     """
 
     def __init__(self, on_accepted: Callable[[Call], None] = lambda call: None) -> None:
@@ -53,6 +53,20 @@ class CallQueue:
 
     def __len__(self) -> int:
         return len(self._waiting)
+
+    @property
+    def is_tearing_down(self) -> bool:
+        """Whether TEARDOWN awaits its response. The leader may close the stream before that."""
+        return self._is_first_sent and self._waiting[0][0].type == Call.TEARDOWN
+
+    def close(self) -> None:
+        """Respond to the calls that are left when the framework has been removed."""
+        while self._waiting:
+            call, response = self._waiting.popleft()
+            refusal = CallResponse(403, "Framework is not subscribed")
+            if not response.done():
+                response.set_result(CallResponse() if call.type == Call.TEARDOWN else refusal)
+        self._is_first_sent = False
 
     def put(self, call: Call) -> asyncio.Future[CallResponse]:
         """Queue a call, and return a future for the leader's response."""
@@ -109,7 +123,7 @@ class CallQueue:
                 response.set_result(given)
             if given.status < 300:
                 self._on_accepted(call)
-            self.has_ended |= call.type == Call.TEARDOWN
+                self.has_ended |= call.type == Call.TEARDOWN
 
     def _settle_first(self) -> None:
         """Resolve the first call, whose leader failed before responding."""

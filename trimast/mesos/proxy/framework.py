@@ -92,14 +92,16 @@ class Framework:
             except StreamLost as lost:
                 stream = None
                 if self._calls.has_ended:
-                    return  # The leader has removed the framework.
-                log.info("leader_lost", reason=str(lost))
+                    break  # The leader has removed the framework.
+                if not self._calls.is_tearing_down:
+                    log.info("leader_lost", reason=str(lost))
                 await asyncio.sleep(RETRY_S)
             except CallRefused as refused:
                 self._is_finished = True
                 error = Event(type=Event.ERROR)
                 error.error.message = str(refused)
                 await self._send_event(error)
+        self._calls.close()
 
     async def _serve(self, stream: LeaderStream) -> None:
         """Relay the events of one stream. Raises StreamLost."""
@@ -128,7 +130,8 @@ class Framework:
             rescind.rescind.offer_id.value = offer_id
             await self._send_event(rescind)
         if self._is_registered:
-            log.info("subscribed_again", leader=event.subscribed.master_info.hostname)
+            leader = event.subscribed.master_info
+            log.info("subscribed_again", leader=f"{leader.hostname}:{leader.port}")
             return
         self._is_registered = True
         self._subscribe.framework_id.CopyFrom(event.subscribed.framework_id)
@@ -136,6 +139,8 @@ class Framework:
         await self._send_event(event)
 
     async def _send_event(self, event: Event) -> None:
+        if event.type == Event.ERROR and self._calls.is_tearing_down:
+            return  # It only confirms that the framework has been removed.
         for offer in event.offers.offers:
             self._offers[offer.id.value] = None
         if event.type == Event.RESCIND:

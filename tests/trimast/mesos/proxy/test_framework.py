@@ -122,3 +122,21 @@ def test_a_refusal_reaches_the_framework() -> None:
         assert (await cluster.driver.told.get()).error.message == "not you"
 
     asyncio.run(story())
+
+
+def test_a_teardown_succeeds_if_the_stream_closes_before_its_response() -> None:
+    async def story() -> None:
+        cluster, stream = Cluster(), FakeStream(loses=Call.TEARDOWN)
+
+        async def refuse(_call: Call) -> FakeStream:
+            raise CallRefused(400, "Framework has been removed")
+
+        framework = Framework(Call(type=Call.SUBSCRIBE), as_any(cluster.driver), as_any(refuse))
+        stream.put(subscribed())
+        response = framework.submit(Call(type=Call.TEARDOWN))
+        await framework.run(as_any(stream))
+        assert response.result().status == 202
+        assert await cluster.told() == Event.SUBSCRIBED
+        assert cluster.driver.told.empty()
+
+    asyncio.run(story())
