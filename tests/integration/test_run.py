@@ -11,12 +11,13 @@ import sys
 import termios
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from agent.launcher.terminal import set_size
 from tests.integration.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
-from trimast.jobs import Job
+from trimast.jobs import JobFailed, submit
 from trimast.local.cluster_file import ClusterFile
 
 RUN = (sys.executable, "-P", "-m", "trimast.cli", "run")
@@ -50,13 +51,15 @@ def test_an_output_file_is_opened_as_the_user_of_the_task(
     assert f"output file {tmp_path}/out: Permission denied".encode() in done.stderr
 
 
-@pytest.mark.parametrize(("options", "line"), [(("-o", "out"), "bad input"), ((), "")])
+@pytest.mark.parametrize(("fields", "line"), [({"output": "out"}, "bad input"), ({}, "")])
 def test_stdout_describes_a_failure_only_if_it_includes_stderr(
-    shared_cluster: ClusterFile, tmp_path: Path, options: tuple[str, ...], line: str
+    shared_cluster: ClusterFile, fields: dict[str, Any], line: str
 ) -> None:
-    name = f"merged-{len(options)}"
-    run(shared_cluster, tmp_path, "--name", name, *options, "sh", "-c", "echo bad input; exit 3")
-    [attempt] = Job(name, tuple(shared_cluster.master_addresses)).attempts
+    masters = shared_cluster.master_addresses
+    job = submit("echo bad input; exit 3", clean=True, masters=masters, **fields)
+    with pytest.raises(JobFailed):
+        job.wait()
+    [attempt] = job.attempts
     assert attempt.last_error_line == line
 
 

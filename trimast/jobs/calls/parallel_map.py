@@ -206,6 +206,7 @@ def results(
     if return_exceptions is None:
         return_exceptions = RETURNS_EXCEPTIONS in shown["labels"]
     job = Job(row["name"], as_addresses(masters), row["index"])
+    cluster.wait([job.name])  # Until then, a retried instance still has its earlier outcomes.
     receiver = Receiver(cluster, job, row["calls"]["count"], row["count"])
     outcomes = [outcome for batch in receiver.batches() for outcome in batch]
     found: list[Any] = [None] * len(outcomes)
