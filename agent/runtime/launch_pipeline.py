@@ -191,8 +191,8 @@ def termination_event(
 ) -> ContainerEvent:
     match report.phase:
         case LaunchPhase.ENDED:
-            status = (report.exit_code, report.signal, _memory_exceeded(report))
-            return ev.ProcessExited(*run, *status, *_summarize(report, sandbox, secrets))
+            memory, (summary, line) = _memory_exceeded(report), _summarize(report, sandbox, secrets)
+            return ev.ProcessExited(*run, report.exit_code, report.signal, memory, summary, line)
         case LaunchPhase.FAILED:
             return start_failed(run, report.reason)
         case LaunchPhase.REVOKED:
