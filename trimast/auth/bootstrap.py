@@ -6,13 +6,11 @@ The first leader stores them in the registry; see FOUNDING_FILE.
 import json
 import os
 import secrets
-import time
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
 
 from cryptography import x509
 from msgspec import msgpack
@@ -48,8 +46,6 @@ from trimast.model.access import (
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
 
-DAY_MS: Final = 24 * 60 * 60 * 1000
-
 
 def bootstrap_identities(
     cluster: str,
@@ -57,6 +53,7 @@ def bootstrap_identities(
     clients: Mapping[str, tuple[Path, Level]],
     *,
     days: int | None = None,
+    token_expiry: datetime | None = None,
     authority: Authority | None = None,
     recipient: str = "",
 ) -> JoinToken:
@@ -65,8 +62,8 @@ def bootstrap_identities(
     Args:
         masters: The directory and the "raft", "grpc" and "http" addresses of each master, by id.
         clients: The directory and level of each user, by name: one administrator, and viewers.
-        days: The lifetime of the administrator's certificate and of the token. With None, the
-            certificate has the usual lifetime, and the token is not valid.
+        days: The lifetime of the administrator's certificate, or None for the usual one.
+        token_expiry: The time until which the token is valid. With None, it is not valid.
         authority: The operator's own CA, or None to create one.
         recipient: The public half of the recovery key, or "" to set it later.
 
@@ -102,8 +99,8 @@ def bootstrap_identities(
         issue(IdentityKind.MASTER, name, directory, "/".join(addresses.values()))
     token = _agent_token(certificate, [addresses["http"] for addresses in where.values()])
     tokens: tuple[TokenRecord, ...] = ()
-    if days:
-        ends_at_ms = round(time.time() * 1000) + days * DAY_MS
+    if token_expiry is not None:
+        ends_at_ms = round(token_expiry.timestamp() * 1000)
         tokens = (TokenRecord(token.digest, token.kind, "", 2**31, ends_at_ms),)
     [admin] = (name for name, (_, level) in clients.items() if level is Level.ADMIN)
     viewers = tuple(name for name in clients if name != admin)
@@ -145,6 +142,7 @@ def provision_cluster(
     masters: Mapping[str, Mapping[str, str]],
     days: int,
     authority: Authority | None = None,
+    token_days: int | None = None,
 ) -> RecoveryKey:
     """Create an authority, and write the identities of a new cluster to `target`.
 
@@ -154,8 +152,10 @@ def provision_cluster(
 
     Args:
         masters: the "raft", "grpc" and "http" addresses of each master, by id.
-        days: validity of the join token and of the administrator's certificate.
+        days: validity of the administrator's certificate.
         authority: the operator's own CA, or None to create one.
+        token_days: validity of the join token. With None, it expires with the authority, of which
+            an alert warns, so that new agents are not refused unexpectedly.
 
     Raises:
         OSError
@@ -166,11 +166,19 @@ def provision_cluster(
         "admin": (target / "admin", Level.ADMIN),
         "monitoring": (target / "monitoring", Level.VIEWER),
     }
-    key = new_recovery_key()
+    key, now = new_recovery_key(), datetime.now(UTC)
+    authority = authority or Authority.create(cluster, now=now, days=AUTHORITY_DAYS)
+    token_expiry = now + timedelta(days=token_days) if token_days else authority.not_after
     with TemporaryDirectory() as temporary:
         identities = {name: (Path(temporary, name), where) for name, where in masters.items()}
         token = bootstrap_identities(
-            cluster, identities, clients, days=days, authority=authority, recipient=key.recipient
+            cluster,
+            identities,
+            clients,
+            days=days,
+            token_expiry=token_expiry,
+            authority=authority,
+            recipient=key.recipient,
         )
         for name, (directory, _) in identities.items():
             write_private(target / "masters" / name, identity_to_json(directory))

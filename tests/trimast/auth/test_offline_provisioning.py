@@ -1,13 +1,26 @@
 """The file with which a master in a container gets its identity."""
 
+import time
 from pathlib import Path
 
 import pytest
+from msgspec import msgpack
 
-from trimast.auth.bootstrap import bootstrap_identities, identity_to_json, unpack_identity
-from trimast.auth.identity_directory import CERTIFICATE_FILE, KEY_FILE, TlsFilesRefused
+from trimast.auth.authority import AUTHORITY_DAYS
+from trimast.auth.bootstrap import (
+    bootstrap_identities,
+    identity_to_json,
+    provision_cluster,
+    unpack_identity,
+)
+from trimast.auth.identity_directory import (
+    CERTIFICATE_FILE,
+    FOUNDING_FILE,
+    KEY_FILE,
+    TlsFilesRefused,
+)
 from trimast.auth.own_identity import OwnIdentity
-from trimast.model.access import Level
+from trimast.model.access import InitialAccess, Level
 
 WHERE = {"raft": "m1:5053", "grpc": "m1:5052", "http": "m1:5050"}
 
@@ -31,6 +44,17 @@ def test_a_master_fills_its_directory_once(provisioned: Path, tmp_path: Path) ->
     (directory / CERTIFICATE_FILE).write_text("renewed")
     unpack_identity(provisioned, directory)
     assert (directory / CERTIFICATE_FILE).read_text() == "renewed"
+
+
+@pytest.mark.parametrize(("token_days", "expected_days"), [(None, AUTHORITY_DAYS), (2, 2)])
+def test_the_token_for_agents_lasts_as_long_as_the_authority_unless_it_is_limited(
+    tmp_path: Path, token_days: int | None, expected_days: int
+) -> None:
+    provision_cluster(tmp_path / "all", "prod", {"m1": WHERE}, 365, token_days=token_days)
+    unpack_identity(tmp_path / "all" / "masters" / "m1", tmp_path / "m1")
+    founding = (tmp_path / "m1" / FOUNDING_FILE).read_bytes()
+    [token] = msgpack.decode(founding, type=InitialAccess).tokens
+    assert round((token.ends_at_ms / 1000 - time.time()) / 86_400) == expected_days
 
 
 def test_an_interrupted_start_begins_again(provisioned: Path, tmp_path: Path) -> None:

@@ -38,11 +38,22 @@ def tls() -> None:
     type=click.IntRange(1, DAYS_MAX),
     default=DAYS_DEFAULT,
     show_default=True,
-    help="Validity of the agent and user credentials. Masters renew their own.",
+    help="Validity of the administrator's first certificate.",
+)
+@click.option(
+    "--token-days",
+    type=click.IntRange(1, DAYS_MAX),
+    help="Validity of the token for agents.  [default: until the authority expires]",
 )
 @ca_options
 def provision(
-    target: Path, cluster: str, masters: str, days: int, ca_cert: Path | None, ca_key: Path | None
+    target: Path,
+    cluster: str,
+    masters: str,
+    days: int,
+    token_days: int | None,
+    ca_cert: Path | None,
+    ca_key: Path | None,
 ) -> None:
     """Create all identities of a new cluster at once, for containers and provisioning tools.
 
@@ -69,7 +80,7 @@ def provision(
     addresses = {name: addresses_at(host) for name, host in hosts.items()}
     authority = load_ca(cluster, ca_cert, ca_key)
     try:
-        key = provision_cluster(target, cluster, addresses, days, authority)
+        key = provision_cluster(target, cluster, addresses, days, authority, token_days)
     except OSError as error:
         raise Failed(f"{error.filename}: {error.strerror}") from error
     print(f"{target} has the identities of {', '.join(hosts)}, agents and two users")
@@ -121,6 +132,7 @@ def rotate(
     else:
         change_access(masters, "POST", "/v1/authority/finish")
         done = "3 of 3: certificates of the old authority are no longer accepted"
+        done += "\nJoin tokens name the old authority. Replace those that you have stored."
     print(f"step {done}")
     print(
         "Prometheus does not renew its certificate. On its host, run `trimast prometheus` again "
