@@ -352,8 +352,7 @@ class ExecProcesses:
             os.closerange(3, errors)
             os.closerange(errors + 1, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
             reset_oom_score()
-            context = context_of_task(launch)
-            namespaces = TaskNamespaces(context.pid)
+            context, namespaces = _inspect_task(launch)
             namespaces.join_launcher_created()
             if namespaces.has_own_pids:
                 _die_with_parent()
@@ -371,6 +370,26 @@ class ExecProcesses:
             os.write(errors, json.dumps(_failure(error, at)).encode("ascii"))
         finally:
             os._exit(_FAILED)
+
+
+def _inspect_task(launch: Launch) -> tuple[ProcessContext, TaskNamespaces]:
+    """Return a task's context and namespaces. Call this only in a forked process. Raises OSError.
+
+    Root without CAP_SYS_PTRACE, as in a container, can inspect the process of another user only
+    with that user's file system ids; see "Ptrace access mode checking" in ptrace(2).
+    """
+    with suppress(PermissionError):
+        context = context_of_task(launch)
+        return context, TaskNamespaces(context.pid)
+    libc, status = ctypes.CDLL(None), _status_of(launch.pid)
+    libc.setfsgid(int(status["Gid"].split()[0]))
+    libc.setfsuid(int(status["Uid"].split()[0]))
+    try:
+        context = context_of_task(launch)
+        return context, TaskNamespaces(context.pid)
+    finally:
+        libc.setfsuid(os.geteuid())
+        libc.setfsgid(os.getegid())
 
 
 def _is_running(launch: Launch) -> bool:

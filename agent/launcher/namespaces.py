@@ -132,8 +132,7 @@ class TaskNamespaces:
     def __init__(self, pid: int) -> None:
         self._launcher_created: dict[str, int] = {}
         self._task_created: dict[str, int] = {}
-        supported = os.listdir("/proc/self/ns")
-        for name in (kind for kind in _KINDS if kind in supported):
+        for name in (kind for kind in _KINDS if os.path.lexists(f"/proc/self/ns/{kind}")):
             file = os.open(f"/proc/{pid}/ns/{name}", os.O_RDONLY | os.O_CLOEXEC)
             if _is_own(file, name):
                 os.close(file)
