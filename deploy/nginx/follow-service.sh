@@ -2,7 +2,8 @@
 # Tells nginx where the instances of a service are: follow-service.sh JOB MASTERS FILE
 #
 #   JOB      name of the service, submitted with `ports` and, better, with `health`
-#   MASTERS  HTTP addresses of the masters, such as 10.0.0.1:5050,10.0.0.2:5050
+#   MASTERS  HTTP addresses of the masters, such as 10.0.0.1:5050,10.0.0.2:5050. If they require a
+#            certificate, as after `trimast init`, run `trimast proxy --port 5050` and pass 127.0.0.1:5050
 #   FILE     gets `upstream JOB {...}`, such as /etc/nginx/conf.d/upstream-web.conf
 #
 # Needs curl and jq. NGINX_COMMAND is the command to reload, if it is not `nginx`.

@@ -67,7 +67,7 @@ def traefik(master: Master, directory: Path) -> Iterator[int]:
     directory.mkdir()
     [port] = free_ports(1, Random())
     config = (DEPLOY / "traefik" / "traefik.yml").read_text(encoding="utf-8")
-    config = config.replace(":80", f"127.0.0.1:{port}").replace("10.0.0.1:5050", master.http)
+    config = config.replace(":80", f"127.0.0.1:{port}").replace("127.0.0.1:5050", master.http)
     (directory / "traefik.yml").write_text(config, encoding="utf-8")
     with running([TRAEFIK, "--configFile=traefik.yml"], directory):
         yield port
