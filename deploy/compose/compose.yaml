@@ -1,21 +1,22 @@
-# Three masters and three agents on one machine, with Prometheus and Grafana. In this directory:
+# Three masters and three agents on one machine, with Prometheus, Alertmanager and Grafana. In this directory:
 #
 #   docker compose up -d --build                      # or podman-compose
 #   docker compose exec m1 trimast run -- echo hello
 #   docker compose kill m1                            # if it led, another master does now
 #   docker compose down --volumes
 #
-# http://127.0.0.1:5050 is the web page, for reading; :9090 is Prometheus, :3000 Grafana.
+# http://127.0.0.1:5050 is the read-only web UI; :9090 is Prometheus, :9093 Alertmanager, :3000 Grafana.
 name: trimast
 
 x-settings: &settings
   TRIMAST_CLUSTER: compose
   TRIMAST_MASTERS: m1:5052,m2:5052,m3:5052
-  # The file or directory of `identities` that a service uses is in TRIMAST_JOIN.
+  # Each service mounts only its own credential, at /etc/trimast.
   TRIMAST_IDENTITY: /var/lib/trimast/identity
 
 x-master-settings: &master-settings
   <<: *settings
+  TRIMAST_JOIN: /etc/trimast/identity
   TRIMAST_HOST: 0.0.0.0
   TRIMAST_BACKUP_DIR: /var/lib/trimast/backups
   TRIMAST_SUPERVISOR: external
@@ -24,6 +25,8 @@ x-master-settings: &master-settings
 x-master: &master
   image: ${TRIMAST_IMAGE:-localhost/trimast}
   command: [master, run]
+  cap_drop: [ALL]
+  security_opt: [no-new-privileges]
   # Process 1 cannot freeze itself in a drill.
   init: true
   restart: always
@@ -33,16 +36,23 @@ x-master: &master
 
 x-agent: &agent
   image: ${TRIMAST_IMAGE:-localhost/trimast}
-  command: [agent, run]
+  # The agent is root so that it can run tasks under other uids, which cannot read its key or the token.
+  user: "0:0"
+  cap_drop: [ALL]
+  cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]
+  security_opt: [no-new-privileges]
+  # Tasks must reach their sandboxes in the volume.
+  entrypoint: [sh, -ec]
+  command: ["chown 0:0 /var/lib/trimast; chmod 0711 /var/lib/trimast; exec trimast agent run"]
   restart: always
   # Reaps processes that tasks leave behind.
   init: true
   depends_on: [m1, m2, m3]
   environment:
     <<: *settings
-    TRIMAST_JOIN: /identities/all/agents/token
+    TRIMAST_JOIN: /etc/trimast/token
     TRIMAST_HTTP_HOST: 0.0.0.0
-    TRIMAST_RESOURCES: cpus:2;mem:1024;disk:4096
+    TRIMAST_RESOURCES: cpus:2;mem:1024;disk:4096;ports:[31000-32000]
   healthcheck:
     test: [CMD, trimast, health, "127.0.0.1:5051"]
     interval: 5s
@@ -50,38 +60,41 @@ x-agent: &agent
     start_period: 30s
 
 services:
-  # Creates the certificates of all others. Prometheus, which runs as another user, may read those for monitoring.
+  # Creates the identities once, and writes each to a volume of its own. Its log has the recovery key.
   identities:
     image: ${TRIMAST_IMAGE:-localhost/trimast}
     build: {context: ../.., dockerfile: deploy/container/Containerfile}
-    entrypoint: [sh, -c]
-    command:
-      - >-
-        test -e /var/lib/trimast/all || {
-        trimast tls provision --dir /var/lib/trimast/new --cluster compose --masters m1=m1,m2=m2,m3=m3 &&
-        chmod -R a+rX /var/lib/trimast/new/monitoring && chmod a+x /var/lib/trimast /var/lib/trimast/new &&
-        mv /var/lib/trimast/new /var/lib/trimast/all; }
-    volumes: ["identities:/var/lib/trimast"]
+    user: "0:0"
+    network_mode: none
+    entrypoint: [sh, -e, /provision.sh]
+    command: [m1, m2, m3]
+    volumes:
+      - ./provision.sh:/provision.sh:ro
+      - m1-identity:/out/m1
+      - m2-identity:/out/m2
+      - m3-identity:/out/m3
+      - agent-token:/out/agents
+      - viewer-identity:/out/viewer
 
   m1:
     <<: *master
     hostname: m1
-    environment: {<<: *master-settings, TRIMAST_ID: m1, TRIMAST_JOIN: /identities/all/masters/m1}
-    volumes: ["m1:/var/lib/trimast", "identities:/identities:ro"]
+    environment: {<<: *master-settings, TRIMAST_ID: m1}
+    volumes: ["m1:/var/lib/trimast", "m1-identity:/etc/trimast:ro"]
   m2:
     <<: *master
     hostname: m2
-    environment: {<<: *master-settings, TRIMAST_ID: m2, TRIMAST_JOIN: /identities/all/masters/m2}
-    volumes: ["m2:/var/lib/trimast", "identities:/identities:ro"]
+    environment: {<<: *master-settings, TRIMAST_ID: m2}
+    volumes: ["m2:/var/lib/trimast", "m2-identity:/etc/trimast:ro"]
   m3:
     <<: *master
     hostname: m3
-    environment: {<<: *master-settings, TRIMAST_ID: m3, TRIMAST_JOIN: /identities/all/masters/m3}
-    volumes: ["m3:/var/lib/trimast", "identities:/identities:ro"]
+    environment: {<<: *master-settings, TRIMAST_ID: m3}
+    volumes: ["m3:/var/lib/trimast", "m3-identity:/etc/trimast:ro"]
 
-  a1: {<<: *agent, hostname: a1, volumes: ["a1:/var/lib/trimast", "identities:/identities:ro"]}
-  a2: {<<: *agent, hostname: a2, volumes: ["a2:/var/lib/trimast", "identities:/identities:ro"]}
-  a3: {<<: *agent, hostname: a3, volumes: ["a3:/var/lib/trimast", "identities:/identities:ro"]}
+  a1: {<<: *agent, hostname: a1, volumes: ["a1:/var/lib/trimast", "agent-token:/etc/trimast:ro"]}
+  a2: {<<: *agent, hostname: a2, volumes: ["a2:/var/lib/trimast", "agent-token:/etc/trimast:ro"]}
+  a3: {<<: *agent, hostname: a3, volumes: ["a3:/var/lib/trimast", "agent-token:/etc/trimast:ro"]}
 
   # Browsers have no certificate, so this service adds that of a viewer.
   web:
@@ -89,10 +102,10 @@ services:
     command: [proxy, --host, 0.0.0.0, --port, "5050"]
     restart: always
     depends_on: [m1, m2, m3]
-    environment: {<<: *settings, TRIMAST_IDENTITY: /identities/all/monitoring}
+    environment: {<<: *settings, TRIMAST_IDENTITY: /etc/trimast}
     # The first is for whichever master answers, the others are for one master each.
     ports: ["127.0.0.1:5050:5050", "127.0.0.1:5051:5051", "127.0.0.1:5052:5052", "127.0.0.1:5053:5053"]
-    volumes: ["identities:/identities:ro"]
+    volumes: ["viewer-identity:/etc/trimast:ro"]
 
   prometheus:
     image: docker.io/prom/prometheus:v3.5.0
@@ -103,8 +116,16 @@ services:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../prometheus/rules.yml:/etc/prometheus/rules.yml:ro
       - ./targets.json:/etc/prometheus/targets/compose.json:ro
-      - identities:/identities:ro
+      - viewer-identity:/etc/trimast:ro
       - prometheus:/prometheus
+
+  alertmanager:
+    image: docker.io/prom/alertmanager:v0.28.1
+    restart: always
+    ports: ["127.0.0.1:9093:9093"]
+    volumes:
+      - ./alertmanager.yml:/etc/alertmanager/alertmanager.yml:ro
+      - alertmanager:/alertmanager
 
   grafana:
     image: docker.io/grafana/grafana:12.1.0
@@ -116,7 +137,11 @@ services:
       - ../grafana/dashboards:/etc/grafana/dashboards:ro
 
 volumes:
-  identities:
+  m1-identity:
+  m2-identity:
+  m3-identity:
+  agent-token:
+  viewer-identity:
   m1:
   m2:
   m3:
@@ -124,3 +149,4 @@ volumes:
   a2:
   a3:
   prometheus:
+  alertmanager:

@@ -6,13 +6,18 @@ global:
 rule_files:
   - rules.yml
 
+alerting:
+  alertmanagers:
+    - static_configs:
+        - targets: [alertmanager:9093]
+
 scrape_configs:
   - job_name: trimast
     scheme: https
     tls_config:
-      ca_file: /identities/all/monitoring/ca.pem
-      cert_file: /identities/all/monitoring/cert.pem
-      key_file: /identities/all/monitoring/key.pem
+      ca_file: /etc/trimast/ca.pem
+      cert_file: /etc/trimast/cert.pem
+      key_file: /etc/trimast/key.pem
       server_name: member.trimast
     file_sd_configs:
       - files:

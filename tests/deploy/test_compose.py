@@ -16,12 +16,36 @@ def services() -> dict[str, Any]:
     return found
 
 
+def services_that_run(command: str) -> set[str]:
+    found = services().items()
+    return {name for name, each in found if command in " ".join(each.get("command", ()))}
+
+
 def test_prometheus_scrapes_every_master_and_agent() -> None:
     targets = json.loads((DIRECTORY / "targets.json").read_text("utf-8"))
     scraped = {target for each in targets for target in each["targets"]}
-    ports = {"master": 5050, "agent": 5051}
-    members = {name: ports.get(each.get("command", [""])[0]) for name, each in services().items()}
-    assert scraped == {f"{name}:{port}" for name, port in members.items() if port is not None}
+    masters = {f"{name}:5050" for name in services_that_run("master run")}
+    assert scraped == masters | {f"{name}:5051" for name in services_that_run("agent run")}
+
+
+def test_each_credential_is_mounted_only_by_its_owners() -> None:
+    mounts = {
+        name: {volume.partition(":")[0] for volume in service.get("volumes", ())}
+        for name, service in services().items()
+    }
+    credentials = mounts.pop("identities") - {"./provision.sh"}
+    assert {each: {name for name in mounts if each in mounts[name]} for each in credentials} == {
+        **{f"{name}-identity": {name} for name in services_that_run("master run")},
+        "agent-token": services_that_run("agent run"),
+        "viewer-identity": {"web", "prometheus"},
+    }
+
+
+def test_prometheus_sends_alerts_to_the_alertmanager() -> None:
+    configuration = yaml.safe_load((DIRECTORY / "prometheus.yml").read_text("utf-8"))
+    [receiver] = configuration["alerting"]["alertmanagers"]
+    assert receiver["static_configs"] == [{"targets": ["alertmanager:9093"]}]
+    assert "alertmanager" in services()
 
 
 def test_mounted_files_exist() -> None:
@@ -33,5 +57,5 @@ def test_mounted_files_exist() -> None:
 
 def test_ports_are_open_on_loopback_only() -> None:
     ports = [port for service in services().values() for port in service.get("ports", ())]
-    assert len(ports) == 6
+    assert len(ports) == 7
     assert all(port.startswith("127.0.0.1:") for port in ports)
