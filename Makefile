@@ -82,6 +82,9 @@ CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
 	.venv/moto/bin/python -m pip install -q --disable-pip-version-check 'moto[s3]>=5.1,<6' flask flask-cors
 	@touch $@
 
+.venv/helm: | .venv/ready
+	-micromamba create -qy -p $@ -c conda-forge kubernetes-helm
+
 .venv/traefik: | .venv/ready
 	-micromamba create -qy -p $@ -c conda-forge traefik
 
@@ -133,7 +136,7 @@ test-unprivileged: setup
 	$(BIN)/python -m tests.unprivileged -q -n 3 -rfE -m "not long and not containers"
 
 # What would take CI over its time: tests marked `long`. Run them before a release, and after changes of their subject.
-test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/traefik .venv/moto/ready
+test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/moto/ready
 	@$(call install_tools,ip prometheus-alertmanager,iproute2 prometheus-alertmanager)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install,-e '.[engines$(comma)mpi]')
@@ -154,7 +157,7 @@ test-with-pauses: setup .venv/pymesos/ready test-tools
 	$(BIN)/python -m tests.with_pauses -q -n 3 --no-loadscope-reorder -m "not long and not containers" --ignore=tests/simulation
 
 # Images, the compose project, Pods and packages, each built and run.
-test-containers: setup test-tools
+test-containers: setup test-tools .venv/helm
 	$(BIN)/pytest -q -m containers
 
 # For machines that have cgroups v1 themselves. With Debian's kernel, in .venv/kernel.

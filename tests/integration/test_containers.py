@@ -1,14 +1,18 @@
-"""The image is built, and the compose project is a cluster that survives the loss of its leader."""
+"""Builds the image, and runs the compose project and the Pods of the Helm chart with it."""
 
 import json
+import re
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from tests.integration.containers import IMAGE, Podman, what_is_missing
-from tests.integration.kubernetes_pods import master_pods
+from tests.deploy.chart import HELM, NO_HELM
+from tests.integration.containers import BASE, IMAGE, ROOT, Podman, what_is_missing
+from tests.integration.kubernetes_pods import Release
 
 pytestmark = [
     pytest.mark.containers,
@@ -18,8 +22,19 @@ pytestmark = [
 
 PROJECT = "trimast-test"
 COMPOSE = ("podman-compose", "-p", PROJECT, "-f", "deploy/compose/compose.yaml")
-# Prometheus and Grafana come from registries.
+# Prometheus, Alertmanager and Grafana come from registries.
 SERVICES = ("identities", "m1", "m2", "m3", "a1", "a2", "a3", "web")
+# Prints the uid of a task, and each credential that it can read or replace.
+FIND_CREDENTIALS = """
+id -u
+identity=/var/lib/trimast/identity
+for file in /etc/trimast/* $identity/key.pem $(find / -name key.pem 2>/dev/null); do
+    cat $file >/dev/null 2>&1 && echo $file
+done
+mv $identity $identity.moved 2>/dev/null && echo $identity
+true
+"""
+AS_THIS_MASTER = "--dir /var/lib/trimast --id $TRIMAST_ID --address $TRIMAST_ADVERTISE"
 
 
 @pytest.fixture(scope="module")
@@ -69,31 +84,115 @@ def test_a_compose_project_survives_the_loss_of_its_leader(podman: Podman) -> No
     assert "Trimast" in podman.run("curl", "--silent", "http://127.0.0.1:5050/")
 
 
-def test_masters_run_in_pods_as_kubernetes_makes_them(podman: Podman, tmp_path: Path) -> None:
-    """With keys that root and a group can read, and a read-only root file system."""
-    identities, manifest = tmp_path / "identities", tmp_path / "pods.yaml"
-    network = "trimast-test-pods"
-    names, text = master_pods(image=IMAGE, masters=identities / "masters")
-    manifest.write_text(text, encoding="utf-8")
-    masters = ",".join(f"{name}={name}" for name in names)
-    provision = ("trimast", "tls", "provision", "--dir", str(identities), "--cluster", "trimast")
-    podman.run(*provision, "--masters", masters)
-    podman.run("chown", "-R", "0:10001", str(identities))
-    podman.run("chmod", "-R", "u=rX,g=rX,o=", str(identities))
-    tmp_path.chmod(0o755)
-    with podman.own_network():
-        podman.run("podman", "network", "create", network)
-        try:
-            podman.run("podman", "play", "kube", "--network", network, str(manifest))
-            until(lambda: all(is_ready(podman, f"{name}-master") for name in names))
-        finally:
-            podman.run("podman", "play", "kube", "--down", str(manifest), check=False)
-            podman.run("podman", "volume", "rm", *(f"data-{name}" for name in names), check=False)
-            podman.run("podman", "network", "rm", network, check=False)
+@pytest.mark.usefixtures("project")
+def test_tasks_of_the_compose_project_cannot_read_credentials(podman: Podman) -> None:
+    m1, a1 = f"{PROJECT}_m1_1", f"{PROJECT}_a1_1"
+    until(lambda: is_ready(podman, m1) and is_ready(podman, a1, "127.0.0.1:5051"))
+    run = ("podman", "exec", m1, "trimast", "run", "--", "sh", "-c", FIND_CREDENTIALS)
+    assert podman.run(*run) == "200000\n"
+    # The agent itself finds only its own.
+    find = ("find", "/etc/trimast", "/var/lib/trimast", "-name", "token", "-o", "-name", "key.pem")
+    own = ["/etc/trimast/token", "/var/lib/trimast/identity/key.pem"]
+    assert podman.run("podman", "exec", a1, *find).split() == own
+    assert podman.run("podman", "exec", m1, "ls", "/etc/trimast") == "identity\n"
 
 
-def is_ready(podman: Podman, container: str) -> bool:
-    return podman.run("podman", "exec", container, "trimast", "health", check=False) == "ready\n"
+@pytest.fixture
+def release(podman: Podman, tmp_path: Path) -> Iterator[Release]:
+    if HELM is None:
+        pytest.skip(NO_HELM)
+    with podman.own_network(), closing(Release(podman, tmp_path)) as release:
+        release.apply("agents.replicas=1")
+        until(
+            lambda: (
+                len(json.loads(release.trimast("m1", "agents", "--json", check=False) or "[]")) == 1
+            )
+        )
+        yield release
+
+
+def test_an_agent_of_the_chart_keeps_its_identity_from_tasks_and_across_pods(
+    podman: Podman, release: Release
+) -> None:
+    def agents() -> list[tuple[str, str]]:
+        rows = json.loads(release.trimast("m1", "agents", "--json"))
+        return [(row["id"], row["distrusted"]) for row in rows]
+
+    def tasks() -> dict[str, str]:
+        return states(release.trimast("m1", "tasks", "--json"))
+
+    assert release.trimast("m1", "run", "--", "sh", "-c", FIND_CREDENTIALS) == "200000\n"
+    release.trimast("m1", "submit", "--service", "--name", "long", "--", "sleep", "1000")
+    until(lambda: tasks() == {"long.0.0": "running"})
+    assert release.trimast("m1", "task", "exec", "long.0.0", "--", "id", "-u") == "200000\n"
+    before = agents()
+    release.delete_pod("trimast-agent-0")
+    release.apply("agents.replicas=1")
+    until(lambda: [name for name, state in tasks().items() if state == "running"] == ["long.0.1"])
+    assert agents() == before
+    for container in ("trimast-m1-0-master", "trimast-agent-0-agent"):
+        log = podman.run("sh", "-c", f"podman logs {container} 2>&1")
+        assert all("event" in json.loads(line) for line in log.splitlines())
+
+
+def test_the_chart_is_restored_after_the_loss_of_all_masters(
+    podman: Podman, release: Release
+) -> None:
+    """Follow docs/kubernetes.md."""
+    release.trimast("m1", "submit", "--service", "--name", "long", "--", "sleep", "1000")
+    until(lambda: states(release.trimast("m1", "tasks", "--json")) == {"long.0.0": "running"})
+    # A new key causes a scheduled backup at once.
+    backups = release.volume("trimast-backups")
+    until(lambda: any(backups.glob("*.backup")))
+    first = set(backups.glob("*.backup"))
+    [key] = re.findall(r"AGE-SECRET-KEY-\w+", release.trimast("m1", "backup", "--new-key"))
+    until(lambda: set(backups.glob("*.backup")) != first)
+    for name in ("m1", "m2", "m3"):
+        release.delete_pod(f"trimast-{name}-0")
+
+    values = ("agents.replicas=1", "masters.ids={m4,m5,m6}")
+    release.apply(*values)
+    backup = f"/var/backups/trimast/{max(backups.glob('*.backup')).name}"
+    release.shell("m4", f"echo {key} | trimast init --restore {backup} {AS_THIS_MASTER}")
+    token = release.trimast("m4", "token", "master").strip()
+    for name in ("m5", "m6"):
+        release.shell(name, f"echo {token} | trimast join - {AS_THIS_MASTER}")
+    for name in ("m4", "m5", "m6"):
+        release.delete_pod(f"trimast-{name}-0")
+        release.apply(*values)
+        until(partial(is_ready, podman, f"trimast-{name}-0-master"))
+    until(lambda: is_ready(podman, "trimast-agent-0-agent", "127.0.0.1:5051"))
+    release.trimast("m5", "hold", "release", "--yes")
+    assert release.trimast("m6", "run", "--", "echo", "again") == "again\n"
+    assert states(release.trimast("m4", "tasks", "--json")) == {"long.0.0": "running"}
+
+
+def test_the_package_runs_a_master_and_leaves_nothing_behind(
+    podman: Podman, tmp_path: Path
+) -> None:
+    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
+    (tmp_path / "build").mkdir()
+    files = podman.run("podman", "create", "--network=none", IMAGE).strip()
+    podman.run("podman", "cp", f"{files}:/opt/trimast", str(tmp_path / "build" / "trimast"))
+    podman.run("podman", "rm", "--volumes", files)
+    nfpm = ("nfpm", "package", "-f", "deploy/packages/nfpm.yaml", "-p", "deb", "-t", ".")
+    podman.run("env", "VERSION=0.1.0", *nfpm, directory=tmp_path)
+    script = Path(__file__).with_name("install_package.sh")
+    output = podman.run(
+        *("podman", "run", "--rm", "--network=none", "--user=0"),
+        f"--volume={tmp_path}:/packages:ro",
+        f"--volume={script}:/install_package.sh:ro",
+        *(BASE, "sh", "/install_package.sh"),
+    )
+    lines = output.splitlines()
+    assert lines[lines.index("ready") + 1 :] == [], "files or users are left"
+
+
+def is_ready(podman: Podman, container: str, *address: str) -> bool:
+    return (
+        podman.run("podman", "exec", container, "trimast", "health", *address, check=False)
+        == "ready\n"
+    )
 
 
 def states(listing: str) -> dict[str, str]:

@@ -11,7 +11,14 @@ from tests.test_operating_page import ROOT, texts_of
 from trimast.cli.__main__ import cli
 from trimast.model.identity import IdentityKind
 
-GUIDES = ("runbook", "deploying", "operating", "changing-masters", "backup-and-recovery")
+GUIDES = (
+    "runbook",
+    "deploying",
+    "kubernetes",
+    "operating",
+    "changing-masters",
+    "backup-and-recovery",
+)
 
 
 def test_suggested_commands_use_valid_identity_kinds() -> None:

@@ -1,0 +1,1 @@
+../../../../trimast/cli/cluster/alerts.yml
