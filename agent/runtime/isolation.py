@@ -27,6 +27,7 @@ DEFAULT_CAPABILITIES: Final = (
     "SETFCAP",
 )
 """The default capabilities of tasks that run as root, which are the same as podman's."""
+_OWN_STATUS: Final = Path("/proc/self/status")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +44,7 @@ class IsolationSettings:
         bridge_subnet: The subnet for tasks with their own IP address.
         share_gpu_devices: Whether tasks can open the GPUs of other tasks.
         job_memory_limit_mib: The limit of jobs that name no memory, or 0 for none.
+        can_unshare: Whether the agent may create namespaces. Root in a container usually may not.
     """
 
     mode: Isolation
@@ -57,6 +59,7 @@ class IsolationSettings:
     gpus: MachineGpus = field(default_factory=MachineGpus)
     share_gpu_devices: bool = False
     job_memory_limit_mib: int = 0
+    can_unshare: bool = True
 
     def root_for(self, directory: Path) -> str:
         """Return the cgroup path of the launcher in this directory, or "" if cgroups are off."""
@@ -99,6 +102,7 @@ def isolation_settings(config: AgentConfig, directory: Path) -> IsolationSetting
         machine_gpus(),
         config.share_gpu_devices,
         config.job_memory_limit_mib,
+        "SYS_ADMIN" in _read_capabilities(_OWN_STATUS),
     )
 
 
@@ -111,13 +115,18 @@ def _digest(text: str) -> str:
     return hashlib.sha256(text.encode("utf-8", "surrogatepass")).hexdigest()
 
 
-def default_capabilities(status: Path = Path("/proc/self/status")) -> tuple[str, ...] | None:
+def _read_capabilities(status: Path) -> set[str]:
+    """Return the effective capabilities in the status file of a process."""
+    lines = dict(line.split(":", 1) for line in status.read_text().splitlines() if ":" in line)
+    mask = int(lines["CapEff"], 16)
+    return {name for number, name in enumerate(CAPABILITIES) if mask >> number & 1}
+
+
+def default_capabilities(status: Path = _OWN_STATUS) -> tuple[str, ...] | None:
     """Return the default capabilities, without those that this process lacks and cannot grant.
 
     Return None, which means all, if this process lacks SETPCAP and therefore cannot drop any. Root
     in a container without SETPCAP has few capabilities anyway.
     """
-    lines = dict(line.split(":", 1) for line in status.read_text().splitlines() if ":" in line)
-    mask = int(lines["CapEff"], 16)
-    own = {name for number, name in enumerate(CAPABILITIES) if mask >> number & 1}
+    own = _read_capabilities(status)
     return tuple(name for name in DEFAULT_CAPABILITIES if name in own) if "SETPCAP" in own else None

@@ -221,7 +221,7 @@ class LaunchPreparer:
         return restrictions_of(
             order.task.container,
             is_root=uid == 0,
-            own_ipc=has_allocated_uid,
+            own_ipc=self._isolation.can_unshare and has_allocated_uid,
             new_privileges=self._isolation.new_privileges,
             capabilities=self._isolation.capabilities,
         )
