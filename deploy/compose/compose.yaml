@@ -39,7 +39,7 @@ x-agent: &agent
   # The agent is root so that it can run tasks under other uids, which cannot read its key or the token.
   user: "0:0"
   cap_drop: [ALL]
-  cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]
+  cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETPCAP, SETUID]
   security_opt: [no-new-privileges]
   # Tasks must reach their sandboxes in the volume.
   entrypoint: [sh, -ec]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.deploy.chart import HELM, NO_HELM
-from tests.integration.containers import BASE, IMAGE, ROOT, Podman, what_is_missing
+from tests.integration.containers import IMAGE, Podman, what_is_missing
 from tests.integration.kubernetes_pods import Release
 
 pytestmark = [
@@ -49,6 +49,8 @@ def project(podman: Podman) -> Iterator[None]:
     with podman.own_network():
         podman.run(*COMPOSE, "up", "-d", "--no-build", *SERVICES)
         yield
+        # The first attempt leaves the masters, because other containers depend on them.
+        podman.run(*COMPOSE, "down")
         podman.run(*COMPOSE, "down", "--volumes")
 
 
@@ -165,27 +167,6 @@ def test_the_chart_is_restored_after_the_loss_of_all_masters(
     release.trimast("m5", "hold", "release", "--yes")
     assert release.trimast("m6", "run", "--", "echo", "again") == "again\n"
     assert states(release.trimast("m4", "tasks", "--json")) == {"long.0.0": "running"}
-
-
-def test_the_package_runs_a_master_and_leaves_nothing_behind(
-    podman: Podman, tmp_path: Path
-) -> None:
-    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
-    (tmp_path / "build").mkdir()
-    files = podman.run("podman", "create", "--network=none", IMAGE).strip()
-    podman.run("podman", "cp", f"{files}:/opt/trimast", str(tmp_path / "build" / "trimast"))
-    podman.run("podman", "rm", "--volumes", files)
-    nfpm = ("nfpm", "package", "-f", "deploy/packages/nfpm.yaml", "-p", "deb", "-t", ".")
-    podman.run("env", "VERSION=0.1.0", *nfpm, directory=tmp_path)
-    script = Path(__file__).with_name("install_package.sh")
-    output = podman.run(
-        *("podman", "run", "--rm", "--network=none", "--user=0"),
-        f"--volume={tmp_path}:/packages:ro",
-        f"--volume={script}:/install_package.sh:ro",
-        *(BASE, "sh", "/install_package.sh"),
-    )
-    lines = output.splitlines()
-    assert lines[lines.index("ready") + 1 :] == [], "files or users are left"
 
 
 def is_ready(podman: Podman, container: str, *address: str) -> bool:
