@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from agent.launcher.namespaces import enter_new_network, return_to
 from trimast.model.value import Value
-from trimast.process.system_calls import pidfd_open, spawn_session
+from trimast.process.system_calls import memfd_create, pidfd_open, spawn_session
 
 ADD: Final = "ADD"
 DELETE: Final = "DEL"
@@ -87,7 +87,7 @@ def call_plugin(
         "CNI_IFNAME": "eth0",
         "CNI_PATH": bridge.directory,
     }
-    stdin, stdout = os.memfd_create("config"), os.memfd_create("answer")
+    stdin, stdout = memfd_create("config"), memfd_create("response")
     try:
         os.write(stdin, json.dumps(config).encode())
         os.lseek(stdin, 0, os.SEEK_SET)

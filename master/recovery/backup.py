@@ -1,7 +1,6 @@
 """Reads and verifies backups, and makes one from the data directory of a stopped master."""
 
 import hashlib
-import os
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -47,6 +46,7 @@ from trimast.model.access import AuthorityRecord
 from trimast.model.ids import JobName
 from trimast.net.messages import BadMessage
 from trimast.process.clock import wall_ms
+from trimast.process.system_calls import memfd_create
 
 _MIB: Final = 1024 * 1024
 
@@ -92,7 +92,7 @@ def open_backup(path: Path, key_file: str) -> Iterator[VerifiedBackup]:
         try:
             file, is_age = BackupFile(path), is_encrypted(path)
             if is_age:
-                plaintext = stack.enter_context(open(os.memfd_create("backup"), "wb"))
+                plaintext = stack.enter_context(open(memfd_create("backup"), "wb"))
                 decrypt(path, key_file, plaintext)
                 file = BackupFile(Path(f"/proc/self/fd/{plaintext.fileno()}"), name=str(path))
             backup = _verify(path, file, is_age=is_age)

@@ -23,7 +23,7 @@ from trimast.model.join_token import JoinToken
 from trimast.model.strings import printable
 from trimast.model.units import duration_text
 from trimast.process.fatal import start_critical_task
-from trimast.process.system_calls import spawn_session
+from trimast.process.system_calls import memfd_create, spawn_session
 
 log = structlog.get_logger()
 
@@ -113,7 +113,7 @@ async def run_hook(
     opened: list[int] = []
     try:
         # These are no pipes, so that a background process of the hook cannot block anything.
-        opened.extend(os.memfd_create(name) for name in ("hook-input", "hook-output"))
+        opened.extend(memfd_create(name) for name in ("hook-input", "hook-output"))
         source, output = opened
         os.pwrite(source, f"{token}\n".encode() if token else b"", 0)
         pid = spawn_session(

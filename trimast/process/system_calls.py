@@ -1,8 +1,8 @@
 """Makes system calls that not every Python offers.
 
-Python has `os.pidfd_open`, `signal.pidfd_send_signal` and the `setsid` of `os.posix_spawn` only if
-it was built with a new C library. conda-forge builds its own with an old one, so that it runs on
-old machines. The kernel and the C library that it then runs with have all three.
+Python has `os.pidfd_open`, `os.memfd_create`, `signal.pidfd_send_signal` and the `setsid` of
+`os.posix_spawn` only if it was built with a new C library. conda-forge builds its own with an old
+one, so that it runs on old machines. The kernel and the C library that it runs with have them all.
 
 Every Python uses these functions, so that tests with one hold for the others.
 """
@@ -24,6 +24,7 @@ _BPF: Final = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "ppc64le": 361, "s
 _WAITID: Final = {"x86_64": 247, "aarch64": 95, "riscv64": 95, "ppc64le": 272, "s390x": 281}.get(
     os.uname().machine
 )
+_MFD_CLOEXEC: Final = 0x01
 _SPAWN_SETSIGDEF: Final = 0x04
 _SPAWN_SETSID: Final = 0x80
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -41,6 +42,15 @@ def pidfd_open(pid: int) -> int:
 def pidfd_send_signal(handle: int, number: int) -> None:
     """Send a signal to the process of a pidfd, or raise OSError."""
     _syscall(_PIDFD_SEND_SIGNAL, handle, number, 0, 0)
+
+
+def memfd_create(name: str) -> int:
+    """Return the descriptor of a new file in memory, which is closed on exec. Raises OSError."""
+    file: int = _LIBC.memfd_create(os.fsencode(name), _MFD_CLOEXEC)
+    if file < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return file
 
 
 def read_child_usage(pid: int) -> tuple[int, int]:
