@@ -37,6 +37,7 @@ _UNUSED: Final = (
     *("compiler_compat", "conda-meta", "etc", "include", "man", "share", "*-conda*-linux-gnu"),
     *("lib/*.a", "lib/libpython*", "lib/lib[tT]cl*", "lib/libtk*", "lib/*tcl*", "lib/tk*"),
     *("lib/terminfo", "lib/pkgconfig", "lib/sqlite3*", "lib/tdbc*", "lib/thread*"),
+    "lib/python*/site-packages/distutils-precedence.pth",
     *("lib/python*/config-*", "lib/python*/ensurepip", "lib/python*/idlelib", "ssl/c*ert.pem"),
 )
 """Parts of the bundled Python for compilers and desktops, and its CAs and time zones."""

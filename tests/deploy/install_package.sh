@@ -1,5 +1,5 @@
 # Runs in a minimal Debian without Python. Installs the package with the command in $1, uses it, and purges it.
-# Prints what is left.
+# Prints unexpected messages, and what is left.
 set -e
 cd /dist
 sh -c "$1" >/dev/null 2>&1
@@ -8,7 +8,12 @@ if command -v python3; then exit 1; fi
 /opt/trimast/bin/python3 -c 'import zoneinfo; zoneinfo.ZoneInfo("Europe/Berlin")'
 install -d -o trimast /var/lib/trimast
 cd /var/lib/trimast
+trimast --version 2>&1 >/dev/null
 HOME=$PWD runuser -m -u trimast -- trimast demo >&2
+key=$(trimast init --dir $PWD/prod --address 127.0.0.1 | grep -o 'AGE-SECRET-KEY-[A-Z0-9]*')
+trimast backup --dir $PWD/prod --out prod.backup >&2
+echo $key | trimast backup --check prod.backup >&2
+trimast stop --dir $PWD/prod >&2
 cd /
 dpkg --purge trimast >/dev/null
 find / -xdev -name '*trimast*' -not -path '/proc/*' -not -path '/dist/*'
