@@ -67,10 +67,13 @@ def examine(masters: Masters) -> Diagnosis:
     now_ms = wall_ms()
     by_address = msgspec.convert(documents, dict[str, MasterStatus])
     if not by_address:
-        raise LeaderMissing(
-            f"no master responds at {', '.join(masters.addresses)}. Run `trimast start` on "
-            "their machines, or `trimast init --restore FILE` if their disks are lost"
-        )
+        remedy = ""
+        if masters.directory is not None:
+            remedy = ". Run `trimast revive`"
+        elif masters.identity is not None:
+            remedy = ". Run `trimast start` on their machines, or `trimast init --restore FILE` if "
+            remedy += "their disks are lost"
+        raise LeaderMissing(f"no master responds at {', '.join(masters.addresses)}{remedy}")
     reports = {each.id: each for each in by_address.values()}
     address = next(at for at, each in by_address.items() if each is best_informed(reports))
     try:
