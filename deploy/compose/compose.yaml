@@ -70,27 +70,27 @@ services:
     command: [m1, m2, m3]
     volumes:
       - ./provision.sh:/provision.sh:ro
-      - m1-identity:/out/m1
-      - m2-identity:/out/m2
-      - m3-identity:/out/m3
+      - identity-m1:/out/m1
+      - identity-m2:/out/m2
+      - identity-m3:/out/m3
       - agent-token:/out/agents
-      - viewer-identity:/out/viewer
+      - identity-viewer:/out/viewer
 
   m1:
     <<: *master
     hostname: m1
     environment: {<<: *master-settings, TRIMAST_ID: m1}
-    volumes: ["m1:/var/lib/trimast", "m1-identity:/etc/trimast:ro"]
+    volumes: ["m1:/var/lib/trimast", "identity-m1:/etc/trimast:ro"]
   m2:
     <<: *master
     hostname: m2
     environment: {<<: *master-settings, TRIMAST_ID: m2}
-    volumes: ["m2:/var/lib/trimast", "m2-identity:/etc/trimast:ro"]
+    volumes: ["m2:/var/lib/trimast", "identity-m2:/etc/trimast:ro"]
   m3:
     <<: *master
     hostname: m3
     environment: {<<: *master-settings, TRIMAST_ID: m3}
-    volumes: ["m3:/var/lib/trimast", "m3-identity:/etc/trimast:ro"]
+    volumes: ["m3:/var/lib/trimast", "identity-m3:/etc/trimast:ro"]
 
   a1: {<<: *agent, hostname: a1, volumes: ["a1:/var/lib/trimast", "agent-token:/etc/trimast:ro"]}
   a2: {<<: *agent, hostname: a2, volumes: ["a2:/var/lib/trimast", "agent-token:/etc/trimast:ro"]}
@@ -105,7 +105,7 @@ services:
     environment: {<<: *settings, TRIMAST_IDENTITY: /etc/trimast}
     # The first is for whichever master answers, the others are for one master each.
     ports: ["127.0.0.1:5050:5050", "127.0.0.1:5051:5051", "127.0.0.1:5052:5052", "127.0.0.1:5053:5053"]
-    volumes: ["viewer-identity:/etc/trimast:ro"]
+    volumes: ["identity-viewer:/etc/trimast:ro"]
 
   prometheus:
     image: docker.io/prom/prometheus:v3.5.0
@@ -116,7 +116,7 @@ services:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../prometheus/rules.yml:/etc/prometheus/rules.yml:ro
       - ./targets.json:/etc/prometheus/targets/compose.json:ro
-      - viewer-identity:/etc/trimast:ro
+      - identity-viewer:/etc/trimast:ro
       - prometheus:/prometheus
 
   alertmanager:
@@ -136,12 +136,13 @@ services:
       - ../grafana/provisioning:/etc/grafana/provisioning:ro
       - ../grafana/dashboards:/etc/grafana/dashboards:ro
 
+# No name may begin with another one: podman-compose would mistake them, and not remove the volume.
 volumes:
-  m1-identity:
-  m2-identity:
-  m3-identity:
+  identity-m1:
+  identity-m2:
+  identity-m3:
   agent-token:
-  viewer-identity:
+  identity-viewer:
   m1:
   m2:
   m3:

@@ -35,9 +35,9 @@ def test_each_credential_is_mounted_only_by_its_owners() -> None:
     }
     credentials = mounts.pop("identities") - {"./provision.sh"}
     assert {each: {name for name in mounts if each in mounts[name]} for each in credentials} == {
-        **{f"{name}-identity": {name} for name in services_that_run("master run")},
+        **{f"identity-{name}": {name} for name in services_that_run("master run")},
         "agent-token": services_that_run("agent run"),
-        "viewer-identity": {"web", "prometheus"},
+        "identity-viewer": {"web", "prometheus"},
     }
 
 

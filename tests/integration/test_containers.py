@@ -49,8 +49,6 @@ def project(podman: Podman) -> Iterator[None]:
     with podman.own_network():
         podman.run(*COMPOSE, "up", "-d", "--no-build", *SERVICES)
         yield
-        # The first attempt leaves the masters, because other containers depend on them.
-        podman.run(*COMPOSE, "down")
         podman.run(*COMPOSE, "down", "--volumes")
 
 
