@@ -25,6 +25,7 @@ spec:
       {{- include "trimast.pod" (list . .Values.masters) | nindent 6 }}
       serviceAccountName: {{ $name }}
       restartPolicy: Never
+      terminationGracePeriodSeconds: 1
       containers:
         - name: rolling-update
           {{- include "trimast.image" . | nindent 10 }}
