@@ -378,9 +378,12 @@ def _inspect_task(launch: Launch) -> tuple[ProcessContext, TaskNamespaces]:
     Root without CAP_SYS_PTRACE, as in a container, can inspect the process of another user only
     with that user's file system ids; see "Ptrace access mode checking" in ptrace(2).
     """
-    with suppress(PermissionError):
+    try:
         context = context_of_task(launch)
         return context, TaskNamespaces(context.pid)
+    except PermissionError as error:
+        if error.errno != errno.EACCES:
+            raise
     libc, status = ctypes.CDLL(None), _status_of(launch.pid)
     libc.setfsgid(int(status["Gid"].split()[0]))
     libc.setfsuid(int(status["Uid"].split()[0]))
