@@ -271,6 +271,7 @@ def test_a_watcher_can_use_protobuf_and_receives_heartbeats(served: Served) -> N
     served.run(story)
 
 
+@pytest.mark.long
 def test_many_watchers_do_not_disturb_the_leader(served: Served) -> None:
     async def story(client: Client) -> None:
         streams = [(await watch(client, served.leader))[0] for _ in range(200)]

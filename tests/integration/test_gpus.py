@@ -95,6 +95,7 @@ def test_a_task_can_open_only_its_own_gpu(tmp_path: Path) -> None:
 
 
 @needs_browser
+@pytest.mark.long
 def test_the_page_shows_a_broken_gpu(smi: NvidiaSmi, start_cluster: StartCluster) -> None:
     smi.lists(row(0, "1"), row(1))
     cluster = start_cluster(masters=1, resources="cpus:4;mem:2048;gpus:2")

@@ -69,6 +69,7 @@ def test_the_page_shows_the_new_leader_when_the_one_that_served_it_is_killed(
         page.get_by_text("cancelled: in the web UI").wait_for()
 
 
+@pytest.mark.long
 def test_the_page_works_on_the_ports_of_users_whichever_master_leads(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

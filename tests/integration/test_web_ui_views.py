@@ -125,6 +125,7 @@ def test_rotated_output_is_not_taken_for_the_whole(shared_cluster: ClusterFile) 
         page.locator("pre", has_text="older newer").wait_for()
 
 
+@pytest.mark.long
 def test_a_huge_log_is_read_in_parts(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     run_one(cluster, WRITES.format(size=LOG_BYTES))
@@ -147,6 +148,7 @@ def test_a_huge_log_is_read_in_parts(start_cluster: StartCluster) -> None:
     assert all(peak_mib[name] - before_mib[name] < MEMORY_MIB_MAX for name in before_mib)
 
 
+@pytest.mark.long
 def test_the_owner_of_a_local_cluster_can_kill_its_leader(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=1)
     leader = asyncio.run(leader_of(cluster, 20))
@@ -159,6 +161,7 @@ def test_the_owner_of_a_local_cluster_can_kill_its_leader(start_cluster: StartCl
         page.locator("code", has_text=f"trimast revive --dir {cluster.directory}").wait_for()
 
 
+@pytest.mark.long
 def test_an_agent_that_is_gone_is_removed_on_its_page(start_cluster: StartCluster) -> None:
     impatient = "[master]\nagent_ping_ms = 500\nagent_timeout_ms = 3000\n"
     cluster = start_cluster(masters=1, agents=1, settings=impatient)
@@ -171,6 +174,7 @@ def test_an_agent_that_is_gone_is_removed_on_its_page(start_cluster: StartCluste
         page.get_by_text("is registered; see: trimast agents").wait_for()
 
 
+@pytest.mark.long
 def test_eight_tabs_are_updated_at_the_same_time(start_cluster: StartCluster) -> None:
     """Browsers allow six ordinary connections to a host, so this needs WebSockets."""
     cluster = start_cluster(masters=3, agents=1)
@@ -186,6 +190,7 @@ def test_eight_tabs_are_updated_at_the_same_time(start_cluster: StartCluster) ->
             tab.get_by_text(re.compile("m[123] leads")).wait_for()
 
 
+@pytest.mark.long
 def test_ten_thousand_tasks_are_searched_as_the_user_types(tmp_path: Path) -> None:
     masters = asyncio.run(
         start_masters(tmp_path, masters=1, tasks=SEARCHED, tasks_an_agent=100, frameworks=9)
