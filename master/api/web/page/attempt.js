@@ -1,12 +1,12 @@
 // The page of one attempt of a job's instance. Its record outlasts the task and the agent.
 
+import { api } from "./api-path.js";
 import { agentName, duration } from "./chart.js";
 import { badge, clock, errorMessage, facts, link, panel, placeholder, table } from "./components.js";
 import { h } from "./dom.js";
 import { files } from "./files.js";
 import { comparison, describeCause } from "./job-report.js";
 import { logRequests, logViewer } from "./logs.js";
-import { api } from "./requests.js";
 import { taskUsage } from "./usage.js";
 
 const LIVE_MS = 2000;

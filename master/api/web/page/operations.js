@@ -1,8 +1,8 @@
 // Buttons that change something. Each asks for a confirmation, and shows the command that does the same.
 
+import { api } from "./api-path.js";
 import { h } from "./dom.js";
 import { command, quoted } from "./components.js";
-import { api } from "./requests.js";
 
 /** An operation has `title`, `effect`, `command`, the `request` for the leader, and `danger` if something stops. */
 export function buttons(state, operations, actions) {

@@ -1,5 +1,6 @@
 // The requests to the HTTP API that each view needs. See docs/http-api.md.
 
+import { api } from "./api-path.js";
 import { attemptRequests } from "./attempt.js";
 import { eventRequests } from "./events.js";
 import { callPolling, queueRequests } from "./job-list.js";
@@ -12,11 +13,6 @@ const AGENTS_MAX = 1000;
 const FIRST_PAGE_EVENTS = 10;
 const TIMELINE_INTERVAL_MS = 2000;
 const permissions = { path: "/v1/permissions", is_local: true, interval_ms: 60000 };
-
-/** Builds a path from a template literal, and quotes the values in it. */
-export function api(texts, ...values) {
-  return String.raw(texts, ...values.map(encodeURIComponent));
-}
 
 /** The requests of a view, by the name of their response. `needs_leader`: followers lack this state. See poller.js for `interval_ms`. */
 export function requests(state) {

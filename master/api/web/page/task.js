@@ -1,11 +1,11 @@
 // One task: its life so far, what it uses, its output and its files.
 
+import { api } from "./api-path.js";
 import { ago, amount, amountsIn, badge, clock, errorMessage, facts, link, number, panel, placeholder, short, size } from "./components.js";
 import { h } from "./dom.js";
 import { files } from "./files.js";
 import { logRequests, logViewer } from "./logs.js";
 import { buttons, taskOperations } from "./operations.js";
-import { api } from "./requests.js";
 import { taskUsage } from "./usage.js";
 
 const TERMINAL_STATES = new Set(["finished", "failed", "killed", "lost", "gone", "dropped", "error", "gone_by_operator"]);

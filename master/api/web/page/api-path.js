@@ -1,0 +1,6 @@
+// Paths of the HTTP API.
+
+/** Builds a path from a template literal, and quotes the values in it. */
+export function api(texts, ...values) {
+  return String.raw(texts, ...values.map(encodeURIComponent));
+}
