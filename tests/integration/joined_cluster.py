@@ -11,8 +11,11 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+
+import psutil
 
 from trimast.auth.authority import Authority, Seal, read_authority
 from trimast.auth.identity_directory import CERTIFICATE_FILE
@@ -147,13 +150,16 @@ class JoinedCluster:
         (identity / CERTIFICATE_FILE).write_bytes(expired)
 
     def close(self) -> None:
-        for machine in self.machines:
-            for ready in machine.glob("*/ready"):
-                number = signal.SIGUSR1 if ready.parent.name == "agent" else signal.SIGKILL
-                try:
-                    os.kill(json.loads(ready.read_text())["pid"], number)
-                except ProcessLookupError:
-                    continue
+        # A process that has never become ready, such as a revoked agent, has no file with its pid.
+        numbers = {
+            str(machine / kind / "settings.toml"): number
+            for machine in self.machines
+            for kind, number in (("agent", signal.SIGUSR1), ("master", signal.SIGKILL))
+        }
+        for process in psutil.process_iter(["cmdline"], ad_value=[]):
+            for path in numbers.keys() & set(process.info["cmdline"] or ()):
+                with suppress(psutil.NoSuchProcess):
+                    process.send_signal(numbers[path])
         directory = self.directory
         until(lambda: not [*launchers_under(directory), *keepers_under(directory)], or_s=10)
         stop([*launchers_under(directory), *keepers_under(directory)], 5)
