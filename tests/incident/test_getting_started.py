@@ -14,7 +14,7 @@ from tests.integration.joined_cluster import RECOVERY_KEY, TOKEN
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300), *needs_machines]
 
-PLACEHOLDERS = {"m": "MASTER_TOKEN", "a": "AGENT_TOKEN", "u": "USER_TOKEN"}
+PLACEHOLDERS = {"m": "MASTER_TOKEN", "a": "AGENT_TOKEN", "c": "USER_TOKEN"}
 
 
 class Operator:

@@ -116,7 +116,9 @@ def test_every_expression_is_answered_after_three_failovers(
         until(lambda: bool(server.ask("increase(trimast_master_tasks_ended_total[1m]) > 0")))
         # A local cluster has no certificates; `test_provisioned_cluster` checks that metric.
         # No job fails here; the incident drill checks that metric.
-        absent = (CERTIFICATE_EXPIRY, "trimast_master_job_failing")
+        # The metrics of pools exist only while there is a pool.
+        pools = re.findall(r"trimast_master_pool_\w+", str(server.get("rules")))
+        absent = (CERTIFICATE_EXPIRY, "trimast_master_job_failing", *pools)
         known = {*server.get("label/__name__/values"), *absent}
         for title, panels in DASHBOARDS.items():
             for panel in panels:

@@ -321,7 +321,18 @@ def find_unfinished(state: LeaderState, wall_ms: int) -> list[JobName]:
         for name, job in registry.jobs.records.items()
         if is_due(registry, job, wall_ms) or (name in registry.jobs.waiting and not job.cancelled)
         if can_start(state, job.info, [], offers=False)
+        if _fits_beside_guarantees(state, job.info)
     ]
+
+
+def _fits_beside_guarantees(state: LeaderState, job: JobInfo) -> bool:
+    """Return whether the CPUs of the idle cluster suffice without those reserved for others."""
+    registry = state.registry
+    total = sum(registry.agents[a].info.resources.scalar_milli("cpus") for a in ready_agents(state))
+    others = (role for name, role in registry.roles.items() if not is_within(job.role, name))
+    reserved = sum(q.milli for role in others for q in role.guarantee.each if q.name == "cpus")
+    needed = job.template.resources.scalar_milli("cpus") * (job.count if job.is_gang else 1)
+    return needed <= total - reserved
 
 
 def check_completion(state: LeaderState, wall_ms: int) -> None:
