@@ -12,7 +12,9 @@ through this module and `replication/raft/core.py`, which use these names:
 * the base classes `Journal`, `Node` and `Transport`.
 """
 
+import _socket
 import hashlib
+import socket
 from pathlib import Path
 from typing import Any, Final
 
@@ -34,6 +36,9 @@ __all__ = [
     "prepare",
     "syncobj",
 ]
+
+# Importing pysyncobj replaces this function with one that works only on Windows.
+socket.inet_ntop = _socket.inet_ntop
 
 VERSION_PINNED: Final = "0.3.17"
 SHA256_PINNED: Final = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
