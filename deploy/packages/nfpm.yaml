@@ -8,6 +8,7 @@ section: admin
 maintainer: The Trimast developers
 description: A cluster manager and job scheduler whose jobs keep running when its leader fails
 license: Apache-2.0
+umask: 0o022
 overrides:
   deb: {depends: ["libc6 (>= 2.28)", libstdc++6, ca-certificates, tzdata, passwd]}
   rpm: {depends: ["glibc >= 2.28", libstdc++, ca-certificates, tzdata, shadow-utils]}
@@ -16,7 +17,11 @@ contents:
   - {src: environment, dst: /opt/trimast, type: tree}
   - {src: /opt/trimast/bin/trimast, dst: /usr/bin/trimast, type: symlink}
   # The bundled Python uses the time zones and the certificate authorities of the machine.
-  - {src: /usr/share/zoneinfo, dst: /opt/trimast/share/zoneinfo, type: symlink}
+  # Without file_info, nfpm would pack a link to a directory as an empty directory.
+  - src: /usr/share/zoneinfo
+    dst: /opt/trimast/share/zoneinfo
+    type: symlink
+    file_info: {mode: 0777, mtime: 2026-01-01T00:00:00Z}
   - {src: /etc/ssl/certs/ca-certificates.crt, dst: /opt/trimast/ssl/cert.pem, type: symlink, packager: deb}
   - {src: /etc/pki/tls/certs/ca-bundle.crt, dst: /opt/trimast/ssl/cert.pem, type: symlink, packager: rpm}
   - {src: docs, dst: /usr/share/doc/trimast/docs, type: tree}

@@ -8,8 +8,9 @@ if command -v python3; then exit 1; fi
 /opt/trimast/bin/python3 -c 'import zoneinfo; zoneinfo.ZoneInfo("Europe/Berlin")'
 install -d -o trimast /var/lib/trimast
 cd /var/lib/trimast
+export HOME=$PWD
 trimast --version 2>&1 >/dev/null
-HOME=$PWD runuser -m -u trimast -- trimast demo >&2
+runuser -m -u trimast -- trimast demo >&2
 key=$(trimast init --dir $PWD/prod --address 127.0.0.1 | grep -o 'AGE-SECRET-KEY-[A-Z0-9]*')
 trimast backup --dir $PWD/prod --out prod.backup >&2
 echo $key | trimast backup --check prod.backup >&2

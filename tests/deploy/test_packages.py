@@ -59,6 +59,7 @@ def test_the_debian_package_is_complete(tmp_path: Path) -> None:
     assert made.name.startswith(f"trimast_{VERSION}_")
     rows = output("dpkg-deb", "--contents", made).splitlines()
     assert {row.split()[5].removeprefix(".") for row in rows} >= FILES
+    assert any(row.endswith("/share/zoneinfo -> /usr/share/zoneinfo") for row in rows)
     assert "python" not in output("dpkg-deb", "--field", made, "Depends")
 
 

@@ -59,7 +59,7 @@ def test_the_package_survives_a_failover_and_leaves_nothing_behind(
     podman.run(
         "mmdebstrap",
         "--variant=apt",
-        "--include=ca-certificates,tzdata",
+        "--include=ca-certificates,passwd,tzdata",
         suite,
         root,
         timeout_s=400,
