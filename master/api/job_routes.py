@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from itertools import islice
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 import structlog
@@ -303,11 +303,12 @@ class JobRoutes:
         job = find_job(call, name)
         number = None if instance is None else parse_number(job, str(instance))
         shown = job_details(call.leader.state, job, number, addresses, wall_ms())
-        failures, attempts = (
-            without_output(job, shown.failures),
-            without_output(job, shown.attempts),
+        return dataclasses.replace(
+            shown,
+            instances=without_output(job, shown.instances),
+            failures=without_output(job, shown.failures),
+            attempts=without_output(job, shown.attempts),
         )
-        return dataclasses.replace(shown, failures=failures, attempts=attempts)
 
     @route("GET", "/v1/jobs/{name}/attempts", Verb.VIEW)
     async def list_attempts(
@@ -531,10 +532,13 @@ def may_read_output(job: JobRecord) -> bool:
 
 
 def without_output(job: JobRecord, rows: list[_Row]) -> list[_Row]:
-    """Return the rows without their lines of stderr, unless the caller may read those."""
+    """Return the rows without their items and lines of stderr, unless the caller may read those."""
     if may_read_output(job):
         return rows
-    return [dataclasses.replace(row, last_error_line="") for row in rows]
+    hidden: dict[str, Any] = {"last_error_line": ""}
+    if rows and not isinstance(rows[0], AttemptRow):
+        hidden["item"] = ""
+    return [dataclasses.replace(row, **hidden) for row in rows]
 
 
 def find_job(call: Call, name: str) -> JobRecord:

@@ -182,13 +182,14 @@ class ReportRoutes:
         def build_row(number: int) -> InstanceRow:
             return without_output(job, [instance_row(registry, refresh_job(call, job), number)])[0]
 
+        may_read = may_read_output(job)  # Otherwise a search would reveal the items.
         return Listing(
             seek,
             key=lambda number: f"{number:07d}",
             row=build_row,
             matches=lambda number: (
                 (group is None or number in group)
-                and (not item or item == str(number) or item in item_of(job, number))
+                and (not item or item == str(number) or (may_read and item in item_of(job, number)))
                 and (not agent_id or agent_id == find_agent(number))
             ),
         )

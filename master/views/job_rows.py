@@ -152,7 +152,7 @@ class InstanceRow:
         last_error_line: The last line of the stderr of an instance that has failed. It is "" for
             users who may not read the job's output.
         hostname: The name of its agent, or "".
-        item: Its array index or item, or "".
+        item: Its array index or item. It is "" without one, and for users who may not read output.
         started_at_ms: The start of its running or deciding attempt, or null.
         ended_at_ms: The end of its deciding attempt, or null.
         peak_memory_bytes: The most memory that its deciding attempt used, or null.
