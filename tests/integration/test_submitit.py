@@ -17,8 +17,12 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
 
-PRELUDE = """
-import os, subprocess, sys, time, submitit
+# The tests of pools install Slurm, which submitit would prefer.
+WITHOUT_SLURM = "import submitit; submitit.SlurmExecutor.affinity = lambda: -1\n"
+PRELUDE = (
+    WITHOUT_SLURM
+    + """
+import os, subprocess, sys, time
 from pathlib import Path
 from trimast import jobs
 
@@ -32,6 +36,7 @@ def wait_for(name):
 def expect(text, job):
     assert text in str(job.exception()), job.exception()
 """
+)
 CALLS = """
 executor.update_parameters(name="my_calls.1", trimast_max_parallel=2, slurm_partition="ignored")
 array = executor.map_array(lambda x: print("got", x) or 6 // x, [1, 0, 3])
@@ -141,7 +146,7 @@ def read_starts(directory: Path) -> list[list[str]]:
 
 
 def test_trimast_is_not_chosen_without_a_cluster(tmp_path: Path) -> None:
-    program = "import submitit; assert submitit.AutoExecutor('logs').cluster == 'local'"
+    program = WITHOUT_SLURM + "assert submitit.AutoExecutor('logs').cluster == 'local'"
     environment = {"HOME": str(tmp_path), "TRIMAST_CLUSTERS": str(tmp_path)}
     subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=environment, check=True)
 
