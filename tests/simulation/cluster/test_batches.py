@@ -12,6 +12,7 @@ from tests.simulation.cluster.test_cluster_stories import (
     test_every_launch_ends_once_and_all_resources_are_freed as story_holds,
 )
 from tests.simulation.cluster.test_cluster_stories import told
+from tests.simulation.seeds import with_long
 
 SEEDS = range(1_000, 1_015)
 
@@ -26,6 +27,6 @@ def one_by_one(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     told.cache_clear()
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=SEEDS[5]))
 def test_every_launch_ends_once_with_the_smallest_batches(seed: int) -> None:
     story_holds(seed)
