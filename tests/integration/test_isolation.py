@@ -102,7 +102,7 @@ def test_misbehaving_tasks_end_completely_and_affect_no_other(
     cluster = start_cluster(masters=1, agents=1)
     isolation = look(cluster, "/state")["isolation"]
     if isolation["kind"] == "process":
-        assert isolation["why"]
+        assert isolation["reason"]
         watched = Watched(command_task("daemon", DAEMON))
         run(cluster, watched)
         assert watched.reports["daemon"][-1].state is TaskState.FINISHED

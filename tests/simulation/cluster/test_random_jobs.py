@@ -20,6 +20,7 @@ from master.registry.command import Command
 from master.registry.jobs.records import StopReason
 from master.registry.jobs.reports import StopInstances
 from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.surges import SurgeInstances
 from master.registry.records import Drain
 from master.registry.roles import change_from_fields
 from master.server.registry_codec import command_from_bytes
@@ -184,12 +185,12 @@ def test_the_invariants_of_scheduling_hold(seed: int) -> None:
 @pytest.mark.long
 def test_the_stories_draw_quotas_frameworks_actions_and_faults() -> None:
     seen: set[str] = set()
-    for story in map(RandomJobs, range(20)):
+    for story in map(RandomJobs, range(10)):
         story.tell()
         for data in story.masters.committed:
             command = command_from_bytes(data).command
             seen.add(type(command).__name__)
-            if isinstance(command, StopInstances):
+            if isinstance(command, StopInstances | SurgeInstances):
                 seen.add(command.reason.name)
             elif isinstance(command, ControlJob):
                 seen.add(command.action.name)

@@ -22,7 +22,8 @@ def test_masters_and_clients_have_certificates_that_the_registry_will_know(tmp_p
     masters = {name: (tmp_path / name, WHERE[name]) for name in WHERE}
     levels = {"alice": Level.ADMIN, "vera": Level.VIEWER}
     clients = {name: (tmp_path / name, level) for name, level in levels.items()}
-    token = bootstrap_identities("prod", masters, clients, days=100)
+    expiry = datetime.now(UTC) + timedelta(days=100)
+    token = bootstrap_identities("prod", masters, clients, days=100, token_expiry=expiry)
     access = msgpack.decode((tmp_path / "m2" / FOUNDING_FILE).read_bytes(), type=InitialAccess)
     keys = {each.name: list(each.keys) for each in access.identities}
     for name in (*masters, *clients):
