@@ -51,6 +51,7 @@ def test_every_alert_has_a_test_and_a_section_in_the_runbook() -> None:
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool")
+@pytest.mark.long
 def test_alerts_fire_when_they_should() -> None:
     command = ["promtool", "test", "rules", str(PROMETHEUS / "rules_test.yml")]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

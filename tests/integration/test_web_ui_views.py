@@ -69,6 +69,7 @@ def press(page: Page, order: str) -> None:
     page.get_by_role("button", name=order, exact=True).click()
 
 
+@pytest.mark.long
 def test_a_task_shows_its_files_and_usage_and_can_be_paused(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     run_one(cluster, WRITES.format(size=10))

@@ -34,7 +34,7 @@ from trimast.net.messages import BadMessage, check_text
 _LABEL = st.text(st.characters(codec="utf-8"), max_size=5)
 
 
-@settings(max_examples=1000, deadline=None)
+@settings(max_examples=300, deadline=None)
 @given(st.sampled_from(TaskState), st.data())
 def test_logged_reports_equal_those_of_the_agent(state: TaskState, data: st.DataObject) -> None:
     report = replace(

@@ -61,6 +61,7 @@ def digest_of_all() -> str:
     return hashed.hexdigest()
 
 
+@pytest.mark.long
 def test_a_copy_in_another_process_is_the_same() -> None:
     """There, hashes of strings and the order of sets differ."""
     seeds = ("1", "2", "3")
