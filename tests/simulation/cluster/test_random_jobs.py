@@ -185,7 +185,7 @@ def test_the_invariants_of_scheduling_hold(seed: int) -> None:
 @pytest.mark.long
 def test_the_stories_draw_quotas_frameworks_actions_and_faults() -> None:
     seen: set[str] = set()
-    for story in map(RandomJobs, range(10)):
+    for story in map(RandomJobs, range(20)):
         story.tell()
         for data in story.masters.committed:
             command = command_from_bytes(data).command
