@@ -321,7 +321,7 @@ def find_unfinished(state: LeaderState, wall_ms: int) -> list[JobName]:
         for name, job in registry.jobs.records.items()
         if is_due(registry, job, wall_ms) or (name in registry.jobs.waiting and not job.cancelled)
         if can_start(state, job.info, [], offers=False)
-        if _fits_beside_guarantees(state, job.info)
+        if not _is_withheld(state, job.info, []) or _fits_beside_guarantees(state, job.info)
     ]
 
 
