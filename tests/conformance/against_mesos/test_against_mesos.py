@@ -60,9 +60,8 @@ def differences_in(tell: Story, directory: Path) -> list[Difference]:
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_trimast_answers_like_a_real_mesos(tmp_path: Path) -> None:
-    find_missing = real_mesos.find_missing()
-    if find_missing:
-        pytest.skip(find_missing)
+    if missing := real_mesos.find_missing():
+        pytest.skip(missing)
     real_mesos.install()
     found = [
         each
