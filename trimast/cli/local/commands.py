@@ -31,6 +31,7 @@ from trimast.local.lifecycle import (
 )
 from trimast.local.processes import is_alive
 from trimast.model.resource_syntax import resources_from_text
+from trimast.model.status import majority_of
 from trimast.process.settings import StringList
 
 MASTERS_MAX = 7
@@ -180,7 +181,8 @@ def kill_local_leader(directory: Path, timeout_s: float, *, as_json: bool) -> No
         print(f"{killed.id} led the local cluster and was killed (pid {killed.process.pid})")
     masters = [each for each in cluster.members if isinstance(each, Master)]
     running = sum(is_alive(each.process) for each in masters)
-    outcome = "" if 2 * running > len(masters) else ", and without a quorum nothing is scheduled"
+    has_quorum = running >= majority_of(len(masters))
+    outcome = "" if has_quorum else ", and without a quorum nothing is scheduled"
     click.echo(f"note: it stays down until you run `trimast revive`{outcome}", err=True)
 
 
