@@ -9,7 +9,7 @@ from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import FrameworkRecord, FrameworkState, KillRequest
 from master.registry.state import RegistryState
-from trimast.model.framework import FrameworkInfo
+from trimast.model.framework import FRAMEWORK_REMOVED_MESSAGE, FrameworkInfo
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason
 
@@ -25,7 +25,7 @@ class AdmitFramework(Command):
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         framework_id, info = self.framework_id, self.info
         if framework_id in state.completed_frameworks:
-            return refused(RefusalReason.FRAMEWORK_REMOVED, "Framework has been removed")
+            return refused(RefusalReason.FRAMEWORK_REMOVED, FRAMEWORK_REMOVED_MESSAGE)
         known = state.frameworks.get(framework_id)
         if known is None:
             state.frameworks[framework_id] = FrameworkRecord(

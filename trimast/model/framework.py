@@ -13,6 +13,8 @@ ROLE_CHARS_MAX = 255
 """Roles are labels of metrics, and names of reserved resources contain them."""
 ROLE_SETTINGS: Final = {"weight": "1", "limit": "none", "guarantee": "none"}
 """The default settings of a role."""
+FRAMEWORK_REMOVED_MESSAGE: Final = "Framework has been removed"
+"""The error of Mesos for a removed framework. Clients recognize the removal by this text."""
 
 
 class FrameworkInfo(Value):

@@ -36,7 +36,7 @@ from master.registry.frameworks import (
 from master.registry.outcome import Outcome, refused
 from master.registry.retention import truncate_framework_info
 from trimast.model.agent_link import FrameworkChanged, KillTask, ShutDownExecutor
-from trimast.model.framework import FrameworkInfo
+from trimast.model.framework import FRAMEWORK_REMOVED_MESSAGE, FrameworkInfo
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import RefusalReason, Refused
@@ -49,7 +49,7 @@ def on_framework_subscribed(
     if framework_id == JOBS:
         return [CloseFrameworkStream(event.stream_id, f"The id {JOBS} is reserved for jobs")]
     if framework_id in state.registry.completed_frameworks:
-        return [CloseFrameworkStream(event.stream_id, "Framework has been removed")]
+        return [CloseFrameworkStream(event.stream_id, FRAMEWORK_REMOVED_MESSAGE)]
     known = state.registry.frameworks.get(framework_id)
     has_other_principal = known is not None and known.info.principal != event.info.principal
     reason = (
@@ -259,7 +259,7 @@ def on_framework_removed(
     if stream is not None:
         state.frameworks.disconnect(stream.stream_id)
         effects += abandon_updates(stream)
-        error = "" if stream.is_leaving else "Framework has been removed"
+        error = "" if stream.is_leaving else FRAMEWORK_REMOVED_MESSAGE
         effects.append(CloseFrameworkStream(stream.stream_id, error))
     state.retiring[framework_id] = deque(state.registry.task_ids_of(framework_id))
     return effects + _retire_more(state, framework_id, now_ms)

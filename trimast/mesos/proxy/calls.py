@@ -59,13 +59,14 @@ class CallQueue:
         """Whether TEARDOWN awaits its response. The leader may close the stream before that."""
         return self._is_first_sent and self._waiting[0][0].type == Call.TEARDOWN
 
-    def close(self) -> None:
-        """Respond to the calls that are left when the framework has been removed."""
+    def close(self, *, is_removed: bool) -> None:
+        """Refuse the calls that are left. TEARDOWN succeeds if the framework has been removed."""
         while self._waiting:
             call, response = self._waiting.popleft()
             refusal = CallResponse(403, "Framework is not subscribed")
             if not response.done():
-                response.set_result(CallResponse() if call.type == Call.TEARDOWN else refusal)
+                is_done = is_removed and call.type == Call.TEARDOWN
+                response.set_result(CallResponse() if is_done else refusal)
         self._is_first_sent = False
 
     def put(self, call: Call) -> asyncio.Future[CallResponse]:

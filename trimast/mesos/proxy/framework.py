@@ -15,6 +15,7 @@ from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from trimast.mesos.codecs.frameworks import framework_info_from_proto
 from trimast.mesos.proxy.calls import CallQueue, CallResponse
 from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost
+from trimast.model.framework import FRAMEWORK_REMOVED_MESSAGE
 
 log = structlog.get_logger()
 
@@ -62,6 +63,7 @@ class Framework:
         self._is_registered = False
         self._is_client_gone = False
         self._is_finished = False
+        self._is_removed = False
 
     def submit(self, call: Call) -> asyncio.Future[CallResponse]:
         """Send a call to the leader, now or after a failover."""
@@ -101,7 +103,7 @@ class Framework:
                 error = Event(type=Event.ERROR)
                 error.error.message = str(refused)
                 await self._send_event(error)
-        self._calls.close()
+        self._calls.close(is_removed=self._is_removed or self._calls.has_ended)
 
     async def _serve(self, stream: LeaderStream) -> None:
         """Relay the events of one stream. Raises StreamLost."""
@@ -139,8 +141,10 @@ class Framework:
         await self._send_event(event)
 
     async def _send_event(self, event: Event) -> None:
-        if event.type == Event.ERROR and self._calls.is_tearing_down:
-            return  # It only confirms that the framework has been removed.
+        if event.type == Event.ERROR and FRAMEWORK_REMOVED_MESSAGE in event.error.message:
+            self._is_removed = True
+            if self._calls.is_tearing_down:
+                return  # It only confirms what the client has asked for.
         for offer in event.offers.offers:
             self._offers[offer.id.value] = None
         if event.type == Event.RESCIND:

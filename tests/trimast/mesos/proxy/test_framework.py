@@ -140,3 +140,21 @@ def test_a_teardown_succeeds_if_the_stream_closes_before_its_response() -> None:
         assert cluster.driver.told.empty()
 
     asyncio.run(story())
+
+
+def test_a_teardown_fails_if_the_next_leader_refuses_the_framework_for_another_reason() -> None:
+    async def story() -> None:
+        cluster, stream = Cluster(), FakeStream(loses=Call.TEARDOWN)
+
+        async def refuse(_call: Call) -> FakeStream:
+            raise CallRefused(401, "The token has been revoked")
+
+        framework = Framework(Call(type=Call.SUBSCRIBE), as_any(cluster.driver), as_any(refuse))
+        stream.put(subscribed())
+        response = framework.submit(Call(type=Call.TEARDOWN))
+        await framework.run(as_any(stream))
+        assert response.result().status == 403
+        assert await cluster.told() == Event.SUBSCRIBED
+        assert cluster.driver.told.get_nowait().error.message == "The token has been revoked"
+
+    asyncio.run(story())
