@@ -77,6 +77,7 @@ def _cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         cluster.trimast("up", "--masters", "1", "--agents", "1", "--agent-resources", resources)
         yield cluster
         cluster.trimast("down", "--grace", "1")
+        assert BASE not in podman.run("podman", "ps", "--all", "--format", "{{.Image}}")
 
 
 def test_haproxy_serves_a_web_service_on_a_static_port(cluster: Cluster) -> None:

@@ -7,7 +7,7 @@ import re
 import shutil
 import signal
 import socket
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -23,6 +23,8 @@ from trimast.local.cluster_file import (
     with_agents,
 )
 from trimast.local.processes import (
+    KILL_WAIT_S,
+    ProcessIdentity,
     is_alive,
     keepers_under,
     launchers_under,
@@ -41,7 +43,6 @@ AGENTS_DEFAULT: Final = 1
 START_TIMEOUT_S: Final = 60.0
 GRACE_S: Final = KILL_GRACE_S + 10.0
 """The time that a member has to stop. An agent first waits for its tasks."""
-KILL_WAIT_S: Final = 5.0
 OWN_FILES: Final = re.compile(r"cluster\.(json|lock)|targets\.json|logs|pools|[ma]\d+(\.ready)?")
 """Matches the entries of a cluster's directory that Trimast created, as opposed to the user."""
 
@@ -108,7 +109,7 @@ def bring_down(directory: Path, *, grace_s: float = GRACE_S, delete: bool = Fals
     with _lock(cluster.directory):
         cluster = cluster_in(directory)
         alive = len(cluster.alive)
-        cluster = _clean_up_after_killed_agents(cluster, grace_s)
+        cluster = _stop_agents(cluster, grace_s)
         _stop_all(cluster, grace_s)
         for agent in cluster.agents:
             cluster = cluster.replaced(dataclasses.replace(agent, process=None))
@@ -118,13 +119,26 @@ def bring_down(directory: Path, *, grace_s: float = GRACE_S, delete: bool = Fals
         return alive
 
 
-def _clean_up_after_killed_agents(cluster: ClusterFile, grace_s: float) -> ClusterFile:
+def _stop_agents(cluster: ClusterFile, grace_s: float) -> ClusterFile:
+    """Stop the agents with their tasks, and clean up after those that are or must be killed."""
+    dead = [each for each in cluster.agents if each.process and not is_alive(each.process)]
+    cluster = _clean_up_after(cluster, dead, grace_s)
+    killed = stop(
+        [each.process for each in cluster.agents if each.process], grace_s, signal.SIGUSR1
+    )
+    if not killed:
+        return cluster
+    _kill(tasks_left_under(cluster.directory))  # Their grace period is over.
+    late = [each for each in cluster.agents if each.process in killed]
+    return _clean_up_after(cluster, late, GRACE_S)
+
+
+def _clean_up_after(cluster: ClusterFile, killed: Sequence[Member], wait_s: float) -> ClusterFile:
     """Run killed agents in cleanup mode: only they can release containers, addresses and ports."""
-    killed = [each for each in cluster.agents if each.process and not is_alive(each.process)]
     for agent in killed:
         cluster = start_member(cluster, agent, "--recover", "cleanup")
     cleaning = (_member(cluster, agent.id).process for agent in killed)
-    wait_gone(filter(None, cleaning), grace_s)
+    wait_gone(filter(None, cleaning), wait_s)
     return cluster
 
 
@@ -189,13 +203,14 @@ def _stop_all(cluster: ClusterFile, grace_s: float) -> None:
     # Kill processes that a failed start did not record, and the launchers and tasks of killed
     # agents. Tasks come last, since the others could start more of them.
     for find_left in (servers_under, launchers_under, tasks_left_under):
-        left = list(find_left(cluster.directory))
-        for process in left:
-            send(process, signal.SIGKILL)
-        wait_gone(left, KILL_WAIT_S)
+        _kill(find_left(cluster.directory))
     # Processes that a task left behind in another session can prevent a keeper from exiting.
     for keeper in wait_gone(keepers_under(cluster.directory), KILL_WAIT_S):
         send(keeper, signal.SIGKILL)
+
+
+def _kill(processes: Iterable[ProcessIdentity]) -> None:
+    wait_gone([each for each in processes if send(each, signal.SIGKILL)], KILL_WAIT_S)
 
 
 def _prepare_cluster(

@@ -20,6 +20,7 @@ LAUNCHER_MODULE: Final = "agent.launcher"
 KEEPER_MODULE: Final = "agent.launcher.keeper"
 """The keeper forks the launcher, which therefore has the same arguments but another name."""
 LAUNCHER_NAME: Final = "launcher"
+KILL_WAIT_S: Final = 5.0
 _POLL_S: Final = 0.02
 _GONE_STATES: Final = frozenset(b"ZXx")
 
@@ -117,8 +118,8 @@ def wait_gone(processes: Iterable[ProcessIdentity], timeout_s: float) -> list[Pr
 
 def stop(
     processes: Iterable[ProcessIdentity], grace_s: float, number: signal.Signals = signal.SIGTERM
-) -> None:
-    """Send SIGTERM to all, and SIGKILL to those still running after `grace_s`."""
+) -> list[ProcessIdentity]:
+    """Signal all processes, kill those still running after `grace_s`, and return the latter."""
     signalled = [process for process in processes if send(process, number)]
     # A stopped process handles SIGTERM only after SIGCONT.
     for process in signalled:
@@ -126,7 +127,8 @@ def stop(
     survivors = wait_gone(signalled, grace_s)
     for process in survivors:
         send(process, signal.SIGKILL)
-    wait_gone(survivors, grace_s)
+    wait_gone(survivors, KILL_WAIT_S)
+    return survivors
 
 
 def tasks_left_under(directory: Path) -> Iterator[ProcessIdentity]:

@@ -93,6 +93,14 @@ def test_what_a_killed_agent_has_left_is_released_once(tmp_path: Path) -> None:
     assert len(log.read_text()) == length
 
 
+def test_what_an_agent_has_left_is_released_if_it_does_not_stop_in_time(tmp_path: Path) -> None:
+    asyncio.run(bring_up(tmp_path, masters=1, agents=1, resources="cpus:1;mem:64"))
+    interrupted = tmp_path / "a1" / "launcher" / "bridges" / "task"
+    interrupted.touch()
+    bring_down(tmp_path, grace_s=0)
+    assert not interrupted.exists()
+
+
 def test_only_running_processes_are_killed_and_only_ended_ones_are_started(tmp_path: Path) -> None:
     with pytest.raises(WrongState, match="there is no cluster"):
         cluster_in(tmp_path)
