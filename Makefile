@@ -12,7 +12,7 @@ SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 REQUEST_FUZZ_SECONDS ?= 3600
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz fuzz-api bench bench-setup docs dist lock pictures protos clean
+.PHONY: help help-all setup demo quick test types tests compiled-tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz fuzz-api bench bench-setup docs dist lock pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
@@ -131,8 +131,12 @@ types:
 tests: test-unprivileged
 	$(BIN)/pytest -q -n 3 --no-loadscope-reorder -m "not long and not containers"
 
+# Otherwise, each of the workers would compile all modules at the same time. The main run reports errors.
+compiled-tests: setup
+	@$(BIN)/pytest -q --collect-only >/dev/null || true
+
 # As root, run the tests that depend on privileges as an ordinary user, too.
-test-unprivileged: setup
+test-unprivileged: compiled-tests
 	$(BIN)/python -m tests.unprivileged -q -n 3 -rfE -m "not long and not containers"
 
 # What would take CI over its time: tests marked `long`. Run them before a release, and after changes of their subject.
