@@ -98,7 +98,7 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
     def send(self, message: agent_link_pb2.MasterMessage) -> None:
         self._outbox.put_nowait(message)
 
-    def end_link(self) -> None:
+    def close_link(self) -> None:
         self._outbox.put_nowait(None)
 
     def run(self, task_id: str, command: str, *, fence: int = 1, **more: Any) -> None:
@@ -136,11 +136,11 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
             if message.HasField("hello"):  # The agent may decline an invitation.
                 self._outbox = outbox
             self.said.append(message)
-            self._answer(message)
+            self._respond(message)
             async with self._changed:
                 self._changed.notify_all()
 
-    def _answer(self, message: agent_link_pb2.AgentMessage) -> None:
+    def _respond(self, message: agent_link_pb2.AgentMessage) -> None:
         if message.HasField("hello"):
             if self.rejection is not None:
                 self.order(rejected=self.rejection)

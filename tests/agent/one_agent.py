@@ -32,7 +32,7 @@ ADDRESS = "10.0.0.1"
 EPOCH = 3
 LINK = LinkId(1)
 WALL_MS = 1_000
-SILENCE_MS = 10_000
+MASTER_TIMEOUT_MS = 10_000
 
 
 @dataclass(slots=True)
@@ -64,7 +64,7 @@ def new_agent(rules: AgentRules = RULES) -> Agent:
 
 
 def welcome(send_inventory: bool = False, agent_id: AgentId = AGENT) -> Welcome:
-    return Welcome(agent_id, MASTER, SILENCE_MS, send_inventory)
+    return Welcome(agent_id, MASTER, MASTER_TIMEOUT_MS, send_inventory)
 
 
 def welcomed_agent(rules: AgentRules = RULES) -> Agent:

@@ -100,11 +100,11 @@ def test_reports_survive_the_loss_of_the_link(tmp_path: Path) -> None:
         await master.until_reported("t", TaskState.FINISHED)
         del master.reports[:]
         master.takes_reports = True
-        master.end_link()
+        master.close_link()
         await master.until_reported("t", TaskState.FINISHED)
         assert states_of(master, "t") == [TaskState.STARTING, TaskState.RUNNING, TaskState.FINISHED]
         # Acknowledged reports are forgotten.
-        master.end_link()
+        master.close_link()
         master.send_inventory = True
         await master.until(lambda: bool(master.of_kind("inventory")))
         assert len(master.of_kind("inventory")[-1].inventory.tasks) == 0
@@ -112,7 +112,7 @@ def test_reports_survive_the_loss_of_the_link(tmp_path: Path) -> None:
     tell(tmp_path, story, FakeMaster(takes_reports=False))
 
 
-def test_a_silent_master_is_replaced_by_another(tmp_path: Path) -> None:
+def test_an_unresponsive_master_is_replaced_by_another(tmp_path: Path) -> None:
     master = FakeMaster()
     master.link_timeout_ms = 100
 
@@ -145,7 +145,7 @@ def test_a_restarted_agent_keeps_its_id_and_repeats_unacknowledged_reports(tmp_p
     tell(tmp_path, after)
 
 
-def test_an_agent_asked_to_end_its_tasks_reports_their_end(tmp_path: Path) -> None:
+def test_an_agent_asked_to_stop_its_tasks_reports_their_exits(tmp_path: Path) -> None:
     async def story(master: FakeMaster, agent: RunningAgent) -> None:
         master.run("t", "sleep 60")
         await master.until_reported("t", TaskState.RUNNING)
@@ -172,12 +172,12 @@ def test_its_http_pages_are_served(tmp_path: Path) -> None:
         master.run("t", "echo hello; echo trouble >&2")
         await master.until_reported("t", TaskState.FINISHED)
         async with aiohttp.ClientSession(f"http://{agent.http_address}") as session:
-            async with session.get("/sandbox/f/t/stdout") as answer:
-                assert await answer.read() == b"hello\n"
-            async with session.get("/metrics") as answer:
-                text = await answer.text()
-            async with session.get("/state") as answer:
-                assert (await answer.json())["id"] == "agent-1"
+            async with session.get("/sandbox/f/t/stdout") as response:
+                assert await response.read() == b"hello\n"
+            async with session.get("/metrics") as response:
+                text = await response.text()
+            async with session.get("/state") as response:
+                assert (await response.json())["id"] == "agent-1"
         assert "trimast_agent_launches_total 1.0" in text
         assert 'trimast_agent_task_ends_total{state="finished"} 1.0' in text
 

@@ -30,8 +30,10 @@ from trimast.model.agent_link import ReportsTaken
 
 
 def written() -> list[tuple[Record, ...]]:
-    """The journal of an agent with two tasks, one of which has ended and is acknowledged. Each
-    record has its own frame."""
+    """Return the journal of an agent with two tasks, one of them finished and acknowledged.
+
+    Each record has its own frame.
+    """
     agent: Agent = new_agent()
     effects = agent.handle(LinkOpened(LINK), 0)
     effects += said(agent, welcome()) + on_disk(agent)

@@ -69,8 +69,8 @@ class AgentProcess:
                     found.append(process)
         return found
 
-    async def end_all(self) -> None:
-        """End the agent, its tasks and its launcher."""
+    async def stop_all(self) -> None:
+        """Stop the agent, its tasks and its launcher."""
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGUSR1)
             await self.exit_code()
@@ -142,7 +142,7 @@ def test_after_a_crash_the_agent_manages_its_tasks_again(tmp_path: Path) -> None
                 assert killed.sequence == running.sequence + 1
                 await until(lambda: is_dead(pid))
             finally:
-                await second.end_all()
+                await second.stop_all()
         finally:
             first.end()
 
@@ -171,14 +171,14 @@ def test_tasks_keep_running_when_the_agent_stops(tmp_path: Path) -> None:
             pid = pid_in(child)
             assert pid is not None
             assert not is_dead(pid)
-            # The agent ends them itself.
+            # The agent stops them itself.
             cleaning = AgentProcess(tmp_path, master.address, "--recover", "cleanup")
             assert await cleaning.exit_code() == 0
             lost = await master.until_reported("t", TaskState.LOST)
             assert lost.reason is StatusReason.AGENT_RESTARTED
             assert is_dead(pid)
         finally:
-            await agent.end_all()
+            await agent.stop_all()
 
     tell(story)
 
@@ -205,14 +205,14 @@ def test_with_fewer_resources_than_before_the_agent_does_not_start(tmp_path: Pat
             await master.until_welcomed(links=2)
             master.kill("t")
             await master.until_reported("t", TaskState.KILLED)
-            await larger.end_all()
+            await larger.stop_all()
         finally:
-            await agent.end_all()
+            await agent.stop_all()
 
     tell(story)
 
 
-def test_sigusr1_ends_the_tasks_and_the_launcher(tmp_path: Path) -> None:
+def test_sigusr1_terminates_the_tasks_and_the_launcher(tmp_path: Path) -> None:
     child = tmp_path / "child"
 
     async def story(master: FakeMaster) -> None:
@@ -230,12 +230,12 @@ def test_sigusr1_ends_the_tasks_and_the_launcher(tmp_path: Path) -> None:
             assert is_dead(pid)
             assert agent.launchers() == []
         finally:
-            await agent.end_all()
+            await agent.stop_all()
 
     tell(story)
 
 
-def test_a_second_signal_ends_the_agent_at_once(tmp_path: Path) -> None:
+def test_a_second_signal_terminates_the_agent_at_once(tmp_path: Path) -> None:
     child = tmp_path / "child"
 
     async def story(master: FakeMaster) -> None:
@@ -253,7 +253,7 @@ def test_a_second_signal_ends_the_agent_at_once(tmp_path: Path) -> None:
             assert pid is not None
             assert is_dead(pid)
         finally:
-            await agent.end_all()
+            await agent.stop_all()
 
     tell(story)
 
@@ -282,7 +282,7 @@ def test_a_dead_launcher_is_replaced_and_its_tasks_keep_running(tmp_path: Path) 
             # The keeper of the first launcher had no other task, and is reaped.
             await until(lambda: len(psutil.Process(agent.process.pid).children()) == 1)
         finally:
-            await agent.end_all()
+            await agent.stop_all()
 
     tell(story)
 

@@ -39,8 +39,8 @@ def test_other_paths_are_refused() -> None:
 
 def get(path: str, file: ChainedFile) -> tuple[int, str]:
     async def main() -> tuple[int, str]:
-        async with showing(lambda app: add_audit_routes(app, file)) as get, get(path) as answer:
-            return answer.status, await answer.text()
+        async with showing(lambda app: add_audit_routes(app, file)) as get, get(path) as response:
+            return response.status, await response.text()
 
     return asyncio.run(main())
 

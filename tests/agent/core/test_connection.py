@@ -17,8 +17,8 @@ from tests.agent.one_agent import (
     KEY,
     LINK,
     MASTER,
+    MASTER_TIMEOUT_MS,
     OTHER,
-    SILENCE_MS,
     agent_with_running_task,
     new_agent,
     of_type,
@@ -95,11 +95,11 @@ def test_a_registration_with_another_id_is_refused() -> None:
     assert agent.state.agent_id == AGENT
 
 
-def test_the_link_to_a_silent_master_is_closed() -> None:
+def test_the_link_to_an_unresponsive_master_is_closed() -> None:
     agent = welcomed_agent()
-    assert agent.next_deadline_ms() == SILENCE_MS
-    why = f"the master has been unresponsive for {SILENCE_MS} ms"
-    assert agent.handle(DeadlinePassed(), SILENCE_MS) == [
+    assert agent.next_deadline_ms() == MASTER_TIMEOUT_MS
+    why = f"the master has been unresponsive for {MASTER_TIMEOUT_MS} ms"
+    assert agent.handle(DeadlinePassed(), MASTER_TIMEOUT_MS) == [
         fx.CloseLink(LINK, why),
         fx.OpenLink(EPOCH),
     ]
@@ -109,7 +109,7 @@ def test_the_link_to_a_silent_master_is_closed() -> None:
 def test_every_message_of_the_master_resets_the_timeout() -> None:
     agent = welcomed_agent()
     said(agent, Ping(), now_ms=4_000)
-    assert agent.handle(DeadlinePassed(), SILENCE_MS) == []
+    assert agent.handle(DeadlinePassed(), MASTER_TIMEOUT_MS) == []
     assert agent.next_deadline_ms() == 14_000
     assert agent.handle(DeadlinePassed(), 14_000)[1:] == [fx.OpenLink(EPOCH)]
 
@@ -120,7 +120,7 @@ def test_a_master_that_does_not_register_the_agent_is_left() -> None:
     assert of_type(agent.handle(DeadlinePassed(), 10_000), fx.CloseLink)
 
 
-def test_the_end_of_an_earlier_link_is_ignored() -> None:
+def test_the_loss_of_an_earlier_link_is_ignored() -> None:
     agent = welcomed_agent()
     agent.handle(LinkClosed(LINK, "gone"), 0)
     agent.handle(LinkOpened(LinkId(2)), 0)
@@ -215,7 +215,7 @@ def test_its_timer_is_never_in_the_past() -> None:
         assert deadline_ms > now_ms
 
 
-def test_tasks_keep_running_unless_they_should_end() -> None:
+def test_tasks_keep_running_unless_they_must_be_stopped() -> None:
     assert agent_with_running_task().handle(ev.StopRequested(), 0) == [
         ExitAgent(0, "asked to stop")
     ]
@@ -237,7 +237,7 @@ def test_tasks_keep_running_if_a_master_rejects_the_agent() -> None:
     assert of_type(effects, ExitAgent) != []
 
 
-def test_a_task_of_a_framework_that_does_not_checkpoint_ends_with_the_agent() -> None:
+def test_a_task_of_a_framework_that_does_not_checkpoint_terminates_with_the_agent() -> None:
     agent = welcomed_agent()
     [run] = run_order().tasks
     said(agent, ev.RunTasks((replace(run, ends_with_agent=True), *run_order(OTHER, 8).tasks)))

@@ -193,7 +193,7 @@ class World:
                 self.say(Ping(), self.epoch)
 
     def find(self, order: fx.FindProcess) -> None:
-        """The answer of the launcher, which survives the agent but not a restart of the machine."""
+        """Send the response of the launcher, which survives the agent but not a reboot."""
         place = (order.key, order.fence)
         end = self.ends.get(place)
         if place in self.alive or isinstance(end, ev.ProcessExited):
@@ -275,7 +275,7 @@ DROPPED = report(
 )
 
 
-def test_the_master_is_informed_of_a_shortage_and_its_end() -> None:
+def test_the_master_is_informed_of_a_shortage_and_of_the_recovery() -> None:
     agent = welcomed_agent()
     assert agent.handle(SHORT, 0) == [DiskSpace(LINK, is_short=True)]
     assert agent.handle(ENOUGH, 0) == [DiskSpace(LINK, is_short=False)]

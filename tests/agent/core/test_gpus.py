@@ -55,7 +55,7 @@ def started_with(agent: Agent, order: ev.RunTasks) -> dict[str, str]:
     return dict(start.task.command.environment)
 
 
-def test_tasks_get_different_gpus_until_they_end() -> None:
+def test_tasks_get_different_gpus_until_they_exit() -> None:
     agent = welcomed_agent(RULES)
     first = started_with(agent, an_order(KEY, 2))
     assert {first[name] for name in GPU_VARIABLES} == {"0,2"}

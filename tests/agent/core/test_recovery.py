@@ -104,7 +104,7 @@ def test_a_task_whose_start_was_not_recorded_is_reported_as_running() -> None:
     assert write == fx.WriteRecords(1, (BEGUN, rec.StatusReported(running)))
 
 
-def test_a_task_that_ended_meanwhile_has_its_real_exit_status() -> None:
+def test_a_task_that_exited_meanwhile_has_its_real_exit_status() -> None:
     agent = recovered_agent(RAN)
     agent.handle(started(), 0)
     [note, _write] = agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
@@ -195,7 +195,7 @@ def test_a_task_keeps_its_grace_period_after_a_restart() -> None:
     assert agent.next_deadline_ms() == 50
 
 
-def test_an_ended_task_is_kept_until_its_reports_are_acknowledged() -> None:
+def test_a_finished_task_is_kept_until_its_reports_are_acknowledged() -> None:
     state, effects = recovered(
         [*RAN, rec.StatusReported(FINISHED), rec.ReportsAcknowledged((uuid(1),))]
     )

@@ -1,4 +1,4 @@
-"""A launcher for each test, which is ended with all its tasks afterwards."""
+"""A launcher for each test, which is stopped with all its tasks afterwards."""
 
 from collections.abc import Iterator
 from glob import glob

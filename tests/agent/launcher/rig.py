@@ -93,7 +93,7 @@ class Rig:
         return self.processes[-1]
 
     def run(self) -> int:
-        """Start a launcher. Returns the number of bytes that it has written, 0 if it has ended."""
+        """Start a launcher. Return the number of bytes that it wrote, or 0 if it has exited."""
         with (self.directory.parent / "log").open("ab") as log:
             process = subprocess.Popen(
                 [

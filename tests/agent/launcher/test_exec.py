@@ -71,7 +71,7 @@ def test_a_command_has_the_tasks_cgroup_and_environment(held: Rig) -> None:
     assert output(held, "echo $WORD", environment={"WORD": "mine"}) == "mine\n"
 
 
-def test_a_missing_program_with_a_long_name_does_not_end_the_launcher(held: Rig) -> None:
+def test_a_missing_program_with_a_long_name_does_not_crash_the_launcher(held: Rig) -> None:
     start(held)
     news = begin(held, "", program="./" + "\N{GRINNING FACE}" * 300)
     assert (news["phase"], news["at"]) == ("failed", "program")
@@ -127,7 +127,7 @@ def test_a_command_sees_the_shared_memory_of_the_task(held: Rig) -> None:
 
 
 @pytest.mark.parametrize("line", ["sleep 600", "sleep 600 & sleep 600"])
-def test_a_command_ends_with_the_task(held: Rig, line: str) -> None:
+def test_a_command_terminates_with_the_task(held: Rig, line: str) -> None:
     pid = start(held)["pid"]
     assert begin(held, line)["phase"] == "running"
     os.kill(pid, 9)
@@ -136,7 +136,7 @@ def test_a_command_ends_with_the_task(held: Rig, line: str) -> None:
     assert [news["code"] for news in says if news["type"] == "ExecReport"] == [-9]
 
 
-def test_a_killed_command_ends_with_its_children(held: Rig) -> None:
+def test_a_killed_command_terminates_with_its_children(held: Rig) -> None:
     start(held)
     begin(held, "sleep 600 & echo $! > child.new; mv child.new child; wait")
     await_that((held.boxes / "child").exists)
@@ -146,7 +146,7 @@ def test_a_killed_command_ends_with_its_children(held: Rig) -> None:
     await_that(lambda: not is_alive(child))
 
 
-def test_a_command_ends_when_its_agent_disconnects(held: Rig) -> None:
+def test_a_command_terminates_when_its_agent_disconnects(held: Rig) -> None:
     start(held)
     pid = begin(held, "exec sleep 600")["pid"]
     held.connect()
@@ -154,7 +154,7 @@ def test_a_command_ends_when_its_agent_disconnects(held: Rig) -> None:
     assert held.watch("t")["phase"] == "running"
 
 
-def test_a_command_ends_when_its_launcher_is_killed(held: Rig) -> None:
+def test_a_command_terminates_when_its_launcher_is_killed(held: Rig) -> None:
     start(held)
     pid = begin(held, "exec sleep 600")["pid"]
     held.kill()

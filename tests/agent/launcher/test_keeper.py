@@ -1,4 +1,4 @@
-"""After a launcher was killed, the next one learns how its tasks have ended."""
+"""After a launcher was killed, the next one learns how its tasks have exited."""
 
 import os
 import signal
@@ -67,7 +67,7 @@ def kept_rig(tmp_path: Path, root: str) -> Iterator[KeptRig]:
     ("line", "exit_code", "by_signal"),
     [("exit 0", 0, None), ("exit 7", 7, None), ("kill -9 $$", None, 9)],
 )
-def test_the_next_launcher_reports_how_a_task_has_ended(
+def test_the_next_launcher_reports_how_a_task_has_exited(
     kept: KeptRig, line: str, exit_code: int | None, by_signal: int | None
 ) -> None:
     kept.start("t", UNTIL_GO + line)
@@ -82,7 +82,7 @@ def test_the_next_launcher_reports_how_a_task_has_ended(
     await_that(lambda: list((kept.directory / ORPHANS).iterdir()) == [])
 
 
-def test_the_end_of_a_task_without_a_launcher_is_reported(kept: KeptRig) -> None:
+def test_the_exit_of_a_task_without_a_launcher_is_reported(kept: KeptRig) -> None:
     kept.start("t", UNTIL_GO + "exit 7")
     pid = kept.next()["pid"]
     kept.kill_launcher()
@@ -141,7 +141,7 @@ def test_a_task_is_found_by_the_name_of_its_cgroup_after_that_was_removed(
     assert (ended["phase"], ended["exit_code"]) == ("ended", 7)
 
 
-def test_a_task_that_ended_before_its_pid_was_recorded_has_an_exit_status(
+def test_a_task_that_exited_before_its_pid_was_recorded_has_an_exit_status(
     held_and_kept: KeptRig,
 ) -> None:
     kept = held_and_kept
@@ -192,7 +192,7 @@ def test_without_a_keeper_the_exit_status_is_unknown(kept: KeptRig) -> None:
     assert kept.next()["phase"] == "vanished"
 
 
-def test_the_keeper_ends_with_the_last_task(kept: KeptRig) -> None:
+def test_the_keeper_exits_with_the_last_task(kept: KeptRig) -> None:
     kept.start("t", UNTIL_GO)
     kept.next()
     former = kept.process
@@ -213,7 +213,7 @@ def test_the_keeper_reaps_daemons_of_tasks(kept: KeptRig) -> None:
     (kept.boxes / "go").touch()
 
 
-def test_a_second_keeper_ends_with_its_launcher(kept: KeptRig) -> None:
+def test_a_second_keeper_exits_with_its_launcher(kept: KeptRig) -> None:
     assert kept.run() == 0
     second = kept.processes.pop()
     second.communicate(timeout=10)

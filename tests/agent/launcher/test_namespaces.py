@@ -10,7 +10,7 @@ import pytest
 
 from tests.agent.launcher.rig import Rig, await_that
 from tests.agent.launcher.test_exec import output
-from tests.agent.launcher.test_vfork import ended
+from tests.agent.launcher.test_vfork import next_exit
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
 
@@ -46,7 +46,7 @@ def secret_of_ann() -> Iterator[str]:
 def test_tasks_see_no_processes_of_other_users(rig: Rig, secret_of_ann: str) -> None:
     for name, uid in (("a", ANN), ("b", BOB)):
         rig.start(name, LIST_COMMANDS, **task_of(uid))
-        assert ended(rig)["exit_code"] == 0
+        assert next_exit(rig)["exit_code"] == 0
     assert secret_of_ann in said_by(rig, "a")
     assert secret_of_ann not in said_by(rig, "b")
     assert "/proc/" in said_by(rig, "b"), "it still sees its own"
@@ -65,7 +65,7 @@ def test_the_processes_of_a_task_are_visible_to_commands_in_it(
 
 def test_the_machine_itself_shows_all_processes(rig: Rig, secret_of_ann: str) -> None:
     rig.start("t", "true", **task_of(BOB))
-    assert ended(rig)["exit_code"] == 0
+    assert next_exit(rig)["exit_code"] == 0
     seen = subprocess.check_output(["sh", "-c", LIST_COMMANDS], user=BOB, text=True)
     assert secret_of_ann in seen
 
@@ -79,7 +79,7 @@ def test_a_task_with_a_tmp_of_its_own_leaves_nothing_in_that_of_the_machine(
     outputs = {"stdout": "/dev/null", "stderr": "/dev/null"}  # Those of the rig are below /tmp.
     line = "ls /tmp > /var/tmp/seen-by-ann"
     rig.start("t", line, **task_of(ANN, own_tmp=str(own)), **outputs)
-    assert ended(rig)["exit_code"] == 0
+    assert next_exit(rig)["exit_code"] == 0
     assert (own / "seen-by-ann").read_text() == "seen-by-ann\n"
     assert not Path("/tmp/seen-by-ann").exists()
 
@@ -91,13 +91,13 @@ def test_a_program_that_only_the_machine_has_in_its_tmp_is_explained(
     outputs = {"stdout": "/dev/null", "stderr": "/dev/null"}
     program = {"program": "/tmp/venv/bin/python", "arguments": ("python",)}
     rig.start("t", "", **{**task_of(ANN, own_tmp=str(own)), **outputs, **program})
-    assert "the task has a /tmp of its own" in ended(rig)["reason"]
+    assert "the task has a /tmp of its own" in next_exit(rig)["reason"]
 
 
 def test_a_link_cannot_make_another_directory_the_tmp_of_a_task(rig: Rig, tmp_path: Path) -> None:
     (tmp_path / "own").symlink_to("/root")
     rig.start("t", "true", **task_of(ANN, own_tmp=str(tmp_path / "own")))
-    assert "Not a directory" in ended(rig)["reason"]
+    assert "Not a directory" in next_exit(rig)["reason"]
 
 
 def test_tasks_share_no_session_keyring(rig: Rig) -> None:
@@ -107,7 +107,7 @@ def test_tasks_share_no_session_keyring(rig: Rig) -> None:
     unused_uid = 10_000_000 + 2 * os.getpid()
     for name, uid in (("a", unused_uid), ("b", unused_uid + 1)):
         rig.start(name, "grep ' _ses' /proc/keys", **task_of(uid))
-        if ended(rig)["exit_code"] != 0:
+        if next_exit(rig)["exit_code"] != 0:
             pytest.skip("this machine has no keyrings")
         lines = said_by(rig, name).splitlines()
         assert {line.split()[5] for line in lines} == {str(uid)}

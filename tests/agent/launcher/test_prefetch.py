@@ -28,7 +28,7 @@ def an_order(launch: str, predecessor: str) -> StartTask:
     )
 
 
-def ended(name: str, exit_code: int = 0) -> Launch:
+def exited(name: str, exit_code: int = 0) -> Launch:
     return Launch(launch_id(name), LaunchPhase.ENDED, exit_code=exit_code)
 
 
@@ -41,16 +41,16 @@ def a_line() -> PrefetchQueues:
 
 def test_each_success_starts_the_next_launch() -> None:
     lines = a_line()
-    due, revoked = lines.take_next([ended("a")])
+    due, revoked = lines.take_next([exited("a")])
     assert ([order.launch for order in due], revoked) == ([B], [])
-    assert lines.take_next([ended("a")]) == ([], [])
-    due, _ = lines.take_next([ended("b")])
+    assert lines.take_next([exited("a")]) == ([], [])
+    due, _ = lines.take_next([exited("b")])
     assert [order.launch for order in due] == [C]
 
 
 def test_a_failure_returns_all_that_wait_behind_it() -> None:
     lines = a_line()
-    assert lines.take_next([ended("a", exit_code=1)]) == ([], [B, C, D])
+    assert lines.take_next([exited("a", exit_code=1)]) == ([], [B, C, D])
     assert B not in lines
 
 
@@ -58,10 +58,10 @@ def test_a_cancelled_launch_returns_with_those_behind_it() -> None:
     lines = a_line()
     assert lines.cancel(C) == [C, D]
     assert lines.cancel(C) == []
-    assert lines.take_next([ended("a")])[0] == [an_order("b", "a")]
+    assert lines.take_next([exited("a")])[0] == [an_order("b", "a")]
 
 
-def test_a_repeated_order_changes_nothing_and_another_one_goes_to_the_end() -> None:
+def test_a_repeated_order_changes_nothing_and_a_new_one_is_appended() -> None:
     lines = a_line()
     lines.add(an_order("b", "a"))
     lines.add(an_order("x", "a"))
@@ -71,14 +71,14 @@ def test_a_repeated_order_changes_nothing_and_another_one_goes_to_the_end() -> N
 @pytest.mark.parametrize(
     ("launch", "expected"),
     [
-        (ended("a"), True),
-        (ended("a", exit_code=1), False),
+        (exited("a"), True),
+        (exited("a", exit_code=1), False),
         (Launch(launch_id("a"), LaunchPhase.ENDED, exit_code=0, mark="by_order"), False),
         (Launch(launch_id("a"), LaunchPhase.ENDED, exit_code=0, memory=(1, 1, 1)), False),
         (Launch(launch_id("a"), LaunchPhase.VANISHED), False),
     ],
 )
-def test_a_task_that_was_asked_to_end_has_not_succeeded(launch: Launch, expected: bool) -> None:
+def test_a_task_that_was_asked_to_stop_has_not_succeeded(launch: Launch, expected: bool) -> None:
     assert has_succeeded(launch) is expected
 
 

@@ -23,7 +23,7 @@ Child = subprocess.Popen[bytes]
 
 @pytest.fixture
 def child() -> Iterator[Child]:
-    """The leader of a process group of two. It ends when it can read from its stdin."""
+    """Yield the leader of a process group of two, which exits when its stdin is readable."""
     child = subprocess.Popen(
         ["/bin/sh", "-c", "sleep 60 & echo; read line"],
         start_new_session=True,
@@ -44,8 +44,8 @@ def ticks_of(child: Child) -> int:
     return facts.start_ticks
 
 
-def end_leader(child: Child) -> None:
-    """End the leader and reap it, as init does."""
+def stop_leader(child: Child) -> None:
+    """Make the leader exit and reap it, as init does."""
     assert child.stdin is not None
     child.stdin.close()
     child.stdin = None
@@ -87,7 +87,7 @@ def test_a_process_that_does_not_lead_its_group_is_not_opened() -> None:
         plain.wait()
 
 
-def test_an_ended_process_is_not_opened(child: Child) -> None:
+def test_an_exited_process_is_not_opened(child: Child) -> None:
     ticks = ticks_of(child)
     signal_group(child.pid, 9)
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
@@ -95,7 +95,7 @@ def test_an_ended_process_is_not_opened(child: Child) -> None:
 
 
 def test_the_rest_of_a_process_group_is_killed(child: Child) -> None:
-    end_leader(child)
+    stop_leader(child)
     assert is_other_alive(child)
     kill_remaining_members(child.pid, "/the/box")
     assert child.stdout is not None
@@ -105,7 +105,7 @@ def test_the_rest_of_a_process_group_is_killed(child: Child) -> None:
 
 @pytest.mark.parametrize("directory", ["", "/the", "/another/box"])
 def test_an_unrelated_process_group_is_not_touched(child: Child, directory: str) -> None:
-    end_leader(child)
+    stop_leader(child)
     kill_remaining_members(child.pid, directory)
     assert is_other_alive(child)
     for task in Path("/proc").glob("[0-9]*"):

@@ -72,7 +72,7 @@ def test_only_its_own_user_can_connect(rig: Rig) -> None:
 @pytest.mark.parametrize(
     ("line", "exit_code", "by_signal"), [("exit 0", 0, None), ("exit 7", 7, None)]
 )
-def test_start_and_end_of_a_task_are_reported(
+def test_start_and_exit_of_a_task_are_reported(
     rig: Rig, line: str, exit_code: int | None, by_signal: int | None
 ) -> None:
     rig.start("t", line)
@@ -114,7 +114,7 @@ def test_a_repeated_order_to_the_next_launcher_starts_nothing(rig: Rig) -> None:
     assert (rig.boxes / "ledger").read_text() == "ran\n"
 
 
-def test_all_ends_of_many_tasks_are_reported(rig: Rig) -> None:
+def test_all_exits_of_many_tasks_are_reported(rig: Rig) -> None:
     names = {f"t{number}" for number in range(300)}
     for name in names:
         rig.start(name, "exit 3")
@@ -123,7 +123,7 @@ def test_all_ends_of_many_tasks_are_reported(rig: Rig) -> None:
     assert {n[0] for n in news if n[1] == "running"} == names
 
 
-def test_an_end_without_an_agent_is_reported_to_the_next_one(rig: Rig) -> None:
+def test_an_exit_without_an_agent_is_reported_to_the_next_one(rig: Rig) -> None:
     rig.start("t", "until test -e go; do sleep 0.01; done; exit 9")
     assert rig.next()["phase"] == "running"
     assert rig.connection is not None
@@ -135,7 +135,7 @@ def test_an_end_without_an_agent_is_reported_to_the_next_one(rig: Rig) -> None:
     assert of(rig.watch("t")) == ("t", "ended", 9, None)
 
 
-def test_the_next_launcher_reports_an_end_until_it_is_forgotten(rig: Rig) -> None:
+def test_the_next_launcher_reports_an_exit_until_it_is_forgotten(rig: Rig) -> None:
     rig.start("t", "kill -9 $$")
     assert of([rig.next(), rig.next()][1]) == ("t", "ended", None, 9)
     rig.kill()
@@ -162,7 +162,7 @@ def test_a_task_outlives_its_launcher_and_is_watched_by_the_next(rig: Rig) -> No
     assert (vanished["phase"], vanished["reason"]) == ("vanished", "launcher_died")
 
 
-def test_a_task_that_ended_between_two_launchers_has_vanished(rig: Rig) -> None:
+def test_a_task_that_exited_between_two_launchers_has_vanished(rig: Rig) -> None:
     rig.start("t", "exec sleep 60")
     pid = rig.next()["pid"]
     rig.kill()
@@ -214,7 +214,7 @@ def test_unread_orders_of_a_former_agent_are_dropped(rig: Rig) -> None:
     rig.say(type="Hello", version=1)
     os.kill(rig.process.pid, signal.SIGCONT)
     assert rig.next()["type"] == "Greeting"
-    # The launcher may have received either order first. Its present answer is final.
+    # The launcher may have received either order first. Its current response is final.
     news = rig.watch("t")
     ran = (rig.boxes / "ledger").exists()
     assert (news["phase"] == "unknown") == (not ran) or news["phase"] in {"running", "ended"}
@@ -222,7 +222,7 @@ def test_unread_orders_of_a_former_agent_are_dropped(rig: Rig) -> None:
     former.close()
 
 
-def test_an_invalid_message_only_ends_the_connection(rig: Rig) -> None:
+def test_an_invalid_message_only_closes_the_connection(rig: Rig) -> None:
     rig.start("t", "exec sleep 60")
     running = rig.next()
     rig.say(type="Dance")
@@ -242,7 +242,7 @@ def test_a_second_launcher_leaves_the_first_alone(rig: Rig) -> None:
     assert (rig.directory / LOCK_NAME).exists()
 
 
-def test_an_idle_launcher_ends(tmp_path: Path) -> None:
+def test_an_idle_launcher_exits(tmp_path: Path) -> None:
     rig = Rig(tmp_path, idle_s=0.2)
     rig.connect()
     rig.start("t", "until test -e go; do sleep 0.01; done")
@@ -256,7 +256,7 @@ def test_an_idle_launcher_ends(tmp_path: Path) -> None:
     rig.close()
 
 
-def test_after_leave_it_ends_with_the_last_task(rig: Rig) -> None:
+def test_after_leave_the_launcher_exits_with_the_last_task(rig: Rig) -> None:
     rig.start("t", "until test -e go; do sleep 0.01; done")
     rig.next()
     rig.say(type="Detach")
@@ -325,37 +325,37 @@ def running(name: str) -> TaskReport:
     return report_of(Launch(launch_id(name), LaunchPhase.RUNNING))
 
 
-def ended(name: str) -> TaskReport:
+def exited(name: str) -> TaskReport:
     return report_of(Launch(launch_id(name), LaunchPhase.ENDED))
 
 
 def follow(outbox: Outbox, first: str, second: str, now_s: float) -> None:
     outbox.record_successor(launch_id(first), launch_id(second))
     outbox.add(running(second), now_s)
-    outbox.add(ended(first), now_s)
+    outbox.add(exited(first), now_s)
 
 
 def after_the_first_of_a_line() -> Outbox:
     outbox = Outbox()
     follow(outbox, "a", "b", 0)
-    assert outbox.take(0) == [ended("a")]
+    assert outbox.take(0) == [exited("a")]
     return outbox
 
 
 def test_tasks_outside_of_lines_are_reported_at_once() -> None:
     outbox = Outbox()
-    for report in (running("a"), ended("a")):
+    for report in (running("a"), exited("a")):
         outbox.add(report, 0)
         assert outbox.take(0) == [report]
     assert outbox.next_s() is None
 
 
-def test_short_tasks_of_a_line_are_reported_together_and_only_by_their_ends() -> None:
+def test_short_prefetched_tasks_are_reported_together_and_only_by_their_exits() -> None:
     outbox = after_the_first_of_a_line()
     follow(outbox, "b", "c", SOON_S)
     follow(outbox, "c", "d", SOON_S)
     assert (outbox.take(SOON_S), outbox.next_s()) == ([], DELAY_S)
-    assert outbox.take(DELAY_S) == [ended("b"), ended("c")]
+    assert outbox.take(DELAY_S) == [exited("b"), exited("c")]
 
 
 def test_the_start_of_a_longer_task_is_reported_after_the_delay() -> None:
@@ -366,12 +366,12 @@ def test_the_start_of_a_longer_task_is_reported_after_the_delay() -> None:
 
 def test_the_last_of_a_line_does_not_wait() -> None:
     outbox = after_the_first_of_a_line()
-    outbox.add(ended("b"), SOON_S)
-    assert (outbox.take(SOON_S), outbox.next_s()) == ([ended("b")], None)
+    outbox.add(exited("b"), SOON_S)
+    assert (outbox.take(SOON_S), outbox.next_s()) == ([exited("b")], None)
 
 
-def test_an_answer_does_not_overtake_earlier_ends() -> None:
+def test_a_response_does_not_overtake_earlier_exits() -> None:
     outbox = after_the_first_of_a_line()
     follow(outbox, "b", "c", SOON_S)
     outbox.add(TaskList((launch_id("c"),), (launch_id("b"),)), SOON_S)
-    assert outbox.take(SOON_S) == [ended("b"), TaskList((launch_id("c"),), (launch_id("b"),))]
+    assert outbox.take(SOON_S) == [exited("b"), TaskList((launch_id("c"),), (launch_id("b"),))]

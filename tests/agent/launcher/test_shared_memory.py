@@ -1,4 +1,4 @@
-"""Files in /dev/shm end with their task."""
+"""Files in /dev/shm are removed when their task exits."""
 
 import os
 import signal
@@ -11,7 +11,7 @@ import pytest
 
 from agent.launcher.shared_memory import PrivateShm
 from tests.agent.launcher.rig import Rig
-from tests.agent.launcher.test_vfork import WITH_A_LIMIT, ended
+from tests.agent.launcher.test_vfork import WITH_A_LIMIT, next_exit
 
 WAYS = pytest.mark.parametrize("box", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
@@ -19,14 +19,14 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create 
 
 @needs_root
 @WAYS
-def test_files_in_shared_memory_end_with_their_task(held: Rig, box: dict[str, Any]) -> None:
+def test_files_in_shared_memory_are_removed_with_their_task(held: Rig, box: dict[str, Any]) -> None:
     name = f"trimast-test-{os.getpid()}"
     held.start("t", f"echo x > /dev/shm/{name}; ls /dev/shm; pwd", own_shm=True, restrictions=box)
-    assert ended(held)["exit_code"] == 0
+    assert next_exit(held)["exit_code"] == 0
     assert (held.boxes / "t.stdout").read_text() == f"{name}\n{held.boxes}\n"
     assert not Path("/dev/shm", name).exists()
     held.start("u", f"test -e /dev/shm/{name}", own_shm=True, restrictions=box)
-    assert ended(held)["exit_code"] == 1
+    assert next_exit(held)["exit_code"] == 1
 
 
 @needs_root
@@ -34,7 +34,7 @@ def test_shared_memory_counts_as_memory_of_the_task(held: Rig) -> None:
     if not held.has_cgroups:
         pytest.skip("needs cgroups")
     held.start("t", "exec head -c 100M /dev/zero > /dev/shm/x", own_shm=True)
-    news = ended(held)
+    news = next_exit(held)
     assert (news["signal"], bool(news["memory"])) == (signal.SIGKILL, True)
 
 
@@ -46,7 +46,7 @@ def test_tasks_see_the_machines_shared_memory_only_if_they_share_it(held: Rig) -
         for own_shm in (False, True, False):
             name = f"t{len(list(held.boxes.glob('*.stdout')))}"
             held.start(name, f"test -e {place}", own_shm=own_shm)
-            assert ended(held)["exit_code"] == int(own_shm)
+            assert next_exit(held)["exit_code"] == int(own_shm)
     finally:
         place.unlink()
 
@@ -63,7 +63,7 @@ def test_mounts_of_the_machine_appear_in_running_tasks(held: Rig, tmp_path: Path
         held.start("t", f"until test -e {place}/later/file; do sleep 0.01; done", own_shm=True)
         assert held.next()["phase"] == "running"
         os.system(f"mount -t tmpfs none {place}/later && touch {place}/later/file")
-        assert ended(held)["exit_code"] == 0
+        assert next_exit(held)["exit_code"] == 0
     finally:
         os.system(f"umount -R {place}")
 
@@ -77,7 +77,7 @@ def test_without_the_right_to_it_the_reason_is_known() -> None:
         pass
 
 
-def answer_to(action: str) -> str:
+def response_to(action: str) -> str:
     """In a process of its own, since the one of the tests has threads, and must not fork."""
     code = "import os; from agent.launcher.shared_memory import try_in_child\n"
     code += f"print(try_in_child(lambda: {action}))"
@@ -86,5 +86,5 @@ def answer_to(action: str) -> str:
 
 
 def test_the_reason_is_that_of_the_failure() -> None:
-    assert answer_to("os.chdir('/')") == "None"
-    assert "No such file or directory" in answer_to("os.chdir('/missing')")
+    assert response_to("os.chdir('/')") == "None"
+    assert "No such file or directory" in response_to("os.chdir('/missing')")

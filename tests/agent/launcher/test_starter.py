@@ -46,7 +46,7 @@ def line(tmp_path: Path) -> Iterator[Rig]:
         rig.close()
 
 
-def line_up(rig: Rig, *commands: str, **more: Any) -> None:
+def prefetch(rig: Rig, *commands: str, **more: Any) -> None:
     """The tasks are called a, b, c."""
     before = "first"
     for name, command in zip("abc", commands, strict=False):
@@ -73,15 +73,17 @@ def output(rig: Rig, name: str) -> str:
 
 
 @pytest.mark.parametrize("more", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])
-def test_tasks_of_a_line_share_a_cgroup_that_ends_with_the_last(line: Rig, more: Plain) -> None:
-    line_up(line, WHERE, WHERE, WHERE, restrictions=USUAL | more)
+def test_prefetched_tasks_share_a_cgroup_that_is_removed_with_the_last_one(
+    line: Rig, more: Plain
+) -> None:
+    prefetch(line, WHERE, WHERE, WHERE, restrictions=USUAL | more)
     go(line, until="c")
     assert [output(line, name) for name in "abc"] == ["g-a"] * 3
     assert groups_of(line) == []
 
 
 def test_the_next_task_has_all_limits(line: Rig) -> None:
-    line_up(line, "true", "exec sleep 60", bounds=BOUNDS | {"cpu_quota_us": 50_000})
+    prefetch(line, "true", "exec sleep 60", bounds=BOUNDS | {"cpu_quota_us": 50_000})
     go(line, until="b", phase="running")
     expected = {"cpu.shares": "102", "cpu.cfs_quota_us": "50000"}
     if kind_of(line) != CGROUP_1:
@@ -91,21 +93,21 @@ def test_the_next_task_has_all_limits(line: Rig) -> None:
         assert file.read_text().strip() == value
 
 
-def test_processes_that_a_task_has_left_end_before_the_next_one_starts(line: Rig) -> None:
-    line_up(line, "setsid sleep 60 & echo $!", WHERE)
+def test_processes_that_a_task_has_left_are_killed_before_the_next_one_starts(line: Rig) -> None:
+    prefetch(line, "setsid sleep 60 & echo $!", WHERE)
     go(line, until="b")
     assert not is_alive(int(output(line, "a")))
     assert output(line, "b") == "g-b"
 
 
 def test_memory_that_a_task_has_left_does_not_count_for_the_next_one(line: Rig) -> None:
-    line_up(line, "head -c 8M /dev/zero > $BOX/large", WHERE)
+    prefetch(line, "head -c 8M /dev/zero > $BOX/large", WHERE)
     go(line, until="b")
     assert output(line, "b") == "g-b"
 
 
 def test_a_failure_is_not_blamed_on_memory_that_an_earlier_task_has_lacked(line: Rig) -> None:
-    line_up(line, f"{sys.executable} -S -c 'x = bytearray(100 << 20)'; true", "exit 1")
+    prefetch(line, f"{sys.executable} -S -c 'x = bytearray(100 << 20)'; true", "exit 1")
     if go(line, until="a")["exit_code"] == 0:  # With v2, the kernel kills all of the task.
         assert report(line, "b")["memory"] == []
 
@@ -113,7 +115,7 @@ def test_a_failure_is_not_blamed_on_memory_that_an_earlier_task_has_lacked(line:
 def test_a_cgroup_is_not_passed_on_by_a_task_that_has_survived_a_kill_for_memory(line: Rig) -> None:
     score = "/proc/self/oom_score_adj"
     too_much = f"echo 0 > {score}; exec {sys.executable} -S -c 'x = bytearray(100 << 20)'"
-    line_up(line, f"echo -1000 > {score}; ({too_much}); true", "exit 1", restrictions={})
+    prefetch(line, f"echo -1000 > {score}; ({too_much}); true", "exit 1", restrictions={})
     if go(line, until="a")["exit_code"] == 0:  # Not every root may protect a process.
         assert report(line, "b")["memory"] == []
 
@@ -122,7 +124,7 @@ def test_a_cgroup_is_not_passed_on_by_a_task_that_has_survived_a_kill_for_memory
     "more", [{"bounds": BOUNDS | {"pids_max": 50}}, {"restrictions": {}}, {"user": [1, 1, []]}]
 )
 def test_a_task_with_other_limits_or_rights_gets_a_new_cgroup(line: Rig, more: Plain) -> None:
-    line_up(line, "true")
+    prefetch(line, "true")
     line.start("b", WHERE, predecessor="a", **{"restrictions": USUAL, "directory": "/", **more})
     go(line, until="b")
     assert (output(line, "b"), groups_of(line)) == ("g-b", [])
@@ -137,7 +139,7 @@ def test_a_task_with_other_limits_or_rights_gets_a_new_cgroup(line: Rig, more: P
     ],
 )
 def test_a_cgroup_that_may_have_changed_is_not_passed_on(line: Rig, order: Plain) -> None:
-    line_up(line, "exec timeout 60 cat $BOX/pipe", WHERE)
+    prefetch(line, "exec timeout 60 cat $BOX/pipe", WHERE)
     os.mkfifo(line.boxes / "pipe")
     go(line, until="a", phase="running")
     line.say(**order, launch="a")
@@ -164,20 +166,20 @@ def test_an_old_cgroup_is_not_passed_on(line: Rig) -> None:
 def test_shared_memory_is_passed_on_only_while_it_is_empty(line: Rig) -> None:
     files = Path(f"/proc/{line.process.pid}/fd")
     before = len(list(files.iterdir()))
-    line_up(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm; touch /dev/shm/x", "ls /dev/shm")
+    prefetch(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm; touch /dev/shm/x", "ls /dev/shm")
     go(line, until="c")
     assert (output(line, "b"), output(line, "c")) == ("1770", "")
     assert len(list(files.iterdir())) == before - 1  # That of the first task.
 
 
 def test_tasks_that_can_mount_do_not_pass_on_their_mounts(line: Rig) -> None:
-    line_up(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm", restrictions={})
+    prefetch(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm", restrictions={})
     go(line, until="b")
     assert output(line, "b") == "1777"
 
 
 def test_a_task_that_cannot_start_leaves_no_cgroup(line: Rig) -> None:
-    line_up(line, "true")
+    prefetch(line, "true")
     line.start("b", "", predecessor="a", own_shm=True, restrictions=USUAL, program="/nothing")
     go(line, until="b", phase="failed")
     await_that(lambda: groups_of(line) == [])
@@ -185,7 +187,7 @@ def test_a_task_that_cannot_start_leaves_no_cgroup(line: Rig) -> None:
 
 @pytest.mark.parametrize("lost", ["nothing", "the end before it", "all"])
 def test_the_next_launcher_finds_a_task_in_the_cgroup_of_another(line: Rig, lost: str) -> None:
-    line_up(line, "true", "setsid sleep 60 & echo $!; wait")
+    prefetch(line, "true", "setsid sleep 60 & echo $!; wait")
     running = go(line, until="b", phase="running")
     await_that(lambda: bool(output(line, "b")))
     line.kill()
@@ -208,7 +210,7 @@ def test_the_next_launcher_finds_a_task_in_the_cgroup_of_another(line: Rig, lost
 
 def test_a_task_whose_launcher_died_before_limiting_its_cpu_gets_its_limit(line: Rig) -> None:
     bounds = BOUNDS | {"cpu_quota_us": 50_000}
-    line_up(line, "true", "exec sleep 60", bounds=bounds)
+    prefetch(line, "true", "exec sleep 60", bounds=bounds)
     go(line, until="b", phase="running")
     name, unlimited = (
         ("cpu.cfs_quota_us", "-1") if kind_of(line) == CGROUP_1 else ("cpu.max", "max")
@@ -226,7 +228,7 @@ def test_a_task_whose_launcher_died_before_limiting_its_cpu_gets_its_limit(line:
 def test_the_totals_of_a_task_exclude_its_predecessor_in_the_same_cgroup(line: Rig) -> None:
     work = "import time\nx = b'x' * (40 << 20)\nwhile time.process_time() < 0.1: pass"
     bounds = BOUNDS | {"mem_bytes": 128 << 20}
-    line_up(line, f'{sys.executable} -S -c "{work}"; true', WHERE, bounds=bounds)
+    prefetch(line, f'{sys.executable} -S -c "{work}"; true', WHERE, bounds=bounds)
     run_ms, peak_bytes, cpu_ms = go(line, until="a")["totals"]
     assert (run_ms >= 90, peak_bytes >= 40 << 20, cpu_ms >= 100) == (True, True, True)
     _, peak_bytes, cpu_ms = report(line, "b")["totals"]

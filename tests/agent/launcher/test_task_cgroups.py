@@ -1,4 +1,4 @@
-"""Tasks of a real launcher end completely, and leave no cgroup behind.
+"""Tasks of a real launcher terminate completely, and leave no cgroup behind.
 
 Without cgroups, each test checks the behaviour of tasks without them.
 """
@@ -23,7 +23,7 @@ def pids_in(rig: Rig, name: str, count: int) -> list[int]:
     return [int(pid) for pid in path.read_text().split()]
 
 
-def ended(rig: Rig) -> Plain:
+def next_exit(rig: Rig) -> Plain:
     """The next report about the end of a task."""
     while (news := rig.next())["phase"] == "running":
         pass
@@ -37,28 +37,28 @@ DAEMONS = "for i in 1 2 3; do setsid sh -c 'echo $$ >> pids; trap \"\" TERM; sle
 def test_a_task_is_in_its_cgroup_before_it_runs(held: Rig) -> None:
     kind = kind_of(held)
     held.start("t", "cat /proc/self/cgroup")
-    assert ended(held)["exit_code"] == 0
+    assert next_exit(held)["exit_code"] == 0
     is_in = f"/{held.root}/g-t" in (held.boxes / "t.stdout").read_text()
     assert is_in == (kind != PROCESS)
     assert groups_of(held) == []
 
 
-def test_daemons_end_with_the_task_that_left_them(held: Rig) -> None:
+def test_daemons_terminate_with_the_task_that_left_them(held: Rig) -> None:
     kind = kind_of(held)
     held.start("t", DAEMONS + "until test $(wc -l < pids) = 3; do sleep 0.01; done; exit 4")
-    assert ended(held)["exit_code"] == 4
+    assert next_exit(held)["exit_code"] == 4
     left = [pid for pid in pids_in(held, "pids", 3) if is_alive(pid)]
     assert (left == []) == (kind != PROCESS)
     for pid in left:
         os.kill(pid, signal.SIGKILL)
 
 
-def test_daemons_end_when_their_task_is_killed(held: Rig) -> None:
+def test_daemons_terminate_when_their_task_is_killed(held: Rig) -> None:
     kind = kind_of(held)
     held.start("t", DAEMONS + "wait")
     pids = pids_in(held, "pids", 3)
     held.say(type="SignalTask", launch="t", number=9, mark="by_order")
-    news = ended(held)
+    news = next_exit(held)
     assert (news["signal"], news["mark"]) == (9, "by_order")
     left = [pid for pid in pids if is_alive(pid)]
     assert (left == []) == (kind != PROCESS)
@@ -81,7 +81,7 @@ def test_a_fork_bomb_is_limited_and_can_be_killed(held: Rig) -> None:
     held.say(type="WatchTask", launch="t", pid=0, start_ticks=0, boot_id="", directory="")
     assert held.next()["phase"] == "running"
     held.say(type="SignalTask", launch="t", number=9, mark="by_order")
-    assert ended(held)["signal"] == 9
+    assert next_exit(held)["signal"] == 9
     assert groups_of(held) == []
 
 
@@ -89,7 +89,7 @@ def test_a_task_that_exceeds_its_memory_is_killed_and_its_usage_reported(held: R
     kind = kind_of(held)
     hog = "x = bytearray(100 << 20)"
     held.start("t", "", program=sys.executable, arguments=["python", "-c", hog])
-    news = ended(held)
+    news = next_exit(held)
     if kind == PROCESS:
         assert (news["exit_code"], news["memory"]) == (0, [])
         return
@@ -106,7 +106,7 @@ def test_a_task_that_exceeds_its_memory_is_killed_and_its_usage_reported(held: R
 def test_a_child_that_exceeds_the_memory_limit_is_reported(held: Rig) -> None:
     kind = kind_of(held)
     held.start("t", f"{sys.executable} -c 'x = bytearray(100 << 20)'; exit $?")
-    news = ended(held)
+    news = next_exit(held)
     # With v2, the kernel also kills the shell.
     expected = {PROCESS: (0, False), CGROUP_1: (137, True), CGROUP_2: (None, True)}
     assert (news["exit_code"], bool(news["memory"])) == expected[kind]
@@ -130,7 +130,7 @@ def test_a_stopped_task_can_be_killed(held: Rig) -> None:
     held.start("t", "sleep 60 & echo $! >> pids; kill -STOP $! $$")
     [child] = pids_in(held, "pids", 1)
     held.say(type="SignalTask", launch="t", number=9, mark="by_order")
-    assert ended(held)["signal"] == 9
+    assert next_exit(held)["signal"] == 9
     if kind == PROCESS:
         # The child got the same signal, but without a cgroup the launcher does not wait for it.
         await_that(lambda: not is_alive(child))
@@ -168,7 +168,7 @@ def test_a_paused_task_can_be_killed(held: Rig, number: int) -> None:
     held.say(type="PauseTask", launch="t", paused=True)
     assert held.next()["paused"] is True
     held.say(type="SignalTask", launch="t", number=number, mark="by_order")
-    assert ended(held)["signal"] == number
+    assert next_exit(held)["signal"] == number
     assert groups_of(held) == []
 
 
@@ -183,7 +183,7 @@ def test_the_next_launcher_knows_that_a_task_is_paused(held: Rig) -> None:
     held.connect()
     assert held.watch("t")["paused"] is True
     held.say(type="SignalTask", launch="t", number=15, mark="by_order")
-    assert ended(held)["phase"] == "vanished"
+    assert next_exit(held)["phase"] == "vanished"
 
 
 def test_the_next_launcher_kills_all_processes_of_a_task(held: Rig) -> None:
@@ -236,7 +236,7 @@ def test_a_task_that_only_the_agent_has_recorded_is_found_with_its_cgroup(held: 
     held.say(type="ListTasks")
     held.next()
     held.say(type="SignalTask", launch="t", number=9, mark="")
-    assert ended(held)["phase"] == "vanished"
+    assert next_exit(held)["phase"] == "vanished"
     assert groups_of(held) == []
     for pid in pids_in(held, "pids", 3):
         if is_alive(pid):
@@ -262,7 +262,7 @@ def test_invalid_limits_fail_only_their_own_task(held: Rig) -> None:
     kind = kind_of(held)
     if kind == PROCESS:
         held.start("t", "true", cgroup="g-t", bounds=BOUNDS)
-        assert "cgroup" in ended(held)["reason"]
+        assert "cgroup" in next_exit(held)["reason"]
         return
     held.start("t", "touch ran", bounds={"cpu_shares": -1})
     news = held.next()
@@ -272,7 +272,7 @@ def test_invalid_limits_fail_only_their_own_task(held: Rig) -> None:
     assert "invalid cgroup name '../g'" in held.next()["reason"]
     assert not (held.boxes / "ran").exists()
     held.start("v", "true")
-    assert ended(held)["exit_code"] == 0
+    assert next_exit(held)["exit_code"] == 0
 
 
 def test_usage_is_reported(held: Rig) -> None:
@@ -281,12 +281,12 @@ def test_usage_is_reported(held: Rig) -> None:
     held.next()
     pids_in(held, "pids", 1)
     held.say(type="GetUsage")
-    answer = held.next()
-    assert answer["type"] == "UsageReport"
+    response = held.next()
+    assert response["type"] == "UsageReport"
     if kind == PROCESS:
-        assert answer["launches"] == {}
+        assert response["launches"] == {}
         return
-    used = answer["launches"]["t"]
+    used = response["launches"]["t"]
     assert used["pids"] == 1
     assert used["mem_limit_bytes"] == BOUNDS["mem_bytes"]
 

@@ -79,7 +79,7 @@ def test_ctrl_c_reaches_the_task(held: Rig) -> None:
     assert held.next()["exit_code"] == 4
 
 
-def test_a_signal_ends_the_task_and_is_reported(held: Rig) -> None:
+def test_a_signal_terminates_the_task_and_is_reported(held: Rig) -> None:
     start(held, "echo ready; exec sleep 600")
     with closing(attach(held)) as agent:
         read_until(agent, "ready\r\n")

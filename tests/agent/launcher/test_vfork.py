@@ -46,7 +46,7 @@ def order(**more: Any) -> Order:
     return decoded
 
 
-def ended(rig: Rig) -> dict[str, Any]:
+def next_exit(rig: Rig) -> dict[str, Any]:
     while (news := rig.next())["phase"] == "running":
         pass
     return news
@@ -90,10 +90,10 @@ def test_a_vforked_task_has_the_same_environment_as_a_forked_one(
 ) -> None:
     box = {"no_new_privs": no_new_privs, "capabilities": capabilities}
     held.start("t", SAY_ALL, restrictions=box)
-    assert ended(held)["exit_code"] == 0, (held.boxes / "t.stderr").read_text()
+    assert next_exit(held)["exit_code"] == 0, (held.boxes / "t.stderr").read_text()
     same_group = {"cgroup": "g-t"} if held.has_cgroups else {}
     held.start("u", SAY_ALL, restrictions={**box, **WITH_A_LIMIT}, **same_group)
-    assert ended(held)["exit_code"] == 0
+    assert next_exit(held)["exit_code"] == 0
     said = [without_kept_signals(held.boxes / f"{name}.stdout") for name in ("t", "u")]
     assert said[0] == said[1]
     assert f"NoNewPrivs:\t{int(no_new_privs)}" in said[0]
@@ -115,7 +115,7 @@ def test_a_failed_start_is_reported_and_leaves_nothing(held: Rig) -> None:
     held.start("v", "true", directory=str(held.boxes / "nowhere"))
     assert "nowhere" in held.next()["reason"]
     held.start("w", "true")
-    assert ended(held)["exit_code"] == 0
+    assert next_exit(held)["exit_code"] == 0
     assert groups_of(held) == []
 
 
@@ -126,7 +126,7 @@ def test_the_program_is_searched_in_the_tasks_path(held: Rig) -> None:
     program.chmod(0o755)
     path = f"/nowhere:{held.boxes}/t.stdout:{program.parent}:/bin"
     held.start("t", "", program="say", arguments=["type"], environment={"PATH": path})
-    assert ended(held)["exit_code"] == 0
+    assert next_exit(held)["exit_code"] == 0
     assert (held.boxes / "t.stdout").read_text() == "found\n"
 
 
@@ -186,7 +186,7 @@ def test_a_task_whose_launcher_died_while_starting_it_is_killed(held: Rig) -> No
 
 def test_a_task_inherits_no_open_files(held: Rig) -> None:
     held.start("t", "", program="/bin/ls", arguments=["ls", "/proc/self/fd"])
-    assert ended(held)["exit_code"] == 0
+    assert next_exit(held)["exit_code"] == 0
     assert (held.boxes / "t.stdout").read_text().split() == ["0", "1", "2", "3"]
 
 

@@ -36,10 +36,10 @@ class Caller:
     async def ask(self, kind: str, _headers: Any = None, **body: Any) -> tuple[int, Any]:
         """Returns the status, and the response as a document or text."""
         call = {"type": kind, **({kind.lower(): body} if body else {})}
-        async with self.session.post("/api/v1", json=call, headers=_headers) as answer:
-            if answer.headers.get("Content-Type") == JSON:
-                return answer.status, await answer.json()
-            return answer.status, await answer.text()
+        async with self.session.post("/api/v1", json=call, headers=_headers) as response:
+            if response.headers.get("Content-Type") == JSON:
+                return response.status, await response.json()
+            return response.status, await response.text()
 
     def nested(self, name: str) -> dict[str, Any]:
         return {"parent": {"value": self.task}, "value": name}
@@ -47,12 +47,12 @@ class Caller:
     async def stream(self, kind: str, **body: Any) -> AsyncIterator[dict[str, Any]]:
         """Yields the records of the response."""
         call = {"type": kind, kind.lower(): body}
-        async with self.session.post("/api/v1", json=call, headers=STREAM) as answer:
-            assert answer.status == 200, await answer.text()
-            assert answer.headers["Content-Type"] == RECORDIO
-            assert answer.headers["Message-Content-Type"] == JSON
+        async with self.session.post("/api/v1", json=call, headers=STREAM) as response:
+            assert response.status == 200, await response.text()
+            assert response.headers["Content-Type"] == RECORDIO
+            assert response.headers["Message-Content-Type"] == JSON
             reader = RecordReader()
-            async for data in answer.content.iter_any():
+            async for data in response.content.iter_any():
                 for record in reader.feed(data):
                     yield json.loads(record)
 
@@ -85,8 +85,8 @@ class Caller:
                 yield _record({"type": "PROCESS_IO", "process_io": message})
 
         headers = {"Content-Type": RECORDIO, "Message-Content-Type": JSON, "Accept": JSON}
-        async with self.session.post("/api/v1", data=records(), headers=headers) as answer:
-            return answer.status, await answer.text()
+        async with self.session.post("/api/v1", data=records(), headers=headers) as response:
+            return response.status, await response.text()
 
 
 def data(text: str) -> dict[str, Any]:

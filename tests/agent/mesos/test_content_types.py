@@ -18,7 +18,7 @@ PROTOBUF = "application/x-protobuf"
 RECORDIO = "application/recordio"
 
 
-def answered(*, is_stream: bool, **headers: str) -> ResponseFormat | int:
+def negotiate(*, is_stream: bool, **headers: str) -> ResponseFormat | int:
     """Returns the content type, or the status of the refusal."""
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     try:
@@ -39,20 +39,20 @@ def answered(*, is_stream: bool, **headers: str) -> ResponseFormat | int:
     ],
 )
 def test_json_is_preferred_over_protobuf(accept: str, kind: str, is_stream: bool) -> None:
-    assert answered(is_stream=is_stream, Accept=accept) == ResponseFormat(kind, kind)
+    assert negotiate(is_stream=is_stream, Accept=accept) == ResponseFormat(kind, kind)
 
 
 def test_json_is_the_default() -> None:
-    assert answered(is_stream=True) == ResponseFormat(JSON, JSON)
-    assert answered(is_stream=True, Accept=RECORDIO) == ResponseFormat(RECORDIO, JSON)
+    assert negotiate(is_stream=True) == ResponseFormat(JSON, JSON)
+    assert negotiate(is_stream=True, Accept=RECORDIO) == ResponseFormat(RECORDIO, JSON)
 
 
 def test_records_have_a_type_of_their_own() -> None:
-    answer = answered(is_stream=True, Accept=RECORDIO, Message_Accept=PROTOBUF)
-    assert answer == ResponseFormat(RECORDIO, PROTOBUF)
-    assert isinstance(answer, ResponseFormat)
+    response = negotiate(is_stream=True, Accept=RECORDIO, Message_Accept=PROTOBUF)
+    assert response == ResponseFormat(RECORDIO, PROTOBUF)
+    assert isinstance(response, ResponseFormat)
     expected = {"Content-Type": RECORDIO, "Message-Content-Type": PROTOBUF}
-    assert answer.stream_headers == expected
+    assert response.stream_headers == expected
     assert ResponseFormat(JSON, JSON).stream_headers == {"Content-Type": JSON}
 
 
@@ -66,7 +66,7 @@ def test_records_have_a_type_of_their_own() -> None:
     ],
 )
 def test_unsupported_types_are_refused(is_stream: bool, headers: dict[str, str]) -> None:
-    assert answered(is_stream=is_stream, **headers) == 406
+    assert negotiate(is_stream=is_stream, **headers) == 406
 
 
 @pytest.mark.parametrize(("kind", "status"), [(None, 400), ("text/plain", 415)])

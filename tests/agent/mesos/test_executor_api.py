@@ -1,4 +1,4 @@
-"""The executor API over real HTTP, with the answers of Mesos."""
+"""The executor API over real HTTP gives the same responses as Mesos."""
 
 import asyncio
 import json

@@ -62,10 +62,10 @@ def get(
         )
 
     async def main() -> tuple[int, dict[str, str], Any]:
-        async with showing(add) as get, get(path) as answer:
-            is_json = answer.content_type == "application/json"
-            document = await answer.json() if is_json else await answer.text()
-            return answer.status, dict(answer.headers), document
+        async with showing(add) as get, get(path) as response:
+            is_json = response.content_type == "application/json"
+            document = await response.json() if is_json else await response.text()
+            return response.status, dict(response.headers), document
 
     return asyncio.run(main())
 
@@ -105,7 +105,7 @@ def test_a_streamed_state_is_valid_compact_json() -> None:
         assert text == f"f({json.dumps(json.loads(text[2:-2]), separators=(',', ':'))});"
 
 
-def test_tasks_that_end_while_the_state_is_written_are_listed_once() -> None:
+def test_tasks_that_finish_while_the_state_is_written_are_listed_once() -> None:
     agent = welcomed_agent()
     keys = [TaskKey(FrameworkId(f"f{number % 3}"), TaskId(f"t{number}")) for number in range(30)]
     for key in keys:
@@ -127,7 +127,7 @@ def test_tasks_that_end_while_the_state_is_written_are_listed_once() -> None:
     assert sorted(executors) == sorted(key.task_id for key in keys)
 
 
-def test_a_failed_task_is_listed_with_its_sandbox_after_masters_know_its_end() -> None:
+def test_a_failed_task_is_listed_with_its_sandbox_after_masters_know_its_final_status() -> None:
     agent = agent_with_running_task()
     agent.handle(ProcessExited(KEY, 7, 3, None), 0)
     on_disk(agent)

@@ -27,9 +27,9 @@ TERMINAL = {"type": "MESOS", "tty_info": {"window_size": {"rows": 7, "columns": 
 
 
 async def exit_status(caller: Caller, name: str, kind: str = "WAIT_CONTAINER") -> int:
-    status, answer = await caller.ask(kind, container_id=caller.nested(name))
-    assert status == 200, answer
-    return int(answer[kind.lower()]["exit_status"])
+    status, response = await caller.ask(kind, container_id=caller.nested(name))
+    assert status == 200, response
+    return int(response[kind.lower()]["exit_status"])
 
 
 def test_output_is_streamed_and_the_exit_status_returned() -> None:
@@ -64,12 +64,12 @@ def test_arguments_variables_and_users_are_those_of_the_call() -> None:
     beside_a_task(story)
 
 
-def test_input_reaches_the_command_until_its_end() -> None:
+def test_input_reaches_the_command_until_eof() -> None:
     async def story(caller: Caller) -> None:
         session = asyncio.create_task(caller.output("c", "cat; echo over"))
-        while (answer := await caller.type_in("c"))[0] == 404:
+        while (response := await caller.type_in("c"))[0] == 404:
             continue  # It has not started yet.
-        assert answer == (200, ""), "a try, as clients make it: it ends nothing"
+        assert response == (200, ""), "a try, as clients make it: it ends nothing"
         assert await caller.type_in("c", data("hello "), HEARTBEAT) == (200, "")
         assert await caller.type_in("c", data("world\n"), data("")) == (200, "")
         assert await session == {"STDOUT": "hello world\nover\n"}
@@ -86,8 +86,8 @@ def test_a_command_can_have_a_terminal() -> None:
             assert where == "STDOUT"
             said.append(text)
             if "".join(said) == "7 70\r\n":
-                answer = await caller.type_in("c", resize(9, 90), data("hello\n"))
-                assert answer == (200, "")
+                response = await caller.type_in("c", resize(9, 90), data("hello\n"))
+                assert response == (200, "")
         lines = "".join(said).split("\r\n")
         assert lines[:1] + lines[-3:] == ["7 70", "9 90", "hello", ""]
 
@@ -111,8 +111,8 @@ def test_commands_and_signals_are_in_the_access_log() -> None:
         assert (await caller.ask("LAUNCH_CONTAINER", **name, command=command))[0] == 200
         assert await caller.ask("KILL_CONTAINER", **name, signal=15) == (200, "")
         assert await exit_status(caller, "c") == 15
-        async with caller.session.get("/audit") as answer:
-            lines = (await answer.text()).splitlines()
+        async with caller.session.get("/audit") as response:
+            lines = (await response.text()).splitlines()
         ran, signalled = (json.loads(line)["action"] for line in lines)
         assert ran == f"run sh -c 'exec sleep 600' in container {caller.task}"
         assert signalled == f"send signal 15 to container {caller.task}.c"
@@ -128,8 +128,8 @@ def test_a_container_that_is_no_session_outlives_its_launch_until_it_is_killed()
         }
         assert await caller.ask("LAUNCH_NESTED_CONTAINER", **body) == (200, "")
         assert await caller.ask("LAUNCH_CONTAINER", **body) == (202, "")
-        _, answer = await caller.ask("GET_CONTAINERS", show_nested=True)
-        ids = [each["container_id"] for each in answer["get_containers"]["containers"]]
+        _, response = await caller.ask("GET_CONTAINERS", show_nested=True)
+        ids = [each["container_id"] for each in response["get_containers"]["containers"]]
         assert ids == [{"value": caller.task}, caller.nested("c")]
         name = {"container_id": caller.nested("c")}
         assert (await caller.ask("REMOVE_CONTAINER", **name))[0] == 500
@@ -150,12 +150,12 @@ def test_several_clients_can_attach() -> None:
         assert (await caller.ask("LAUNCH_NESTED_CONTAINER", **body))[0] == 200
         kind = "ATTACH_CONTAINER_OUTPUT"
         call = {"type": kind, kind.lower(): {"container_id": caller.nested("c")}}
-        async with caller.session.post("/api/v1", json=call) as answer:
-            assert (answer.status, answer.headers["Content-Type"]) == (200, JSON)
+        async with caller.session.post("/api/v1", json=call) as response:
+            assert (response.status, response.headers["Content-Type"]) == (200, JSON)
             assert (await caller.type_in("c", data("hi\n")))[0] == 200
-            assert b'"data":"aGkK"' in await answer.read()
-        async with caller.session.post("/api/v1", json=call) as answer:
-            assert await answer.read() == b"", "it has ended"
+            assert b'"data":"aGkK"' in await response.read()
+        async with caller.session.post("/api/v1", json=call) as response:
+            assert await response.read() == b"", "it has ended"
 
     beside_a_task(story)
 
@@ -233,8 +233,8 @@ def test_types_are_negotiated_as_with_mesos(headers: dict[str, str], status: int
     async def story(caller: Caller) -> None:
         call = b'{"type": "ATTACH_CONTAINER_OUTPUT", "attach_container_output":'
         body = call + b'{"container_id": {"value": "7-x"}}}'
-        async with caller.session.post("/api/v1", data=body, headers=headers) as answer:
-            assert answer.status == status, await answer.text()
+        async with caller.session.post("/api/v1", data=body, headers=headers) as response:
+            assert response.status == status, await response.text()
 
     beside_a_task(story)
 
@@ -250,8 +250,8 @@ def test_the_first_record_has_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None
             await over.wait()
 
         headers = {"Content-Type": RECORDIO, "Message-Content-Type": JSON}
-        async with caller.session.post("/api/v1", data=nothing(), headers=headers) as answer:
-            assert answer.status == 408
+        async with caller.session.post("/api/v1", data=nothing(), headers=headers) as response:
+            assert response.status == 408
             over.set()
 
     beside_a_task(story)
@@ -270,8 +270,8 @@ def test_the_first_record_has_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None
 def test_other_content_than_a_stream_of_calls_is_refused(data: bytes, text: str) -> None:
     async def story(caller: Caller) -> None:
         headers = {"Content-Type": RECORDIO, "Message-Content-Type": JSON}
-        async with caller.session.post("/api/v1", data=data, headers=headers) as answer:
-            assert (answer.status, text in await answer.text()) == (400, True)
+        async with caller.session.post("/api/v1", data=data, headers=headers) as response:
+            assert (response.status, text in await response.text()) == (400, True)
 
     beside_a_task(story)
 
@@ -282,10 +282,10 @@ def test_a_stream_may_be_asked_for_by_the_type_of_its_records() -> None:
         kind = "LAUNCH_NESTED_CONTAINER_SESSION"
         call = {"type": kind, kind.lower(): body}
         headers = {"Accept": PROTOBUF}
-        async with caller.session.post("/slave(1)/api/v1", json=call, headers=headers) as answer:
-            assert answer.headers["Content-Type"] == PROTOBUF
-            assert "Message-Content-Type" not in answer.headers
-            assert b"hi\n" in await answer.read()
+        async with caller.session.post("/slave(1)/api/v1", json=call, headers=headers) as response:
+            assert response.headers["Content-Type"] == PROTOBUF
+            assert "Message-Content-Type" not in response.headers
+            assert b"hi\n" in await response.read()
 
     beside_a_task(story)
 

@@ -34,7 +34,7 @@ ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 
 
 class Launcher:
-    """Runs no processes; tests write the output and end the commands."""
+    """A launcher that runs no processes. Tests write the output and make the commands exit."""
 
     def __init__(self) -> None:
         self.asked: list[StartExec | SignalExec] = []
@@ -159,7 +159,7 @@ def test_running_containers_are_limited(monkeypatch: pytest.MonkeyPatch) -> None
     run(story)
 
 
-def test_the_oldest_ends_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_oldest_exits_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subject, "ENDED_MAX", 1)
 
     async def story(launcher: Launcher) -> None:

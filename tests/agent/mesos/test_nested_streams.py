@@ -43,7 +43,7 @@ class Container:
         return os.read(self.stdin, 100)
 
     async def say(self, *pieces: tuple[str, bytes] | None) -> None:
-        """None ends the output."""
+        """Write the pieces to the output. None closes the output."""
         for waiting in list(self.nested.listeners):
             for piece in pieces:
                 await waiting.put(piece)
@@ -107,7 +107,7 @@ def test_input_is_forwarded_until_an_empty_record() -> None:
     tell(story)
 
 
-def test_input_ends_with_the_container() -> None:
+def test_input_is_closed_with_the_container() -> None:
     async def story(container: Container) -> None:
         is_closed = False
 
@@ -214,11 +214,11 @@ def records_in(body: bytes) -> list[dict[str, Any]]:
 
 def test_output_is_streamed_as_records() -> None:
     async def story(container: Container) -> None:
-        async with showing(listening(container)) as get, get("/output") as answer:
-            assert answer.headers["Content-Type"] == "application/recordio"
-            assert answer.headers["Message-Content-Type"] == JSON
+        async with showing(listening(container)) as get, get("/output") as response:
+            assert response.headers["Content-Type"] == "application/recordio"
+            assert response.headers["Message-Content-Type"] == JSON
             await container.say(("stdout", b"one"), ("stderr", b"two"), None)
-            first, second = records_in(await answer.read())
+            first, second = records_in(await response.read())
             assert first == {"type": "DATA", "data": {"type": "STDOUT", "data": "b25l"}}
             assert second["data"] == {"type": "STDERR", "data": "dHdv"}
             assert not container.nested.listeners
@@ -226,20 +226,20 @@ def test_output_is_streamed_as_records() -> None:
     tell(story)
 
 
-def test_silent_containers_send_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_containers_send_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subject, "HEARTBEAT_S", 0.0)
     monkeypatch.setattr(subject, "CONNECTION_CHECK_S", 0.0)
 
     async def story(container: Container) -> None:
-        async with showing(listening(container)) as get, get("/output") as answer:
+        async with showing(listening(container)) as get, get("/output") as response:
             reader = RecordReader()
             beats: list[bytes] = []
             while not beats:
-                beats = reader.feed(await answer.content.readany())
+                beats = reader.feed(await response.content.readany())
             beat = json.loads(beats[0])
             assert (beat["type"], beat["control"]["type"]) == ("CONTROL", "HEARTBEAT")
             await container.say(None)
-            await answer.read()
+            await response.read()
 
     tell(story)
 
@@ -249,9 +249,9 @@ def test_a_disconnected_client_does_not_block_others(monkeypatch: pytest.MonkeyP
 
     async def story(container: Container) -> None:
         async with showing(listening(container)) as get:
-            async with get("/output") as answer:
+            async with get("/output") as response:
                 assert len(container.nested.listeners) == 1
-                answer.close()
+                response.close()
             await until(lambda: not container.nested.listeners)
 
     tell(story)

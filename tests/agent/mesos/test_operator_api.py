@@ -101,11 +101,11 @@ def ask(
                 aiohttp.ClientSession() as session,
                 session.request(
                     more.pop("method", "POST"), f"http://{server.address}{path}", **sent, **more
-                ) as answer,
+                ) as response,
             ):
-                kind = answer.headers.get("Content-Type", "")
-                document = await answer.json() if kind == JSON else await answer.read()
-                return answer.status, kind, document
+                kind = response.headers.get("Content-Type", "")
+                document = await response.json() if kind == JSON else await response.read()
+                return response.status, kind, document
         finally:
             await server.stop()
 
@@ -113,9 +113,9 @@ def ask(
 
 
 def got(kind: str, agent: Agent | None = None, **more: Any) -> Any:
-    status, content_type, answer = ask({"type": kind, **more}, agent)
-    assert (status, content_type, answer["type"]) == (200, JSON, kind)
-    return answer.get(kind.lower())
+    status, content_type, response = ask({"type": kind, **more}, agent)
+    assert (status, content_type, response["type"]) == (200, JSON, kind)
+    return response.get(kind.lower())
 
 
 def test_simple_queries_are_answered() -> None:
@@ -188,11 +188,11 @@ def test_files_are_listed_and_read(tmp_path: Path) -> None:
         root = tmp_path / f"{kind}{len(list(tmp_path.iterdir()))}"
         root.mkdir()
         body = {name: str(value).replace(run, f"{root}/{RUN}") for name, value in body.items()}
-        status, _, answer = ask({"type": kind, kind.lower(): body}, root=root)
-        return status, answer[kind.lower()] if status == 200 else answer
+        status, _, response = ask({"type": kind, kind.lower(): body}, root=root)
+        return status, response[kind.lower()] if status == 200 else response
 
-    status, answer = file_call("LIST_FILES", path=run)
-    [info] = answer["file_infos"]
+    status, response = file_call("LIST_FILES", path=run)
+    [info] = response["file_infos"]
     assert (status, info["size"], info["mode"]) == (200, 10, 0o100644)
     assert info["path"].endswith("/out")
     whole = file_call("READ_FILE", path=f"{run}/out", offset=0)
@@ -207,9 +207,9 @@ def test_files_are_listed_and_read(tmp_path: Path) -> None:
 def test_protobuf_is_answered_as_protobuf() -> None:
     call = agent_pb2.Call(type=agent_pb2.Call.GET_STATE).SerializeToString()
     headers = {"Content-Type": "application/x-protobuf", "Accept": "application/x-protobuf"}
-    status, content_type, answer = ask(call, headers=headers)
+    status, content_type, response = ask(call, headers=headers)
     assert (status, content_type) == (200, "application/x-protobuf")
-    message = agent_pb2.Response.FromString(answer)
+    message = agent_pb2.Response.FromString(response)
     assert message.type == agent_pb2.Response.GET_STATE
     assert message.get_state.get_tasks.launched_tasks[0].task_id.value == "t"
 
@@ -241,8 +241,8 @@ def test_the_api_has_several_paths(path: str) -> None:
 def test_errors_have_the_text_of_mesos(
     body: Any, more: dict[str, Any], status: int, text: str
 ) -> None:
-    found, _, answer = ask(body, **more)
-    assert (found, text in answer.decode()) == (status, True), answer
+    found, _, response = ask(body, **more)
+    assert (found, text in response.decode()) == (status, True), response
 
 
 Response = agent_pb2.Response
@@ -289,7 +289,7 @@ def test_frameworks_are_described_as_they_came_with_their_tasks() -> None:
     assert [each.framework_info.name for each in frameworks.frameworks] == [WHO.name, "other"]
 
 
-def test_what_has_ended_is_listed_apart() -> None:
+def test_finished_work_is_listed_separately() -> None:
     agent, message = agent_with_running_task(), Response.GetState()
     agent.handle(ProcessExited(KEY, 7, 0, None), 0)
     on_disk(agent)
@@ -304,7 +304,7 @@ def test_what_has_ended_is_listed_apart() -> None:
     assert len(message.get_frameworks.completed_frameworks) == 1
 
 
-def test_an_executor_named_after_its_task_ends_with_it() -> None:
+def test_an_executor_named_after_its_task_terminates_with_it() -> None:
     state, executors = agent_with_running_task().state, Response.GetExecutors()
     state.tasks[KEY].phase = Phase.ENDED
     filled(fill_executors(state, executors))
@@ -346,7 +346,7 @@ def test_tasks_without_a_process_have_no_container() -> None:
     assert not container.HasField("resource_statistics")
 
 
-def test_tasks_that_end_between_two_steps_are_shown() -> None:
+def test_tasks_that_finish_between_two_steps_are_shown() -> None:
     def whole(*, goes: bool) -> Response.GetState:
         state, message = state_of_many(), Response.GetState()
         steps = fill_state(state, message)
@@ -376,7 +376,7 @@ def test_the_parts_add_up_to_the_whole_state() -> None:
     assert frameworks == parts.get_frameworks
 
 
-def test_a_container_whose_task_ends_between_two_steps_is_left_out() -> None:
+def test_a_container_whose_task_finishes_between_two_steps_is_left_out() -> None:
     agent = agent_with_running_task()
     said(agent, run_order(PENDING))
     on_disk(agent)

@@ -200,7 +200,7 @@ def test_uploads_are_retried_and_a_hanging_store_delays_no_other(
 
 
 def upload_at_once(sandboxes: list[Path], events: list[object]) -> None:
-    """Upload each sandbox as the instance with its index, and append how the uploads end."""
+    """Upload each sandbox as the instance with its index, and append the outcomes."""
 
     async def story() -> None:
         ended = asyncio.Queue[UploadEnded]()

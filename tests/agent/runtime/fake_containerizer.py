@@ -12,7 +12,7 @@ from trimast.model.resources import Resources
 
 @dataclass(slots=True)
 class FakeMachine:
-    """Survives a containerizer: the processes, and the results of those that have ended."""
+    """The state that survives a containerizer: processes, and the results of exited ones."""
 
     commands: dict[LaunchId, str] = field(default_factory=dict)
     pids: dict[LaunchId, int] = field(default_factory=dict)

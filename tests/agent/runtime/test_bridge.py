@@ -40,7 +40,7 @@ def taken(directory: Path, fences: range) -> list[str]:
     return os.listdir(directory / "launcher" / "bridges") + theirs
 
 
-def test_a_task_is_reached_at_its_address_and_its_port_until_it_ends(tmp_path: Path) -> None:
+def test_a_task_is_reached_at_its_address_and_its_port_until_it_exits(tmp_path: Path) -> None:
     events: list[ContainerEvent] = []
 
     async def main() -> None:
@@ -51,7 +51,7 @@ def test_a_task_is_reached_at_its_address_and_its_port_until_it_ends(tmp_path: P
         [started] = events
         assert isinstance(started, ProcessStarted)
         for host in (started.address, "127.0.0.1"):
-            await until(lambda host=host: answers(host))  # type: ignore[misc]
+            await until(lambda host=host: responds(host))  # type: ignore[misc]
         await processes.close(end=False)
 
         processes = containerizer(tmp_path, events.append)
@@ -81,10 +81,10 @@ def test_a_task_counts_as_started_before_it_has_its_address(tmp_path: Path) -> N
     assert events == [started]
 
 
-def answers(host: str) -> bool:
+def responds(host: str) -> bool:
     try:
-        with urlopen(f"http://{host}:{PORT}/", timeout=5) as answer:
-            return bool(answer.status == 200)
+        with urlopen(f"http://{host}:{PORT}/", timeout=5) as response:
+            return bool(response.status == 200)
     except OSError:
         return False
 

@@ -106,7 +106,7 @@ def tell(request: pytest.FixtureRequest, tmp_path: Path) -> Teller:
 
 
 @pytest.mark.parametrize(("command", "exit_code"), [("true", 0), ("false", 1)])
-def test_a_task_starts_then_ends(tell: Teller, command: str, exit_code: int) -> None:
+def test_a_task_starts_then_exits(tell: Teller, command: str, exit_code: int) -> None:
     async def story(watched: Watched) -> None:
         watched.start(command)
         assert watched.events == [], "nothing is told before the order is over"
@@ -211,7 +211,7 @@ def test_a_task_outlives_its_containerizer_and_is_found_by_the_next(tell: Teller
     tell(story)
 
 
-def test_an_end_is_repeated_after_a_restart_until_it_is_forgotten(tell: Teller) -> None:
+def test_an_exit_is_repeated_after_a_restart_until_it_is_forgotten(tell: Teller) -> None:
     async def story(watched: Watched) -> None:
         watched.start("false")
         await watched.next(ev.ProcessExited)

@@ -1,4 +1,4 @@
-"""Exec processes: their start, their end, and the loss of the launcher."""
+"""Exec processes report their start, their exit, and the loss of the launcher."""
 
 import asyncio
 from pathlib import Path
@@ -13,7 +13,7 @@ from tests.agent.server.conditions import until
 ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 
 
-def test_start_and_end_are_reported() -> None:
+def test_start_and_exit_are_reported() -> None:
     async def main() -> None:
         sent: list[StartExec | SignalExec] = []
         exec_processes = ExecProcesses(sent.append)

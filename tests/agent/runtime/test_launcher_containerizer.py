@@ -253,7 +253,7 @@ def test_sigkill_reaches_the_whole_process_group(run: Run) -> None:
     run(story)
 
 
-def test_background_processes_end_with_their_task(run: Run) -> None:
+def test_background_processes_terminate_with_their_task(run: Run) -> None:
     async def story(node: Node) -> None:
         node.start("sleep 60 & echo $! > child")
         await node.event()

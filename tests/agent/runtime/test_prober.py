@@ -131,12 +131,12 @@ def test_a_command_runs_as_its_user(tmp_path: Path) -> None:
 
 
 @asynccontextmanager
-async def answering(status: int) -> AsyncIterator[int]:
-    async def answer(_request: web.Request) -> web.Response:
+async def serve_status(status: int) -> AsyncIterator[int]:
+    async def respond(_request: web.Request) -> web.Response:
         return web.Response(status=status)
 
     app = web.Application()
-    app.router.add_get("/health", answer)
+    app.router.add_get("/health", respond)
     server = HttpServer(app, host="127.0.0.1", port=0)
     await server.start()
     yield server.port
@@ -151,7 +151,7 @@ def test_the_result_of_an_http_check_is_its_status_code(
     tmp_path: Path, status: int, statuses: tuple[int, ...], is_healthy: bool
 ) -> None:
     async def main() -> ProbeCompleted:
-        async with answering(status) as port:
+        async with serve_status(status) as port:
             probe = Probe(ProbeKind.HTTP, port=port, path="/health", statuses=statuses)
             return await tried(tmp_path, probe)
 
@@ -162,13 +162,13 @@ def test_the_result_of_an_http_check_is_its_status_code(
 
 def test_a_closed_port_is_unhealthy(tmp_path: Path) -> None:
     async def main() -> tuple[ProbeCompleted, ProbeCompleted, ProbeCompleted]:
-        async with answering(200) as port:
+        async with serve_status(200) as port:
             there = await tried(tmp_path, Probe(ProbeKind.TCP, port=port))
         gone = await tried(tmp_path, Probe(ProbeKind.TCP, port=port))
-        silent = await tried(tmp_path, Probe(ProbeKind.HTTP, port=port, path="/"))
-        return there, gone, silent
+        unresponsive = await tried(tmp_path, Probe(ProbeKind.HTTP, port=port, path="/"))
+        return there, gone, unresponsive
 
-    there, gone, silent = asyncio.run(main())
+    there, gone, unresponsive = asyncio.run(main())
     assert (there.is_healthy, there.result.succeeded) == (True, True)
     assert (gone.is_healthy, gone.result.succeeded) == (False, False)
-    assert (silent.is_healthy, silent.result.status_code) == (False, None)
+    assert (unresponsive.is_healthy, unresponsive.result.status_code) == (False, None)

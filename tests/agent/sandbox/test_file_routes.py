@@ -1,4 +1,4 @@
-"""The files API answers as Mesos does, and never leaves a sandbox."""
+"""The files API responds as Mesos does, and never leaves a sandbox."""
 
 import asyncio
 import json
@@ -31,7 +31,7 @@ def box(tmp_path: Path) -> Path:
     return path
 
 
-class Answer:
+class Response:
     def __init__(self, status: int, body: bytes, headers: Any) -> None:
         self.status = status
         self.body = body
@@ -42,24 +42,24 @@ class Answer:
         return json.loads(self.body)
 
 
-def get(box: Path, what: str, **query: str | int) -> Answer:
+def get(box: Path, what: str, **query: str | int) -> Response:
     work_dir = box.parents[7]
     boxes = Sandboxes(work_dir / "slaves")
     boxes._register(SandboxRecord(KEY, int(box.name), box, ""))
     api = FilesApi(PathLookup(boxes, work_dir), threading.Lock())
     text = "&".join(f"{name}={quote(str(value), safe='')}" for name, value in query.items())
 
-    async def main() -> Answer:
-        async with showing(api.mount) as get, get(f"{what}?{text}") as answer:
-            return Answer(answer.status, await answer.read(), answer.headers)
+    async def main() -> Response:
+        async with showing(api.mount) as get, get(f"{what}?{text}") as response:
+            return Response(response.status, await response.read(), response.headers)
 
     return asyncio.run(main())
 
 
 def test_a_listing_can_be_limited(box: Path) -> None:
-    answer = get(box, "/files/browse", path=BOX, limit=1)
-    assert [entry["path"] for entry in answer.document] == [f"{BOX}/stdout"]
-    assert answer.headers["Trimast-Entries-Left-Off"] == "1"
+    response = get(box, "/files/browse", path=BOX, limit=1)
+    assert [entry["path"] for entry in response.document] == [f"{BOX}/stdout"]
+    assert response.headers["Trimast-Entries-Left-Off"] == "1"
     assert get(box, "/files/browse", path=BOX, limit="x").status == 400
 
 
@@ -77,8 +77,8 @@ def test_the_files_of_a_launch_are_chosen_by_its_fence(box: Path) -> None:
 @pytest.mark.parametrize("what", ["/files/browse", "/files/browse.json", "/slave(1)/files/browse"])
 def test_a_directory_is_listed(box: Path, what: str) -> None:
     (box / "link").symlink_to("/etc")
-    answer = get(box, what, path=BOX)
-    entries = {entry["path"]: entry for entry in answer.document}
+    response = get(box, what, path=BOX)
+    entries = {entry["path"]: entry for entry in response.document}
     assert list(entries) == [f"{BOX}/link", f"{BOX}/stdout", f"{BOX}/sub"]
     stdout = entries[f"{BOX}/stdout"]
     assert set(stdout) == {"path", "nlink", "size", "mtime", "mode", "uid", "gid"}
@@ -101,36 +101,36 @@ def test_a_directory_is_listed(box: Path, what: str) -> None:
     ],
 )
 def test_a_part_of_a_file_is_read(box: Path, query: dict[str, int], offset: int, data: str) -> None:
-    answer = get(box, "/files/read", path=f"{BOX}/stdout", **query)
-    assert answer.document == {"offset": offset, "data": data}
+    response = get(box, "/files/read", path=f"{BOX}/stdout", **query)
+    assert response.document == {"offset": offset, "data": data}
 
 
 def test_at_most_64_kib_are_read(box: Path) -> None:
     os.truncate(box / "stdout", 2**40)
-    answer = get(box, "/files/read", path=f"{BOX}/stdout", offset=5, length=10**9)
-    assert len(answer.document["data"]) == 65_536
+    response = get(box, "/files/read", path=f"{BOX}/stdout", offset=5, length=10**9)
+    assert len(response.document["data"]) == 65_536
 
 
 def test_binary_data_is_read_as_text(box: Path) -> None:
     (box / "stdout").write_bytes(b"a\xff\0b")
-    answer = get(box, "/files/read", path=f"{BOX}/stdout", offset=0)
-    assert answer.document["data"] == "a�\0b"
+    response = get(box, "/files/read", path=f"{BOX}/stdout", offset=0)
+    assert response.document["data"] == "a�\0b"
 
 
-def test_answers_are_available_as_jsonp(box: Path) -> None:
-    answer = get(box, "/files/read", path=f"{BOX}/stdout", jsonp="angular.callbacks._0")
-    assert answer.body == b'angular.callbacks._0({"offset":10,"data":""});'
-    assert answer.headers["Content-Type"].startswith("text/javascript")
+def test_responses_are_available_as_jsonp(box: Path) -> None:
+    response = get(box, "/files/read", path=f"{BOX}/stdout", jsonp="angular.callbacks._0")
+    assert response.body == b'angular.callbacks._0({"offset":10,"data":""});'
+    assert response.headers["Content-Type"].startswith("text/javascript")
     assert get(box, "/files/read", path=f"{BOX}/stdout", jsonp="alert(1);x").status == 400
 
 
 def test_a_whole_file_is_downloaded(box: Path) -> None:
     data = os.urandom(700_000)
     (box / "sub/ä\n").write_bytes(data)
-    answer = get(box, "/files/download", path=f"{BOX}/sub/ä\n")
-    assert answer.body == data
-    assert answer.headers["Content-Disposition"] == "attachment; filename*=UTF-8''%C3%A4%0A"
-    assert answer.headers["X-Content-Type-Options"] == "nosniff"
+    response = get(box, "/files/download", path=f"{BOX}/sub/ä\n")
+    assert response.body == data
+    assert response.headers["Content-Disposition"] == "attachment; filename*=UTF-8''%C3%A4%0A"
+    assert response.headers["X-Content-Type-Options"] == "nosniff"
 
 
 @pytest.mark.parametrize(
@@ -156,9 +156,9 @@ def test_a_whole_file_is_downloaded(box: Path) -> None:
 def test_invalid_requests_are_refused(
     box: Path, what: str, query: dict[str, str | int], status: int
 ) -> None:
-    answer = get(box, what, **query)
-    assert answer.status == status
-    assert answer.document["error"]
+    response = get(box, what, **query)
+    assert response.status == status
+    assert response.document["error"]
 
 
 @pytest.mark.parametrize(
@@ -177,8 +177,8 @@ def test_special_files_are_refused(box: Path, make: Any, status: int, what: str)
         make(box / "trap")
     except PermissionError:
         pytest.skip("only root can make a device")
-    answer = get(box, what, path=f"{BOX}/trap", offset=0)
-    assert answer.status == status
+    response = get(box, what, path=f"{BOX}/trap", offset=0)
+    assert response.status == status
 
 
 def test_a_link_to_a_directory_is_refused(box: Path) -> None:

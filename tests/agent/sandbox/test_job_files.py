@@ -32,7 +32,7 @@ def sandbox(
     return boxes.create(AgentId("a1"), TaskKey(JOBS, task_id), fence)
 
 
-def answer(boxes: Sandboxes, path: str) -> tuple[int, bytes]:
+def get_file(boxes: Sandboxes, path: str) -> tuple[int, bytes]:
     async def ask() -> tuple[int, bytes]:
         app = web.Application()
         add_job_files_route(app, boxes, threading.Lock())
@@ -51,11 +51,11 @@ def test_the_newest_attempt_of_each_instance_is_sent(tmp_path: Path) -> None:
     head = b'{"number": 0, "attempt": 1, "fence": 1, "path": "stdout", "size": 4, "dropped": 0}\n'
     end = b'{"number": 0, "attempt": 1, "fence": 1, "error": ""}\n'
     empty = b'{"number": 1, "attempt": 0, "fence": 10, "error": ""}\n'
-    assert answer(boxes, "/jobs/job/files?pattern=stdout") == (200, head + b"new\n" + end + empty)
-    assert answer(boxes, "/jobs/job/files?pattern=stdout&list=1") == (200, head + end + empty)
-    assert b"}\nold\n{" in answer(boxes, "/jobs/job/files?numbers=0&attempt=0")[1]
-    assert answer(boxes, "/jobs/job/files?numbers=1&attempt=1") == (200, b"")
-    assert answer(boxes, "/jobs/none/files") == (200, b"")
+    assert get_file(boxes, "/jobs/job/files?pattern=stdout") == (200, head + b"new\n" + end + empty)
+    assert get_file(boxes, "/jobs/job/files?pattern=stdout&list=1") == (200, head + end + empty)
+    assert b"}\nold\n{" in get_file(boxes, "/jobs/job/files?numbers=0&attempt=0")[1]
+    assert get_file(boxes, "/jobs/job/files?numbers=1&attempt=1") == (200, b"")
+    assert get_file(boxes, "/jobs/none/files") == (200, b"")
 
 
 def test_patterns_and_numbers_select_files(tmp_path: Path) -> None:
@@ -65,10 +65,10 @@ def test_patterns_and_numbers_select_files(tmp_path: Path) -> None:
         directory.mkdir()
         (directory / "a.npy").write_bytes(b"x" * 2_000_000)
         (directory / "b.txt").touch()
-    _, data = answer(boxes, "/jobs/job/files?pattern=*.npy&numbers=0,2")
+    _, data = get_file(boxes, "/jobs/job/files?pattern=*.npy&numbers=0,2")
     assert data.count(b'"path": "d/a.npy"') == 2
     assert len(data) > 4_000_000
-    assert answer(boxes, "/jobs/job/files?numbers=0,x")[0] == 400
+    assert get_file(boxes, "/jobs/job/files?numbers=0,x")[0] == 400
 
 
 def test_temporary_files_are_sent_only_if_they_are_named(tmp_path: Path) -> None:
@@ -76,8 +76,8 @@ def test_temporary_files_are_sent_only_if_they_are_named(tmp_path: Path) -> None
     directory = sandbox(boxes, 0, 0) / ".tmp"
     directory.mkdir()
     (directory / "a").touch()
-    assert b"path" not in answer(boxes, "/jobs/job/files?pattern=*")[1]
-    assert b'"path": ".tmp/a"' in answer(boxes, "/jobs/job/files?pattern=.tmp/*")[1]
+    assert b"path" not in get_file(boxes, "/jobs/job/files?pattern=*")[1]
+    assert b'"path": ".tmp/a"' in get_file(boxes, "/jobs/job/files?pattern=.tmp/*")[1]
 
 
 def test_only_regular_files_are_read(tmp_path: Path) -> None:
@@ -87,16 +87,16 @@ def test_only_regular_files_are_read(tmp_path: Path) -> None:
     os.mkfifo(sandbox(boxes, 1, 0) / "stdout")
     (sandbox(boxes, 2, 0) / "directory").symlink_to(tmp_path)
     for pattern in ("stdout", "*", "../../secret", "directory/secret", str(tmp_path / "secret")):
-        assert b'"size"' not in answer(boxes, f"/jobs/job/files?pattern={pattern}")[1]
+        assert b'"size"' not in get_file(boxes, f"/jobs/job/files?pattern={pattern}")[1]
 
 
 def test_a_later_job_with_the_same_name_has_only_its_own_files(tmp_path: Path) -> None:
     boxes = Sandboxes(tmp_path)
     (sandbox(boxes, 0, 7) / "stdout").write_text("old")
     (sandbox(boxes, 1, 0) / "stdout").write_text("new")
-    assert b"}\nnew" in answer(boxes, "/jobs/job/files?since=8")[1]
-    assert b"old" not in answer(boxes, "/jobs/job/files?since=8")[1]
-    assert answer(boxes, "/jobs/job/files?since=-1")[0] == 400
+    assert b"}\nnew" in get_file(boxes, "/jobs/job/files?since=8")[1]
+    assert b"old" not in get_file(boxes, "/jobs/job/files?since=8")[1]
+    assert get_file(boxes, "/jobs/job/files?since=-1")[0] == 400
 
 
 def test_a_client_gets_files_of_its_own_launches_only(tmp_path: Path) -> None:
@@ -134,7 +134,7 @@ def test_reading_files_of_others_and_refusals_are_in_the_access_log(tmp_path: Pa
     for client in (*clients, unrestricted("a user of this machine")):
         with acting_for(client):
             log.begin_call("10.0.0.7")
-            answer(boxes, "/jobs/job/files?pattern=stdout")
+            get_file(boxes, "/jobs/job/files?pattern=stdout")
     refused, read = map(json.loads, log.file.lines())
     assert (refused["by"], "refused" in refused) == ("bob", True)
     assert (read["by"], read["action"]) == ("op", "read stdout in the sandboxes of job job")
@@ -197,4 +197,4 @@ def test_output_from_just_before_a_machine_crash_is_not_a_result(
     for _restart in range(2):
         boxes = Sandboxes(tmp_path, needs_recovery=True)
         asyncio.run(boxes.recover(()))
-        assert (b"perhaps" in answer(boxes, "/jobs/job/files?pattern=stdout")[1]) is is_served
+        assert (b"perhaps" in get_file(boxes, "/jobs/job/files?pattern=stdout")[1]) is is_served

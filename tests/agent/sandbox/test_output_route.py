@@ -26,8 +26,11 @@ def boxes(tmp_path: Path) -> Sandboxes:
 
 def get(boxes: Sandboxes, path: str) -> tuple[int, bytes, str | None]:
     async def main() -> tuple[int, bytes, str | None]:
-        async with showing(lambda app: add_sandbox_routes(app, boxes)) as get, get(path) as answer:
-            return answer.status, await answer.read(), answer.headers.get(SIZE_HEADER)
+        async with (
+            showing(lambda app: add_sandbox_routes(app, boxes)) as get,
+            get(path) as response,
+        ):
+            return response.status, await response.read(), response.headers.get(SIZE_HEADER)
 
     return asyncio.run(main())
 

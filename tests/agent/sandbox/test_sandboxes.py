@@ -169,7 +169,7 @@ def test_a_sandbox_nested_deeper_than_the_recursion_limit_is_removed(tmp_path: P
     collect(boxes, until=lambda: not path.exists(), kept_max=0)
 
 
-def test_the_output_of_an_ended_task_is_checked_once_more(tmp_path: Path) -> None:
+def test_the_output_of_a_finished_task_is_checked_once_more(tmp_path: Path) -> None:
     boxes = Sandboxes(tmp_path)
     path = boxes.create(AGENT, KEY, 7)
     assert (boxes.written_paths(), boxes.written_paths()) == (([path], []), ([path], []))

@@ -36,9 +36,9 @@ def post(root: Path, path: str, *, is_allowed: bool, **headers: str) -> tuple[in
         try:
             async with (
                 aiohttp.ClientSession() as session,
-                session.post(f"http://{server.address}{path}", headers=headers) as answer,
+                session.post(f"http://{server.address}{path}", headers=headers) as response,
             ):
-                return answer.status, await answer.text()
+                return response.status, await response.text()
         finally:
             await server.stop()
 
@@ -71,8 +71,8 @@ def test_a_client_leaves_commands_for_others(tmp_path: Path) -> None:
     async def identify(request: web.Request, handler: Any) -> web.StreamResponse:
         name = request.headers["Name"]
         with acting_for(Principal(IdentityKind.USER, name, Grant(Level.DEVELOPER))):
-            answer: web.StreamResponse = await handler(request)
-            return answer
+            response: web.StreamResponse = await handler(request)
+            return response
 
     async def story() -> None:
         app = web.Application(middlewares=[identify])
@@ -81,16 +81,16 @@ def test_a_client_leaves_commands_for_others(tmp_path: Path) -> None:
         async with TestClient(TestServer(app)) as client, asyncio.TaskGroup() as held:
             is_over = asyncio.Event()
 
-            async def silence() -> AsyncIterator[bytes]:
+            async def idle_body() -> AsyncIterator[bytes]:
                 yield b" "
                 await is_over.wait()
 
             async def status(name: str, body: Any = b"\n") -> int:
-                async with client.post(path, headers={"Name": name}, data=body) as answer:
-                    return answer.status
+                async with client.post(path, headers={"Name": name}, data=body) as response:
+                    return response.status
 
             begun = [
-                held.create_task(status("ann", silence()))
+                held.create_task(status("ann", idle_body()))
                 for _ in range(CONCURRENT_COMMANDS_MAX // 2)
             ]
             while await status("ann") != 429:
@@ -158,8 +158,8 @@ def test_refusals_name_the_reason() -> None:
             text, last = await shown(caller, path, first)
             assert text == ""
             assert reason in last["error"]
-        async with caller.session.get("/attach/f/t") as answer:
-            assert answer.status == 426
+        async with caller.session.get("/attach/f/t") as response:
+            assert response.status == 426
 
     beside_a_task(story)
 

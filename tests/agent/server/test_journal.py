@@ -86,7 +86,7 @@ def test_reported_records_are_on_disk(path: Path) -> None:
     assert read_journal(path) == [EpochSeen(1), EpochSeen(2)]
 
 
-def test_batches_of_one_turn_are_written_together(path: Path) -> None:
+def test_batches_of_one_iteration_are_written_together(path: Path) -> None:
     async def story(disk: Disk) -> None:
         for batch_id in range(1, 101):
             disk.append(batch_id)
@@ -129,7 +129,7 @@ def test_an_interrupted_compaction_is_ignored(path: Path) -> None:
     assert not path.with_name("journal.new").exists()
 
 
-def test_an_incomplete_last_write_is_cut_off(path: Path) -> None:
+def test_an_incomplete_last_write_is_truncated(path: Path) -> None:
     whole = frame(b'[["EpochSeen",5]]')
     path.write_bytes(whole + frame(b'[["EpochSeen",6]]')[:-3])
     assert read_journal(path) == [EpochSeen(5)]
@@ -162,7 +162,7 @@ def test_a_damaged_journal_stops_the_agent(path: Path, content: bytes, what: str
 
 
 def test_on_a_full_disk_records_wait_for_space(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The incomplete write is cut off."""
+    """The incomplete write is truncated."""
     write, calls = os.write, itertools.count(1)
 
     def write_until_full(file: int, data: bytes) -> int:
@@ -186,7 +186,7 @@ def test_on_a_full_disk_records_wait_for_space(path: Path, monkeypatch: pytest.M
     assert read_journal(path) == [EpochSeen(1), EpochSeen(2)]
 
 
-def test_a_failed_fsync_ends_the_process(path: Path) -> None:
+def test_a_failed_fsync_terminates_the_process(path: Path) -> None:
     program = """
 import asyncio, os, sys
 from pathlib import Path

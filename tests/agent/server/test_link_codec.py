@@ -103,7 +103,7 @@ def test_an_order_of_a_later_version_is_unreadable() -> None:
     assert isinstance(order, UnreadableOrder)
 
 
-def test_a_master_cannot_make_the_agent_close_its_link_for_a_short_silence() -> None:
+def test_a_master_cannot_make_the_agent_close_its_link_after_a_short_idle_time() -> None:
     order = order_from_proto(message(welcome=welcome(link_timeout_ms=0)))
     assert order == Welcome(AGENT, MASTER, 100, True)
 
@@ -219,12 +219,12 @@ def with_invalid_text(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
     return run
 
 
-def with_odd_resource(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
+def with_invalid_resource(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
     run.task.resources.extend(resources_to_proto(Resources.of({}, {}, {"zone": ["a;b"]})))
     return run
 
 
-def test_a_readable_task_has_no_fault() -> None:
+def test_a_readable_task_has_no_decode_error() -> None:
     run = run_task_from_proto(run_task("t", "true", 7))
     assert (run.key, run.fence, run.decode_error, run.task.command.value) == (KEY, 7, "", "true")
 
@@ -235,12 +235,12 @@ def test_a_readable_task_has_no_fault() -> None:
         (with_field_of_later_version(run_task("t", "true", 7)), "only later versions know"),
         (with_value_of_later_version(run_task("t", "true", 7)), "only later versions know"),
         (with_invalid_text(run_task("t", "true", 7)), "'name' is not valid UTF-8"),
-        (with_odd_resource(run_task("t", "true", 7)), "Task's resources cannot be recorded: "),
+        (with_invalid_resource(run_task("t", "true", 7)), "Task's resources cannot be recorded: "),
         (run_task("t", "", 7), "Task's command has no value"),
         (run_task("t", "x" * 131_072, 7), "131072"),
     ],
 )
-def test_an_unreadable_task_has_its_key_and_a_fault(
+def test_an_unreadable_task_has_its_key_and_a_decode_error(
     message: agent_link_pb2.RunTask, fault: str
 ) -> None:
     run = run_task_from_proto(message)

@@ -134,7 +134,7 @@ def test_an_agent_tests_its_connection_when_a_ping_is_overdue() -> None:
         tell(story)
 
 
-def test_reports_of_one_turn_share_a_message() -> None:
+def test_reports_of_one_iteration_share_a_message() -> None:
     async def story(master: FakeMaster, agent: Agent) -> None:
         await agent.until_welcome(1)
         agent.link.send(StatusReports(LinkId(1), (STARTING,)))
@@ -165,7 +165,7 @@ def test_many_reports_are_split_into_messages_in_order() -> None:
 def test_each_link_has_a_new_number() -> None:
     async def story(master: FakeMaster, agent: Agent) -> None:
         await agent.until_welcome(1)
-        master.end_link()
+        master.close_link()
         assert await agent.until_closed(1) == LinkClosed(LinkId(1), "the master closed the link")
         agent.link.open(epoch_min=0)
         await agent.until_welcome(2)

@@ -14,7 +14,7 @@ from agent.server.metrics import (
     UsageMetrics,
     milli_in_use,
 )
-from tests.agent.core.tasks.test_launch import line_up
+from tests.agent.core.tasks.test_launch import prefetch
 from tests.agent.one_agent import agent_with_running_task, new_agent
 from tests.virtual_time_loop import run_in_virtual_time
 
@@ -51,7 +51,7 @@ def test_every_counter_exists_from_the_start() -> None:
 def test_a_task_that_waits_behind_another_one_uses_nothing() -> None:
     agent = agent_with_running_task()
     alone = milli_in_use(agent.state)
-    line_up(agent)
+    prefetch(agent)
     assert milli_in_use(agent.state) == alone
     assert [each.holds_resources for each in list_executor_entries(agent.state)] == [True, False]
 
@@ -87,7 +87,7 @@ def used(cpu_s: float) -> TaskUsage:
     return TaskUsage(cpu_s, 0.0, 0.0, 0, 0, 0, 0, 0, 0.0)
 
 
-def test_cpu_time_is_kept_when_tasks_end() -> None:
+def test_cpu_time_is_kept_when_tasks_exit() -> None:
     metrics = UsageMetrics(lambda: True)
     registry = CollectorRegistry()
     registry.register(metrics)

@@ -12,9 +12,9 @@ def health(agent: Agent, path: str = "/health") -> tuple[int, Any]:
     async def main() -> tuple[int, Any]:
         async with (
             showing(lambda app: add_health_routes(app, agent.state)) as get,
-            get(path) as answer,
+            get(path) as response,
         ):
-            return answer.status, await answer.json()
+            return response.status, await response.json()
 
     return asyncio.run(main())
 
@@ -47,9 +47,9 @@ def test_people_can_see_how_tasks_are_limited() -> None:
     async def main() -> Any:
         async with (
             showing(lambda app: add_isolation_route(app, lambda: isolation)) as get,
-            get("/isolation") as answer,
+            get("/isolation") as response,
         ):
-            return await answer.json()
+            return await response.json()
 
     assert asyncio.run(main()) == isolation
 

@@ -23,9 +23,9 @@ def get(tmp_path: Path, path: str, used: Usage) -> tuple[int, Any]:
         state = agent_with_running_task().state
         async with (
             showing(lambda app: add_task_usage_route(app, state, sandboxes, usage)) as get,
-            get(path) as answer,
+            get(path) as response,
         ):
-            return answer.status, await answer.json()
+            return response.status, await response.json()
 
     return asyncio.run(main())
 

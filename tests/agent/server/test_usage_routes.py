@@ -25,9 +25,9 @@ def get(path: str, used: Mapping[LaunchId, TaskUsage]) -> Any:
         state = agent_with_running_task().state
         async with (
             showing(lambda app: add_usage_routes(app, state, giving_way(), usage)) as get,
-            get(path) as answer,
+            get(path) as response,
         ):
-            return await answer.json()
+            return await response.json()
 
     return asyncio.run(main())
 

@@ -192,7 +192,7 @@ def test_a_repeated_status_is_not_reported_again() -> None:
     assert told(again) == [Acknowledged(KEY.task_id, uuid(50))]
 
 
-def test_a_status_after_the_end_of_its_task_is_acknowledged_and_ignored() -> None:
+def test_a_status_after_its_task_has_finished_is_acknowledged_and_ignored() -> None:
     agent = agent_with_executor()
     reports(agent, 50, TaskState.FINISHED)
     late = reports(agent, 51, TaskState.RUNNING)

@@ -99,7 +99,7 @@ def test_a_group_of_one_task_is_launched_as_a_group() -> None:
     assert subscribed[1:] == [Launch(task_of(KEY)), LaunchGroup((task_of(OTHER),))]
 
 
-def test_killing_one_task_of_a_waiting_group_ends_the_others() -> None:
+def test_killing_one_task_of_a_waiting_group_kills_the_others() -> None:
     agent = agent_with_starting_executor()
     both = RunTasks(in_group(OTHER).tasks + in_group(SECOND).tasks)
     said(agent, both)
@@ -120,7 +120,7 @@ def test_after_the_launch_the_tasks_of_a_group_are_independent() -> None:
 
 
 @pytest.mark.parametrize("is_settled", [False, True])
-def test_a_task_that_arrives_after_its_group_has_ended_is_rejected(is_settled: bool) -> None:
+def test_a_task_that_arrives_after_its_group_has_finished_is_rejected(is_settled: bool) -> None:
     agent = agent_with_starting_executor()
     said(agent, in_group(OTHER))
     on_disk(agent)

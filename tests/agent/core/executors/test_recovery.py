@@ -26,7 +26,7 @@ def test_a_refused_task_is_dropped_if_only_its_acceptance_was_written() -> None:
     assert state.tasks[KEY].state is TaskState.DROPPED
 
 
-def test_a_busy_agent_writes_the_end_of_an_executor_after_those_of_its_tasks() -> None:
+def test_a_busy_agent_writes_the_exit_of_an_executor_after_those_of_its_tasks() -> None:
     agent = agent_with_executor()
     for number in range(BUSY_REPORTS + 1):
         reports(agent, number + 1, TaskState.RUNNING)

@@ -56,7 +56,7 @@ def test_an_executor_starts_with_the_limits_of_itself_and_its_first_tasks() -> N
     assert of_type(agent.handle(executor_started(), 0), ResizeProcess) == []
 
 
-def test_the_limits_grow_before_a_new_task_and_shrink_after_its_end() -> None:
+def test_the_limits_grow_before_a_new_task_and_shrink_after_it_exits() -> None:
     agent = agent_with_executor()
     first = said(agent, run_by(OTHER, fence=8))
     assert of_type(first, ResizeProcess) == [

@@ -71,7 +71,7 @@ def last_of(agent: Agent) -> tuple[TaskState, StatusReason | None]:
         ),
     ],
 )
-def test_the_tasks_end_with_their_executor(
+def test_the_tasks_terminate_with_their_executor(
     end: ProcessOutcome, state: TaskState, reason: StatusReason
 ) -> None:
     agent = agent_with_executor()
@@ -80,7 +80,7 @@ def test_the_tasks_end_with_their_executor(
     assert agent.state.executors == {}
 
 
-def test_the_framework_is_informed_and_the_sandbox_released_once_the_end_is_on_disk() -> None:
+def test_the_framework_is_informed_and_the_sandbox_released_once_the_exit_is_on_disk() -> None:
     agent = agent_with_executor()
     effects = agent.handle(EXIT, 0)
     assert ExecutorEnded(EXECUTOR, FENCE) in records_in(effects)
@@ -149,7 +149,7 @@ def test_an_executor_without_tasks_is_not_started() -> None:
     assert last_of(agent) == (TaskState.KILLED, StatusReason.TASK_KILLED_DURING_LAUNCH)
 
 
-def test_an_agent_that_ends_its_tasks_shuts_executors_down() -> None:
+def test_an_agent_that_stops_its_tasks_shuts_executors_down() -> None:
     agent = agent_with_executor()
     assert Shutdown() in told(agent.handle(ev.StopRequested(end_tasks=True), 0))
     agent.handle(EXIT, 0)

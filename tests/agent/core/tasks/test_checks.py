@@ -84,7 +84,7 @@ def test_the_first_check_runs_after_the_delay_with_the_tasks_environment() -> No
     ]
 
 
-def test_the_next_check_runs_an_interval_after_the_end_of_the_last() -> None:
+def test_the_next_check_runs_an_interval_after_the_last_one_finishes() -> None:
     agent = agent_with(healthy_task())
     tries(agent, 1_000)
     assert tries(agent, 5_000) == []
@@ -174,7 +174,7 @@ def test_a_task_that_exceeds_its_run_time_is_killed_and_failed() -> None:
     assert report.reason is StatusReason.MAX_COMPLETION_TIME_REACHED
 
 
-def test_a_task_that_ends_in_time_has_finished() -> None:
+def test_a_task_that_exits_in_time_has_finished() -> None:
     agent = agent_with(replace(task_info(), max_completion_ms=10_000))
     agent.handle(ev.ProcessExited(KEY, FENCE, 0, None), 9_000)
     assert last(agent).state is TaskState.FINISHED

@@ -1,4 +1,4 @@
-"""Ended tasks and executors are remembered, within limits."""
+"""Finished tasks and executors are remembered, within limits."""
 
 from msgspec.structs import replace
 
@@ -74,7 +74,7 @@ def test_an_executor_is_remembered_with_its_tasks() -> None:
     assert (completed.executor, [task.key for task in completed.tasks]) == (executor, [KEY])
 
 
-def test_a_task_whose_report_is_acknowledged_after_its_executor_has_ended_is_added_to_it() -> None:
+def test_a_task_whose_report_is_acknowledged_after_its_executor_has_exited_is_added_to_it() -> None:
     agent = agent_with_executor()
     agent.handle(ProcessExited(EXECUTOR.process_key, FENCE, 1, None), 0)
     on_disk(agent)
@@ -84,7 +84,7 @@ def test_a_task_whose_report_is_acknowledged_after_its_executor_has_ended_is_add
     assert [task.state for task in completed.tasks] == [TaskState.FAILED]
 
 
-def ended_task(framework: int, number: int) -> Task:
+def finished_task(framework: int, number: int) -> Task:
     key = TaskKey(FrameworkId(f"f{framework}"), TaskId(f"t{number}"))
     return Task(key, 7, Phase.ENDED, TaskState.FINISHED, TaskMetadata())
 
@@ -93,9 +93,9 @@ def test_the_oldest_executors_and_frameworks_are_forgotten() -> None:
     completed = Completed()
     for number in range(EXECUTORS_MAX + 1):
         last = report(3, TaskState.FINISHED)
-        completed.add_task(ended_task(0, number), last, is_executor_live=False)
+        completed.add_task(finished_task(0, number), last, is_executor_live=False)
     kept = [each.key.task_id for each in completed.frameworks[FrameworkId("f0")]]
     assert kept == [f"t{number}" for number in range(1, EXECUTORS_MAX + 1)]
     for framework in range(1, FRAMEWORKS_MAX + 1):
-        completed.add_task(ended_task(framework, 0), None, is_executor_live=False)
+        completed.add_task(finished_task(framework, 0), None, is_executor_live=False)
     assert [*completed.frameworks] == [f"f{number}" for number in range(1, FRAMEWORKS_MAX + 1)]

@@ -16,7 +16,7 @@ EXCEEDED = DiskExceeded(KEY, 7, OverDisk(5 * MIB, 4 * MIB))
 KILLED = ProcessExited(KEY, 7, None, 9)
 
 
-def test_a_task_that_exceeds_its_disk_is_killed_and_its_end_has_the_reason() -> None:
+def test_a_task_that_exceeds_its_disk_is_killed_and_its_final_status_has_the_reason() -> None:
     agent = agent_with_running_task()
     assert agent.handle(EXCEEDED, 0) == [KillProcess(KEY, 7)]
     effects = agent.handle(KILLED, 0)

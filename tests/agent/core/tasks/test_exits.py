@@ -24,7 +24,7 @@ from trimast.model.task_lifecycle import TaskState
 FAILED = StatusReason.COMMAND_EXECUTOR_FAILED
 
 
-def test_an_end_is_recorded_then_reported() -> None:
+def test_an_exit_is_recorded_then_reported() -> None:
     agent = agent_with_running_task()
     assert agent.handle(ProcessExited(KEY, 7, 0, None), 0) == [
         LogTaskFinished(KEY, 7, TaskState.FINISHED, "Command exited with status 0"),
@@ -94,7 +94,7 @@ def test_a_task_that_was_being_killed_is_reported_as_killed(
     assert note.state is TaskState.KILLED
 
 
-def test_a_task_that_ended_because_the_agent_stops_is_lost() -> None:
+def test_a_task_that_exited_because_the_agent_stops_is_lost() -> None:
     agent = agent_with_running_task()
     agent.handle(StopRequested(end_tasks=True), 0)
     [note, _write] = agent.handle(ProcessExited(KEY, 7, None, 15), 0)

@@ -59,7 +59,7 @@ def kill(grace_ms: int | None = None) -> KillTasks:
     ("ordered_ms", "tasks_own_ms", "due_ms"),
     [(None, None, 3_000), (None, 500, 500), (200, 500, 200), (200, None, 200)],
 )
-def test_a_task_that_does_not_end_in_time_is_killed(
+def test_a_task_that_does_not_exit_in_time_is_killed(
     ordered_ms: int | None, tasks_own_ms: int | None, due_ms: int
 ) -> None:
     agent = agent_with_running_task(kill_grace_ms=tasks_own_ms)
@@ -74,7 +74,7 @@ def test_without_a_grace_period_a_task_is_killed_at_once() -> None:
     assert said(agent, kill(0)) == [TERMINATE, FORCE]
 
 
-def test_a_task_that_ends_in_time_gets_no_sigkill() -> None:
+def test_a_task_that_exits_in_time_gets_no_sigkill() -> None:
     agent = agent_with_running_task()
     said(agent, kill())
     agent.handle(ProcessExited(KEY, 7, None, 15), 10)
@@ -148,7 +148,7 @@ def test_killing_an_unknown_task_is_refused() -> None:
     assert said(agent, kill()) == [RefuseOrder(OrderRefusal.TASK_UNKNOWN, EPOCH, KEY)]
 
 
-def test_killing_an_ended_task_does_nothing() -> None:
+def test_killing_a_finished_task_does_nothing() -> None:
     agent = agent_with_running_task()
     agent.handle(ProcessExited(KEY, 7, 0, None), 0)
     assert said(agent, kill()) == []

@@ -141,7 +141,7 @@ def test_a_forgotten_task_is_never_started_again(fence: int) -> None:
     assert said(agent, run_order(fence=fence)) == [refusal]
 
 
-def test_a_later_launch_under_the_same_id_replaces_an_ended_task() -> None:
+def test_a_later_launch_under_the_same_id_replaces_a_finished_task() -> None:
     agent = agent_with_running_task()
     agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
     on_disk(agent)
@@ -158,7 +158,7 @@ def test_a_later_launch_under_the_same_id_replaces_an_ended_task() -> None:
     ]
 
 
-def test_an_earlier_launch_of_an_ended_task_is_refused() -> None:
+def test_an_earlier_launch_of_a_finished_task_is_refused() -> None:
     agent = agent_with_running_task()
     agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
     refusal = RefuseOrder(OrderRefusal.FENCE_DIFFERS, EPOCH, KEY, 6)
@@ -201,7 +201,7 @@ def test_a_refusal_survives_a_restart_and_is_made_once() -> None:
     assert len(agent.state.tasks[KEY].stream.unacknowledged) == 1
 
 
-def test_an_unreadable_task_ends_its_group() -> None:
+def test_an_unreadable_task_kills_its_group() -> None:
     agent = welcomed_agent()
     group = ExecutorInfo(ExecutorId("g"), ExecutorKind.DEFAULT)
     runs = [unreadable(), *run_order(OTHER, 7).tasks]
@@ -217,7 +217,7 @@ def test_a_stopping_agent_starts_nothing() -> None:
     assert said(agent, run_order(OTHER)) == [refusal]
 
 
-def line_up(agent: Agent) -> list[fx.AgentEffect]:
+def prefetch(agent: Agent) -> list[fx.AgentEffect]:
     """A second task, behind one that runs."""
     [run] = run_order(OTHER, fence=8).tasks
     return said(agent, ev.RunTasks((replace(run, predecessor=KEY.task_id),)))
@@ -225,15 +225,15 @@ def line_up(agent: Agent) -> list[fx.AgentEffect]:
 
 def test_a_task_can_be_ordered_to_start_behind_another_one() -> None:
     agent = agent_with_running_task()
-    line_up(agent)
+    prefetch(agent)
     [start] = of_type(on_disk(agent), fx.StartProcess)
     assert isinstance(start, fx.StartProcess)
     assert (start.key, start.predecessor) == (OTHER, (KEY, 7))
 
 
-def test_a_task_whose_turn_does_not_come_was_dropped() -> None:
+def test_a_revoked_prefetched_task_is_dropped() -> None:
     agent = agent_with_running_task()
-    line_up(agent)
+    prefetch(agent)
     on_disk(agent)
     agent.handle(ev.StartFailed(OTHER, 8, "returned", is_revoked=True), 0)
     assert agent.state.tasks[OTHER].state is TaskState.DROPPED
@@ -241,7 +241,7 @@ def test_a_task_whose_turn_does_not_come_was_dropped() -> None:
 
 def test_a_task_that_is_killed_while_it_waits_says_so() -> None:
     agent = agent_with_running_task()
-    line_up(agent)
+    prefetch(agent)
     on_disk(agent)
     said(agent, ev.KillTasks((agent_link.KillTask(*OTHER, None),)))
     agent.handle(ev.StartFailed(OTHER, 8, "returned", is_revoked=True), 0)
@@ -250,9 +250,9 @@ def test_a_task_that_is_killed_while_it_waits_says_so() -> None:
 
 
 @pytest.mark.parametrize("is_recorded", [True, False])
-def test_a_task_is_called_back_only_if_it_has_not_started(is_recorded: bool) -> None:
+def test_a_task_is_revoked_only_if_it_has_not_started(is_recorded: bool) -> None:
     agent = agent_with_running_task()
-    line_up(agent)
+    prefetch(agent)
     if is_recorded:
         on_disk(agent)
     orders = ev.KillTasks(

@@ -49,7 +49,7 @@ from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.task_lifecycle import TaskState
 
 
-def ended_agent() -> Agent:
+def agent_with_finished_task() -> Agent:
     agent = agent_with_running_task()
     agent.handle(ProcessExited(KEY, 7, 0, None), 0)
     on_disk(agent)
@@ -63,22 +63,22 @@ def resends_at(agent: Agent, now_ms: int) -> list[object]:
 
 
 def test_unacknowledged_reports_are_repeated_less_and_less_often() -> None:
-    agent = ended_agent()
+    agent = agent_with_finished_task()
     again = [StatusReports(LINK, (STARTING, RUNNING, FINISHED), again=True)]
     sent_at_s = [at_s for at_s in range(2_000) if resends_at(agent, at_s * 1000) == again]
     assert sent_at_s == [10, 30, 70, 150, 310, 630, 1230, 1830]
 
 
 def test_acknowledged_reports_are_not_sent_again() -> None:
-    agent = ended_agent()
+    agent = agent_with_finished_task()
     assert said(agent, ReportsTaken((uuid(1), uuid(2)))) == [
         LogReportsAcknowledged(2),
     ]
     assert resends_at(agent, 10_000) == [StatusReports(LINK, (FINISHED,), again=True)]
 
 
-def test_a_task_is_forgotten_once_its_end_is_acknowledged() -> None:
-    agent = ended_agent()
+def test_a_task_is_forgotten_once_its_final_status_is_acknowledged() -> None:
+    agent = agent_with_finished_task()
     assert said(agent, ReportsTaken((uuid(3),))) == [
         ReleaseSandbox(KEY, 7),
         LogReportsAcknowledged(1),
@@ -89,7 +89,7 @@ def test_a_task_is_forgotten_once_its_end_is_acknowledged() -> None:
 
 
 def test_repeated_and_unknown_acknowledgements_are_ignored() -> None:
-    agent = ended_agent()
+    agent = agent_with_finished_task()
     said(agent, ReportsTaken((uuid(1),)))
     assert said(agent, ReportsTaken((uuid(1), uuid(99), b"", b"short"))) == []
 
@@ -113,7 +113,7 @@ def test_without_a_link_reports_wait_for_the_next_registration() -> None:
 
 
 def test_a_new_link_resets_the_retry_delay() -> None:
-    agent = ended_agent()
+    agent = agent_with_finished_task()
     for at_ms in (10_000, 30_000):
         resends_at(agent, at_ms)
     agent.handle(LinkClosed(LINK, "gone"), 40_000)
@@ -209,7 +209,7 @@ def test_a_busy_agent_writes_and_sends_all_reports_of_a_short_task_together() ->
     assert [(r.task_id, r.sequence) for r in sent.reports] == [("t3", n) for n in (1, 2, 3)]
 
 
-def test_the_next_ends_wait_for_each_other() -> None:
+def test_later_exits_are_batched() -> None:
     agent = busy_agent()
     feed(agent, started(MANY[3]), ev.ProcessExited(MANY[3], 7, 0, None), now_ms=5)
     agent.handle(ev.DeadlinePassed(), 5)

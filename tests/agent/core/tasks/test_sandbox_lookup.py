@@ -10,7 +10,7 @@ from trimast.model.task_lifecycle import TaskState
 HOST = (EXECUTOR.process_key, 7)
 
 
-def test_a_task_is_found_with_its_executor_also_after_both_have_ended() -> None:
+def test_a_task_is_found_with_its_executor_also_after_both_have_finished() -> None:
     agent = agent_with_executor()
     assert host_of_task(agent.state, KEY, None) == host_of_task(agent.state, KEY, 7) == HOST
     assert host_of_task(agent.state, KEY, 8) is None

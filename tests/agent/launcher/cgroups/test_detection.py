@@ -107,15 +107,15 @@ def test_only_one_launcher_at_a_time_starts(
 
 
 def test_the_next_launcher_waits_for_the_lock(tmp_path: Path) -> None:
-    turns: list[bool] = []
+    acquired: list[bool] = []
 
-    def take_turn() -> None:
+    def acquire_lock() -> None:
         with lock_mount(str(tmp_path)) as is_alone:
-            turns.append(is_alone)
+            acquired.append(is_alone)
 
-    other = threading.Thread(target=take_turn)
+    other = threading.Thread(target=acquire_lock)
     with lock_mount(str(tmp_path)):
         other.start()
-        assert turns == []
+        assert acquired == []
     other.join()
-    assert turns == [True]
+    assert acquired == [True]

@@ -71,7 +71,7 @@ def tell_fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Tell:
     return lambda story: play(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE, story)
 
 
-def test_a_container_is_removed_before_the_end_of_its_task_is_reported(tell: Tell) -> None:
+def test_a_container_is_removed_before_the_exit_of_its_task_is_reported(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start("echo out; echo err >&2; exit 3")
         assert await node.exit_code() == 3
@@ -93,7 +93,7 @@ def test_a_container_can_have_a_terminal(tell: Tell) -> None:
         while data := await terminal.read():
             shown += data
         terminal.close()
-        # podman sometimes adds a line when the container has ended.
+        # podman sometimes adds a line when the container has exited.
         assert re.search(rb"got hello\r\n(.*container not running *\r\n)?$", shown)
         assert await node.exit_code() == 0
 
@@ -116,7 +116,7 @@ def test_a_container_behind_a_bridge_has_an_address_also_for_the_next_agent(tell
 def command_lines() -> list[bytes]:
     lines: list[bytes] = []
     for path in Path("/proc").glob("[0-9]*/cmdline"):
-        with suppress(OSError):  # The process has just ended.
+        with suppress(OSError):  # The process has just exited.
             lines.append(path.read_bytes())
     return lines
 
@@ -202,7 +202,7 @@ def test_a_container_outlives_its_agent_and_is_found_by_the_next(tell: Tell) -> 
     tell(story)
 
 
-def test_an_end_is_repeated_after_a_restart_until_it_is_forgotten(tell: Tell) -> None:
+def test_an_exit_is_repeated_after_a_restart_until_it_is_forgotten(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start("exit 3")
         await node.next(ev.ProcessExited)
@@ -326,7 +326,7 @@ def test_an_exceeded_memory_limit_is_reported(tell_fake: Tell, tmp_path: Path, s
     tell_fake(story)
 
 
-def test_the_end_of_a_task_waits_for_the_removal_of_its_container(
+def test_the_exit_of_a_task_waits_for_the_removal_of_its_container(
     tell_fake: Tell, tmp_path: Path
 ) -> None:
     async def story(node: ContainerNode) -> None:

@@ -21,7 +21,7 @@ from agent.sandbox.contents import Size, record_input, record_outputs
 from agent.sandbox.job_files import add_job_files_route, read_results
 from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT
-from tests.agent.sandbox.test_job_files import answer
+from tests.agent.sandbox.test_job_files import get_file
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.process.clock import wall_ms
@@ -121,8 +121,8 @@ def test_input_is_no_result_and_is_deleted_at_once_unless_the_task_changed_it(ri
     assert rig.boxes.has_work.is_set()
     asyncio.run(rig.collector.take_released())
     assert sorted(path.name for path in box.rglob("*")) == ["edited", "mixed", "new"]
-    assert b"unchanged copy" in answer(rig.boxes, "/jobs/job/files?pattern=ref")[1]
-    assert b'"error": ""' in answer(rig.boxes, "/jobs/job/files?pattern=unwritten")[1]
+    assert b"unchanged copy" in get_file(rig.boxes, "/jobs/job/files?pattern=ref")[1]
+    assert b'"error": ""' in get_file(rig.boxes, "/jobs/job/files?pattern=unwritten")[1]
 
 
 def test_an_input_that_is_named_as_an_output_stays(rig: Rig) -> None:
@@ -163,9 +163,9 @@ def test_a_request_for_deleted_scratch_is_an_error(rig: Rig) -> None:
     rig.foreign = 80
     rig.collect()
     for pattern in ("junk", "j*", "*.csv", ".tmp/a"):
-        assert b"--outputs" in answer(rig.boxes, f"/jobs/job/files?pattern={pattern}")[1]
+        assert b"--outputs" in get_file(rig.boxes, f"/jobs/job/files?pattern={pattern}")[1]
     for pattern in ("*", "out/*.png", "out/a", "a.csv", "stdout"):
-        assert b'"error": ""' in answer(rig.boxes, f"/jobs/job/files?pattern={pattern}")[1]
+        assert b'"error": ""' in get_file(rig.boxes, f"/jobs/job/files?pattern={pattern}")[1]
 
 
 def test_the_user_who_holds_the_most_loses_the_oldest_and_no_more(rig: Rig) -> None:

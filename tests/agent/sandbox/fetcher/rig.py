@@ -39,7 +39,7 @@ class Server:
     def uri(self, path: str, **more: Any) -> Uri:
         return Uri(f"http://{self.address}{path}", **more)
 
-    async def answer(self, request: web.Request) -> web.StreamResponse:
+    async def respond(self, request: web.Request) -> web.StreamResponse:
         path = request.path_qs
         self.asked.append(path)
         if path in self.moved:
@@ -82,7 +82,7 @@ class Rig:
         await self.fetcher.fetch(uris, self.box, None)
 
     async def _read(self, sha256: str) -> AsyncIterator[bytes]:
-        """As masters answer."""
+        """Yield the content as a master would."""
         if sha256 not in self.content:
             raise ContentMissing("no master has it")
         yield self.content[sha256]
@@ -95,7 +95,7 @@ class Rig:
 async def fetching(root: Path, **rules: Any) -> AsyncIterator[Rig]:
     server = Server()
     app = web.Application()
-    app.router.add_get("/{path:.*}", server.answer)
+    app.router.add_get("/{path:.*}", server.respond)
     http = HttpServer(app, host="127.0.0.1", port=0)
     await http.start()
     server.address = http.address

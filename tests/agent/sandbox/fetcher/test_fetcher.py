@@ -146,7 +146,7 @@ def test_an_incomplete_download_fails(tmp_path: Path) -> None:
     tell(tmp_path, story)
 
 
-def test_a_cancelled_fetch_ends_at_once(tmp_path: Path) -> None:
+def test_a_cancelled_fetch_stops_at_once(tmp_path: Path) -> None:
     async def story(rig: Rig) -> None:
         fetch = asyncio.create_task(rig.fetch(rig.server.uri("/slow")))
         await rig.server.is_waiting.wait()
@@ -252,13 +252,13 @@ def test_servers_are_verified_with_the_authorities_of_the_machine(
     local = partial(socket.getaddrinfo, "127.0.0.1")
     monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more, **how: local(*more, **how))
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nit")
         writer.close()
 
     async def story(rig: Rig) -> None:
-        async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=tls) as server:
+        async with await asyncio.start_server(respond, "127.0.0.1", 0, ssl=tls) as server:
             uri = Uri(f"https://{MEMBER_HOST}:{server.sockets[0].getsockname()[1]}/file")
             if is_known:
                 await rig.fetch(uri)

@@ -7,7 +7,7 @@ import pytest
 from agent.sandbox.fetcher.transfer import StopFlag, Stopped, run_stoppable
 
 
-def test_the_work_has_stopped_when_the_cancelled_caller_ends() -> None:
+def test_the_work_has_stopped_when_the_cancelled_caller_returns() -> None:
     stop, begun, ended = StopFlag(), threading.Event(), threading.Event()
 
     def work() -> None:
