@@ -1,4 +1,4 @@
-"""A leader with jobs and simulated agents, which run tasks until a test ends them."""
+"""A leader with jobs and simulated agents, which run tasks until a test finishes them."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -39,18 +39,18 @@ class JobCluster(LedCluster):
     """
     Attributes:
         running: tasks that agents run, with their fences.
-        lined_up: tasks that wait for another one, by the id of that.
+        prefetched: tasks that wait for a predecessor, by the id of the predecessor.
         killed: tasks that agents were asked to stop, and that still run.
         sequences: number of the last report about each task.
-        silent: agents that answer no pings, although their connection is open.
+        unresponsive: agents that answer no pings, although their connection is open.
         confirmed: ids of reports that agents need not repeat.
     """
 
     running: dict[AgentId, dict[TaskId, int]] = field(default_factory=dict)
-    lined_up: dict[TaskId, RunTask] = field(default_factory=dict)
+    prefetched: dict[TaskId, RunTask] = field(default_factory=dict)
     killed: set[TaskId] = field(default_factory=set)
     sequences: dict[TaskId, int] = field(default_factory=dict)
-    silent: set[AgentId] = field(default_factory=set)
+    unresponsive: set[AgentId] = field(default_factory=set)
     confirmed: set[bytes] = field(default_factory=set)
     started: list[RunTask] = field(default_factory=list)
 
@@ -71,26 +71,28 @@ class JobCluster(LedCluster):
         return seen
 
     def _answer_ping(self, link_id: LinkId) -> list[LeaderEffect]:
-        return [] if self._links.get(link_id) in self.silent else super()._answer_ping(link_id)
+        return (
+            [] if self._links.get(link_id) in self.unresponsive else super()._answer_ping(link_id)
+        )
 
     def _run(self, agent_id: AgentId, run: RunTask) -> None:
         task_id, tasks = run.task.task_id, self.running[agent_id]
-        line = {each.task.task_id for each in self.lined_up.values()}
+        line = {each.task.task_id for each in self.prefetched.values()}
         if run.predecessor is not None and (run.predecessor in tasks or run.predecessor in line):
-            self.lined_up[run.predecessor] = run
+            self.prefetched[run.predecessor] = run
         elif task_id not in tasks:
             tasks[task_id] = run.fence
             self.started.append(run)
 
     def _give_back(self, agent_id: AgentId, task_id: TaskId) -> None:
-        if any(run.task.task_id == task_id for run in self.lined_up.values()):
+        if any(run.task.task_id == task_id for run in self.prefetched.values()):
             self.report_from(agent_id, self.returned(task_id, agent_id))
 
     def returned(self, task_id: TaskId, agent_id: AgentId) -> StatusUpdate:
-        """The only report about a task that was lined up and will not start."""
-        for behind, run in list(self.lined_up.items()):
+        """Return the only report about a prefetched task that will not start."""
+        for behind, run in list(self.prefetched.items()):
             if run.task.task_id == task_id:
-                del self.lined_up[behind]
+                del self.prefetched[behind]
         fence = self.registry.tasks[TaskKey(JOBS, task_id)].fence
         return a_report(
             TaskState.DROPPED, 1, fence=fence, task_id=task_id, agent_id=agent_id, framework_id=JOBS
@@ -100,8 +102,8 @@ class JobCluster(LedCluster):
         """Connect an agent, also again, with the tasks that it runs."""
         agent_id = AgentId(name)
         tasks = self.running.setdefault(agent_id, {})
-        lined_up = [run for run in self.lined_up.values() if run.task.agent_id == agent_id]
-        known = tasks | {run.task.task_id: run.fence for run in lined_up}
+        prefetched = [run for run in self.prefetched.values() if run.task.agent_id == agent_id]
+        known = tasks | {run.task.task_id: run.fence for run in prefetched}
         held = tuple(HeldTask(JOBS, task_id, fence) for task_id, fence in known.items())
         link_id = LinkId(max(self.leader.state.agents.links, default=0) + 100 + len(self.running))
         self._links[link_id] = agent_id
@@ -127,7 +129,7 @@ class JobCluster(LedCluster):
         return self.feed(ev.CommandRequested(_REQUEST, command))
 
     def end(self, *task_ids: str, state: TaskState = TaskState.FINISHED, wait_ms: int = 30) -> None:
-        """Let tasks end, all of one agent in one report."""
+        """Finish tasks, with one report for all tasks of an agent."""
         for agent_id, tasks in self.running.items():
             mine = [TaskId(task_id) for task_id in task_ids if task_id in tasks]
             updates = [self.ended(task_id, state, agent_id) for task_id in mine]
@@ -139,8 +141,8 @@ class JobCluster(LedCluster):
 
     def _revoke_line(self, task_id: TaskId, agent_id: AgentId) -> Iterator[StatusUpdate]:
         """Revoke the tasks that were prefetched behind a failed one, as a real agent does."""
-        while task_id in self.lined_up:
-            task_id = self.lined_up[task_id].task.task_id
+        while task_id in self.prefetched:
+            task_id = self.prefetched[task_id].task.task_id
             yield self.returned(task_id, agent_id)
 
     def report_from(self, agent_id: AgentId, *updates: StatusUpdate) -> None:
@@ -150,8 +152,8 @@ class JobCluster(LedCluster):
         """The task's last report. It does not run any more."""
         fence = self.running[agent_id].pop(task_id)
         self.killed.discard(task_id)
-        if state is TaskState.FINISHED and task_id in self.lined_up:
-            self._run(agent_id, self.lined_up.pop(task_id))
+        if state is TaskState.FINISHED and task_id in self.prefetched:
+            self._run(agent_id, self.prefetched.pop(task_id))
         self.sequences[task_id] = sequence = self.sequences.get(task_id, 0) + 1
         return a_report(
             state,

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from replication.storage.data_directory import DataDirectory
-from tests.trimast.cli.command import Ended, trimast
+from tests.trimast.cli.command import CommandResult, trimast
 from trimast.auth.bootstrap import bootstrap_identities
 from trimast.model.access import Level
 
@@ -14,7 +14,7 @@ NEAR = "m1=127.0.0.1:5053/127.0.0.1:5052/127.0.0.1:5050,m2=127.0.0.1:6053/h:1/h:
 FAR = "m1=10.0.0.1:5053/10.0.0.1:5052/10.0.0.1:5050,m2=10.0.0.2:5053/10.0.0.2:1/10.0.0.2:2"
 
 
-def started(directory: Path, peers: str, *flags: str) -> Ended:
+def started(directory: Path, peers: str, *flags: str) -> CommandResult:
     own = ("--id", "m1", "--cluster", "blue", "--data-dir", str(directory / "data"))
     ended = asyncio.run(trimast("master", *own, "--peers", peers, *flags))
     assert not (directory / "data").exists()

@@ -36,9 +36,9 @@ class JobEdge:
         """Like `OperatorRequests.ask`."""
         effects = self.cluster.feed(event(REQUEST))
         await asyncio.sleep(0)
-        [answer] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
+        [response] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
         self.cluster.wait(30)
-        return answer
+        return response
 
     async def record(self, _leader: Any, action: str) -> None:
         self.audited.append(action)

@@ -92,7 +92,7 @@ def test_files_that_no_job_needs_are_removed_after_an_hour(tmp_path: Path) -> No
 def test_a_client_has_a_limit_for_the_files_of_its_open_jobs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Others can store files meanwhile, and those of ended jobs make room at once."""
+    """Others can store files meanwhile, and the files of finished jobs make room at once."""
     monkeypatch.setattr(content_store, "CONTENT_BYTES_MAX", 10)
     monkeypatch.setattr(content_store, "SUBMITTED_WITHIN_S", 0.0)
     cluster = JobCluster()

@@ -85,7 +85,7 @@ def test_names_with_a_meaning_of_their_own_are_refused() -> None:
 JOB = JobName("job")
 
 
-def test_a_wait_for_a_job_ends_at_its_timeout() -> None:
+def test_a_wait_for_a_job_times_out() -> None:
     cluster = JobCluster()
     cluster.submit()
     waits = JobWaiters(cluster.registry)

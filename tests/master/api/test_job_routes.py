@@ -170,7 +170,9 @@ async def test_the_states_of_many_jobs_come_in_one_response(edge: JobEdge, send:
 
 
 @served
-async def test_a_request_for_states_blocks_until_the_job_ends(edge: JobEdge, send: Send) -> None:
+async def test_a_request_for_states_blocks_until_the_job_finishes(
+    edge: JobEdge, send: Send
+) -> None:
     """Otherwise every waiting client polls the leader as fast as it can."""
     edge.cluster.submit(name="a")
     waiting = asyncio.ensure_future(send("POST /v1/job-states?wait_ms=60000", {"names": ["a"]}))

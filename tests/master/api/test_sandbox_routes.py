@@ -64,7 +64,7 @@ async def download(_request: web.Request) -> web.Response:
     return web.Response(body=DATA)
 
 
-async def cut_off(request: web.Request) -> web.StreamResponse:
+async def truncated_download(request: web.Request) -> web.StreamResponse:
     response = web.StreamResponse(headers={"Content-Length": "1000"})
     await response.prepare(request)
     await response.write(DATA)
@@ -159,11 +159,11 @@ def test_errors_of_the_agent_are_passed_on() -> None:
 def test_a_download_is_never_rendered() -> None:
     async def test(client: Client) -> None:
         for _ in range(DOWNLOADS_MAX + 1):
-            async with client.get(f"{TASK}/download", params=FILE) as answer:
-                assert (answer.status, await answer.read()) == (200, DATA)
-                assert answer.content_type == "application/octet-stream"
-                assert answer.headers["X-Content-Type-Options"] == "nosniff"
-                name = answer.headers["Content-Disposition"]
+            async with client.get(f"{TASK}/download", params=FILE) as response:
+                assert (response.status, await response.read()) == (200, DATA)
+                assert response.content_type == "application/octet-stream"
+                assert response.headers["X-Content-Type-Options"] == "nosniff"
+                name = response.headers["Content-Disposition"]
                 assert name == "attachment; filename*=UTF-8''a%20b.txt"
 
     with_agent({"/files/download": download}, test)
@@ -171,11 +171,11 @@ def test_a_download_is_never_rendered() -> None:
 
 def test_a_download_that_breaks_off_does_not_look_complete() -> None:
     async def test(client: Client) -> None:
-        async with client.get(f"{TASK}/download", params=FILE) as answer:
+        async with client.get(f"{TASK}/download", params=FILE) as response:
             with pytest.raises(ClientPayloadError):
-                await answer.read()
+                await response.read()
 
-    with_agent({"/files/download": cut_off}, test)
+    with_agent({"/files/download": truncated_download}, test)
 
 
 @pytest.mark.parametrize(("user", "status"), [("ann", 200), ("bob", 403)])

@@ -19,46 +19,46 @@ Context = FakeContext[cluster_pb2.BackupReply]
 MESSAGE = cluster_pb2.BackupReply()
 
 
-async def two_messages(answers: StreamedReplies, context: Context) -> None:
-    async with answers.one_reply(cast(Any, context)):
+async def two_messages(responses: StreamedReplies, context: Context) -> None:
+    async with responses.one_reply(cast(Any, context)):
         await write(cast(Any, context), MESSAGE)
         await write(cast(Any, context), MESSAGE)
 
 
 def test_concurrent_replies_are_limited() -> None:
     async def story() -> None:
-        answers = StreamedReplies("tales", 2)
+        responses = StreamedReplies("tales", 2)
         contexts = [Context() for _ in range(2)]
         for context in contexts:
             context.may_go_on.clear()
-        telling = [asyncio.create_task(two_messages(answers, context)) for context in contexts]
+        telling = [asyncio.create_task(two_messages(responses, context)) for context in contexts]
         await asyncio.sleep(0)
         refused = Context()
         with pytest.raises(Aborted, match="2 tales are in progress already"):
-            await two_messages(answers, refused)
+            await two_messages(responses, refused)
         assert (refused.code, refused.sent) == (grpc.StatusCode.RESOURCE_EXHAUSTED, [])
         contexts[0].may_go_on.set()
         await telling[0]
-        await two_messages(answers, Context())
+        await two_messages(responses, Context())
         telling[1].cancel()  # As gRPC does when a client disconnects.
         await asyncio.gather(telling[1], return_exceptions=True)
         contexts = [Context() for _ in range(2)]
-        await asyncio.gather(*(two_messages(answers, context) for context in contexts))
+        await asyncio.gather(*(two_messages(responses, context) for context in contexts))
 
     run_in_virtual_time(story())
 
 
 def test_a_client_that_reads_slowly_leaves_replies_for_others() -> None:
     async def story() -> None:
-        answers = StreamedReplies("tales", 2)
+        responses = StreamedReplies("tales", 2)
         slow = Context()
         slow.may_go_on.clear()
         with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.VIEWER))):
-            telling = asyncio.create_task(two_messages(answers, slow))
+            telling = asyncio.create_task(two_messages(responses, slow))
             await asyncio.sleep(0)
             with pytest.raises(Aborted, match=r"ann has reached the limit of open calls \(1\)"):
-                await two_messages(answers, Context())
-        await two_messages(answers, Context())
+                await two_messages(responses, Context())
+        await two_messages(responses, Context())
         telling.cancel()
         await asyncio.gather(telling, return_exceptions=True)
 
@@ -67,14 +67,14 @@ def test_a_client_that_reads_slowly_leaves_replies_for_others() -> None:
 
 def test_slow_readers_time_out_and_free_their_place() -> None:
     async def story() -> None:
-        answers = StreamedReplies("tales", 1)
+        responses = StreamedReplies("tales", 1)
         context = Context()
         context.may_go_on.clear()
         with pytest.raises(Aborted, match="the client reads too slowly"):
-            await two_messages(answers, context)
+            await two_messages(responses, context)
         assert context.code is grpc.StatusCode.RESOURCE_EXHAUSTED
         assert asyncio.get_running_loop().time() == READ_TIMEOUT_S
-        await two_messages(answers, Context())
+        await two_messages(responses, Context())
 
     run_in_virtual_time(story())
 

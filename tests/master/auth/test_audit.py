@@ -104,8 +104,8 @@ class Launches:
     """Applies launches to a log, as a master does."""
 
     def __init__(self, directory: Path) -> None:
-        self.turns: list[Callable[[], None]] = []
-        self.log = LaunchLog(directory, soon=self.turns.append)
+        self.callbacks: list[Callable[[], None]] = []
+        self.log = LaunchLog(directory, soon=self.callbacks.append)
 
     def apply(self, index: int, *tasks: str, reason: str = "") -> None:
         """
@@ -119,10 +119,10 @@ class Launches:
             entry = Entry(1, 1_700_000_000_123, command)
             self.log.record_launch((index, place), entry, outcome, f"owner of {framework}")
 
-    def end_turn(self) -> None:
-        for action in self.turns:
+    def finish_iteration(self) -> None:
+        for action in self.callbacks:
             action()
-        self.turns.clear()
+        self.callbacks.clear()
 
 
 def lines_in(directory: Path) -> list[dict[str, Any]]:
@@ -133,7 +133,7 @@ def test_a_framework_has_one_line_for_each_entry_of_the_log(tmp_path: Path) -> N
     launches = Launches(tmp_path)
     launches.apply(5, "f1:a", "f2:b", "f1:c")
     launches.apply(6, "f1:d")
-    launches.end_turn()
+    launches.finish_iteration()
     fields = ("index", "place", "by", "action")
     assert [tuple(map(line.get, fields)) for line in lines_in(tmp_path)] == [
         (5, 1, "owner of f2", "launch tasks of f2: b"),
@@ -146,7 +146,7 @@ def test_launches_are_written_once_also_after_a_restart(tmp_path: Path) -> None:
     for _ in range(2):
         launches = Launches(tmp_path)
         launches.apply(5, "f1:a", "f1:b")
-        launches.end_turn()
+        launches.finish_iteration()
     assert len(lines_in(tmp_path)) == 1
 
 
@@ -162,8 +162,8 @@ def test_changes_of_volumes_and_reservations_are_written_too(tmp_path: Path) -> 
     for kind in (OperationKind.RESERVE, OperationKind.DESTROY):
         change = ConvertResources(FrameworkId("f1"), AgentId("S1"), Operation(kind, ONE_CORE))
         entry = Entry(1, 1_700_000_000_123, change)
-        launches.log.record_launch((5, len(launches.turns)), entry, APPLIED, "ann")
-    launches.end_turn()
+        launches.log.record_launch((5, len(launches.callbacks)), entry, APPLIED, "ann")
+    launches.finish_iteration()
     [line] = lines_in(tmp_path)
     assert line["action"] == (
         f"change resources for f1: reserve {ONE_CORE} on agent S1, destroy {ONE_CORE} on agent S1"
@@ -175,7 +175,7 @@ def test_no_id_is_left_out_however_many_there_are(tmp_path: Path, ids: int) -> N
     launches = Launches(tmp_path)
     names = [f"{number:0100}" for number in range(ids)]
     launches.apply(5, *(f"f:{name}" for name in names))
-    launches.end_turn()
+    launches.finish_iteration()
     texts = [line["action"].removeprefix("launch tasks of f: ") for line in lines_in(tmp_path)]
     assert [name for text in texts for name in text.split(", ")] == names
     assert max(map(len, texts)) <= TEXT_MAX

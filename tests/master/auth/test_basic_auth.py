@@ -28,7 +28,7 @@ def basic(text: str) -> str:
     return "Basic " + base64.b64encode(text.encode()).decode()
 
 
-def answered(path: str, header: str | None, method: str = "GET") -> tuple[int, str | None]:
+def send_request(path: str, header: str | None, method: str = "GET") -> tuple[int, str | None]:
     """Status, and the requested realm or the authenticated principal."""
     registry = CollectorRegistry()
     authentication = Authentication(KNOWN, registry)
@@ -66,7 +66,7 @@ def answered(path: str, header: str | None, method: str = "GET") -> tuple[int, s
     ],
 )
 def test_unknown_clients_receive_401(header: str | None) -> None:
-    assert answered("/state", header) == (401, 'Basic realm="mesos-master-readonly"')
+    assert send_request("/state", header) == (401, 'Basic realm="mesos-master-readonly"')
 
 
 def test_passwords_cannot_be_guessed_quickly() -> None:
@@ -98,18 +98,18 @@ def test_passwords_cannot_be_guessed_quickly() -> None:
     ],
 )
 def test_realms_are_named_as_in_mesos(method: str, path: str, realm: str) -> None:
-    assert answered(path, None, method) == (401, f'Basic realm="mesos-master-{realm}"')
+    assert send_request(path, None, method) == (401, f'Basic realm="mesos-master-{realm}"')
 
 
 @pytest.mark.parametrize("scheme", ["Basic", "basic"])
 def test_authenticated_clients_are_served(scheme: str) -> None:
     header = basic("alice:s3cret").replace("Basic", scheme)
-    assert answered("/state", header) == (200, "alice")
+    assert send_request("/state", header) == (200, "alice")
 
 
 @pytest.mark.parametrize("path", ["/health", "/ready", "/master/version", "/redirect", "/version/"])
 def test_probes_and_leader_lookup_need_no_credentials(path: str) -> None:
-    assert answered(path, None) == (200, "")
+    assert send_request(path, None) == (200, "")
 
 
 @pytest.mark.parametrize(

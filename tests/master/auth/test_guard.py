@@ -1,4 +1,4 @@
-"""A follower ends the calls of revoked identities, however it learns of the revocation."""
+"""A follower aborts the calls of revoked identities, however it learns of the revocation."""
 
 import asyncio
 from pathlib import Path
@@ -14,7 +14,7 @@ from trimast.auth.identity_directory import write_identity
 from trimast.model.identity import IdentityKind
 
 
-def test_a_snapshot_ends_the_stream_of_a_revoked_agent(tmp_path: Path) -> None:
+def test_a_snapshot_closes_the_stream_of_a_revoked_agent(tmp_path: Path) -> None:
     own, identity = issued(IdentityKind.MASTER, "m1"), tmp_path / "identity"
     write_identity(
         identity,

@@ -51,16 +51,16 @@ class _Agents(agent_link_pb2_grpc.AgentLinkServicer):
 class _WaitingForHello(agent_link_pb2_grpc.AgentLinkServicer):
     """Welcomes agents after their hello, as masters do."""
 
-    silent: IdleStreams
+    idle: IdleStreams
 
     async def Connect(  # noqa: N802 - gRPC's name
         self, request_iterator: AsyncIterator[agent_link_pb2.AgentMessage], context: _Context
     ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
         try:
-            async for _ in self.silent.with_deadline(request_iterator):
+            async for _ in self.idle.with_deadline(request_iterator):
                 yield agent_link_pb2.MasterMessage(epoch=1)
-        except IdleStreamError as silent:
-            await context.abort(silent.code, str(silent))
+        except IdleStreamError as idle:
+            await context.abort(idle.code, str(idle))
 
 
 class _Frameworks(scheduler_link_pb2_grpc.SchedulerLinkServicer):
@@ -111,7 +111,7 @@ async def _limited(
     call_limits = CallLimits("m1", registry=registry, **given)
     server = new_grpc_server(call_limits)
     if waiting is not None:
-        waiting.silent = call_limits.idle_agents
+        waiting.idle = call_limits.idle_agents
     agent_link_pb2_grpc.add_AgentLinkServicer_to_server(waiting or _Agents(), server)
     scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(_Frameworks(), server)
     cluster_pb2_grpc.add_ClusterServicer_to_server(_Operators(), server)  # type: ignore[abstract]
@@ -146,7 +146,7 @@ def test_many_agents_do_not_lock_out_frameworks_or_operators() -> None:
     asyncio.run(main())
 
 
-def test_ended_calls_are_counted_by_method_and_status() -> None:
+def test_finished_calls_are_counted_by_method_and_status() -> None:
     async def main() -> None:
         registry = CollectorRegistry()
         async with _limited(registry, agents_max=0) as client:
@@ -162,20 +162,20 @@ def test_ended_calls_are_counted_by_method_and_status() -> None:
     asyncio.run(main())
 
 
-def test_silent_streams_are_displaced_by_agents() -> None:
+def test_idle_streams_are_displaced_by_agents() -> None:
     async def main() -> None:
         registry, waiting = CollectorRegistry(), _WaitingForHello()
         async with _limited(registry, waiting=waiting, agents_max=3) as client:
-            silent = [client.agents.Connect() for _ in range(3)]
+            idle = [client.agents.Connect() for _ in range(3)]
             async with asyncio.timeout(5):
-                while len(waiting.silent) < 3:  # noqa: ASYNC110
+                while len(waiting.idle) < 3:  # noqa: ASYNC110
                     await asyncio.sleep(0.001)
                 agents = [client.agents.Connect() for _ in range(3)]
                 for agent in agents:
                     await agent.write(_HELLO)
                     reply = await agent.read()
                     assert isinstance(reply, agent_link_pb2.MasterMessage)
-                for displaced in silent:
+                for displaced in idle:
                     with pytest.raises(grpc.aio.AioRpcError, match="no hello arrived"):
                         await displaced.read()
                 with pytest.raises(grpc.aio.AioRpcError, match="serves at most 3 agents"):
@@ -189,7 +189,7 @@ def test_clients_waiting_for_the_next_leader_do_not_block_lookups() -> None:
         async with _limited(CollectorRegistry()) as client, asyncio.timeout(10):
             request = cluster_pb2.WatchLeaderRequest()
             watching = [client.operators.WatchLeader(request) for _ in range(10)]
-            # Concurrent calls may arrive in any order: two of them wait, and all others end.
+            # Concurrent calls may arrive in any order: two of them wait, and all others return.
             ended = asyncio.as_completed([call.code() for call in watching])
             for code in itertools.islice(ended, 8):
                 assert await code is grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -381,7 +381,7 @@ def test_streams_are_not_timed() -> None:
     assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) is None
 
 
-def test_a_client_learns_that_its_stream_was_ended_for_its_credentials() -> None:
+def test_a_client_learns_that_its_stream_was_closed_for_its_credentials() -> None:
     """Otherwise an agent would keep waiting at a master that will never invite it."""
     tasks: list[Any] = []
 

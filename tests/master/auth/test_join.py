@@ -81,8 +81,10 @@ def with_pages(master: Master, story: Callable[[Post], Awaitable[None]]) -> None
         async with aiohttp.ClientSession() as session:
 
             async def post(path: str, question: dict[str, Any]) -> tuple[int, dict[str, Any]]:
-                async with session.post(f"http://{server.address}{path}", json=question) as answer:
-                    return answer.status, await answer.json()
+                async with session.post(
+                    f"http://{server.address}{path}", json=question
+                ) as response:
+                    return response.status, await response.json()
 
             await story(post)
         await server.stop()
@@ -90,18 +92,18 @@ def with_pages(master: Master, story: Callable[[Post], Awaitable[None]]) -> None
     asyncio.run(main())
 
 
-def test_a_lost_answer_does_not_make_two_agents() -> None:
+def test_a_lost_response_does_not_make_two_agents() -> None:
     """The machine repeats its request with the same key, perhaps at another leader."""
     question = {"kind": "agent", "secret": SECRET.hex(), "request": request_for(new_key())}
 
     async def story(post: Post) -> None:
         for _ in range(2):
-            status, answer = await post(JOIN_PATH, question)
+            status, response = await post(JOIN_PATH, question)
             assert status == 200
-            assert identity_in(answer["certificate"].encode()).name == "S1"
-        status, answer = await post(JOIN_PATH, question | {"request": request_for(new_key())})
+            assert identity_in(response["certificate"].encode()).name == "S1"
+        status, response = await post(JOIN_PATH, question | {"request": request_for(new_key())})
         assert status == 403
-        assert "used up" in answer["error"]
+        assert "used up" in response["error"]
 
     master = Master()
     with_pages(master, story)
@@ -113,22 +115,22 @@ def test_only_known_keys_get_new_certificates() -> None:
 
     async def story(post: Post) -> None:
         question = {"request": request_for(key)}
-        status, answer = await post(RENEW_PATH, question)
-        assert (status, "does not know the key" in answer["error"]) == (403, True)
+        status, response = await post(RENEW_PATH, question)
+        assert (status, "does not know the key" in response["error"]) == (403, True)
         await post(JOIN_PATH, {"kind": "agent", "secret": SECRET.hex(), **question})
-        status, answer = await post(RENEW_PATH, question)
+        status, response = await post(RENEW_PATH, question)
         assert status == 200
-        assert identity_in(answer["certificate"].encode()).name == "S1"
+        assert identity_in(response["certificate"].encode()).name == "S1"
 
     with_pages(Master(), story)
 
 
-def test_bad_questions_are_answered_with_the_reason() -> None:
+def test_invalid_requests_are_refused_with_the_reason() -> None:
     async def story(post: Post) -> None:
         good = {"kind": "agent", "secret": SECRET.hex(), "request": request_for(new_key())}
         for change in ({"kind": "king"}, {"secret": "xyz"}, {"request": "?"}, {"name": "a b"}):
-            status, answer = await post(JOIN_PATH, good | change)
-            assert (status, bool(answer["error"])) == (400, True)
+            status, response = await post(JOIN_PATH, good | change)
+            assert (status, bool(response["error"])) == (400, True)
 
     with_pages(Master(), story)
 
@@ -157,8 +159,8 @@ def test_an_address_that_fails_too_often_has_to_wait() -> None:
 
     async def story(post: Post) -> None:
         bad = good | {"secret": "00"}
-        answers = [(await post(JOIN_PATH, bad))[0] for _ in range(BURST_MAX + 1)]
-        assert answers == [403] * BURST_MAX + [429]
+        responses = [(await post(JOIN_PATH, bad))[0] for _ in range(BURST_MAX + 1)]
+        assert responses == [403] * BURST_MAX + [429]
         assert (await post(RENEW_PATH, {"request": good["request"]}))[0] == 429
         master.now_s += EVERY_S
         assert (await post(JOIN_PATH, good))[0] == 200

@@ -1,4 +1,4 @@
-"""Asks the DNS answers of a simulated cluster, and reads them with dnspython."""
+"""Queries the DNS handler of a simulated cluster, and parses the responses with dnspython."""
 
 from dns.message import Message, from_wire, make_query
 
@@ -8,7 +8,7 @@ from tests.master.discovery.applied_log import FakeAppliedLog
 from tests.master.job_cluster import JobCluster
 
 
-def answering(cluster: JobCluster, forwarder: Forwarder | None = None) -> QueryHandler:
+def query_handler(cluster: JobCluster, forwarder: Forwarder | None = None) -> QueryHandler:
     reader = AddressReader(cluster.registry, FakeAppliedLog())
     return QueryHandler(reader, HostAddresses(), forwarder)
 
@@ -18,16 +18,16 @@ async def ask(
 ) -> Message:
     """
     Args:
-        payload: the largest answer over UDP, by EDNS; 0 for a client without EDNS.
+        payload: the largest response over UDP, by EDNS; 0 for a client without EDNS.
     """
     query = make_query(name, kind, use_edns=0 if payload else -1, payload=payload)
-    answer = await answers.answer(query.to_wire(), is_tcp=is_tcp)
-    assert answer is not None
-    read = from_wire(answer)
+    response = await answers.answer(query.to_wire(), is_tcp=is_tcp)
+    assert response is not None
+    read = from_wire(response)
     assert query.is_response(read)
     return read
 
 
-def texts(answer: Message) -> list[str]:
+def texts(response: Message) -> list[str]:
     """All records of the answer section, in the order of a dictionary."""
-    return sorted(str(each) for records in answer.answer for each in records)
+    return sorted(str(each) for records in response.answer for each in records)

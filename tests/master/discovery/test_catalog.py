@@ -1,4 +1,4 @@
-"""Large services are read in short turns, and once for many clients."""
+"""Large services are read in short iterations, and once for many clients."""
 
 import asyncio
 from typing import Any
@@ -47,7 +47,7 @@ def test_clients_that_ask_at_the_same_time_share_the_work(
     asyncio.run(story())
 
 
-def test_others_have_their_turn_while_a_large_service_is_read(
+def test_other_work_runs_while_a_large_service_is_read(
     reads: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Slice, "is_over", True)

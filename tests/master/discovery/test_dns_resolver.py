@@ -1,4 +1,4 @@
-"""DNS answers name the instances that can answer, and fit what the client accepts."""
+"""DNS responses name the instances that can serve requests, and fit what the client accepts."""
 
 import asyncio
 import socket
@@ -15,13 +15,13 @@ from master.discovery.catalog import AddressReader
 from master.discovery.dns_resolver import HostAddresses, QueryHandler
 from master.registry.jobs.submission import JobAction
 from tests.master.discovery.applied_log import FakeAppliedLog
-from tests.master.discovery.dns_client import answering, ask, texts
+from tests.master.discovery.dns_client import ask, query_handler, texts
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.views.test_service_addresses import WEB, a_service, addresses, report
 
 
 def asked(cluster: JobCluster, name: str, kind: str = "A", **options: bool | int) -> Message:
-    return asyncio.run(ask(answering(cluster), name, kind, **options))  # type: ignore[arg-type]
+    return asyncio.run(ask(query_handler(cluster), name, kind, **options))  # type: ignore[arg-type]
 
 
 def a_running_service() -> JobCluster:
@@ -48,20 +48,20 @@ def test_a_service_has_the_addresses_of_its_agents() -> None:
     report(cluster, 0, healthy=True)
     report(cluster, 1, healthy=False)
     [up] = addresses(cluster)
-    answer = asked(cluster, "Web.TriMast")
-    assert texts(answer) == [up.host]
-    assert answer.answer[0].ttl == 2
-    assert (answer.rcode(), answer.flags & (AA | RA | TC)) == (NOERROR, AA)
+    response = asked(cluster, "Web.TriMast")
+    assert texts(response) == [up.host]
+    assert response.answer[0].ttl == 2
+    assert (response.rcode(), response.flags & (AA | RA | TC)) == (NOERROR, AA)
     assert texts(asked(cluster, "0.web.trimast")) == [up.host]
 
 
 def test_srv_records_have_the_ports_and_the_addresses_behind_them() -> None:
     cluster = a_running_service()
-    answer = asked(cluster, "_port1._tcp.web.trimast", "SRV")
+    response = asked(cluster, "_port1._tcp.web.trimast", "SRV")
     found = {each.number: each for each in addresses(cluster)}
     expected = [f"0 1 {found[number].ports[1]} {number}.web.trimast." for number in (0, 1)]
-    assert texts(answer) == sorted(expected)
-    glue = {str(each.name): str(each[0]) for each in answer.additional}
+    assert texts(response) == sorted(expected)
+    glue = {str(each.name): str(each[0]) for each in response.additional}
     assert glue == {f"{number}.web.trimast.": found[number].host for number in (0, 1)}
     assert len(texts(asked(cluster, "_port0._udp.1.web.trimast", "SRV"))) == 1
 
@@ -90,9 +90,9 @@ def test_clients_may_remember_for_two_seconds_that_there_is_nothing(
     cluster = a_running_service()
     cluster.submit(name="worker", service=True)
     cluster.submit(name="web+2", service=True, ports=1)
-    answer = asked(cluster, name, kind)
-    assert (answer.rcode(), answer.answer) == (code, [])
-    [start] = answer.authority
+    response = asked(cluster, name, kind)
+    assert (response.rcode(), response.answer) == (code, [])
+    [start] = response.authority
     assert (str(start.name), start.ttl, start[0].minimum) == ("trimast.", 2, 2)
 
 
@@ -100,11 +100,11 @@ def test_old_instances_have_no_record_for_a_new_port() -> None:
     cluster = a_running_service()
     cluster.submit(name="web", service=True, count=2, ports=3)
     assert len(texts(asked(cluster, "_port1._tcp.web.trimast", "SRV"))) >= 1
-    answer = asked(cluster, "_port2._tcp.web.trimast", "SRV")
-    assert (answer.rcode(), texts(answer)) == (NOERROR, [])
+    response = asked(cluster, "_port2._tcp.web.trimast", "SRV")
+    assert (response.rcode(), texts(response)) == (NOERROR, [])
 
 
-def test_an_ended_service_has_no_name() -> None:
+def test_a_finished_service_has_no_name() -> None:
     cluster = a_running_service()
     cluster.order(WEB, JobAction.CANCEL)
     for number in (0, 1):
@@ -123,10 +123,10 @@ def test_over_udp_eight_addresses_are_sent_and_all_over_tcp() -> None:
     cluster = many(20)
     found: set[str] = set()
     for _ in range(40):
-        answer = asked(cluster, "web.trimast")
-        assert answer.flags & TC
-        assert len(texts(answer)) == 8
-        found.update(texts(answer))
+        response = asked(cluster, "web.trimast")
+        assert response.flags & TC
+        assert len(texts(response)) == 8
+        found.update(texts(response))
     assert len(found) == 20
     for name, kind in (("web.trimast", "A"), ("_port0._tcp.web.trimast", "SRV")):
         whole = asked(cluster, name, kind, is_tcp=True)
@@ -152,7 +152,7 @@ def test_each_of_10000_instances_is_found() -> None:
     assert len(texts(asked(cluster, "_port0._tcp.9999.web.trimast", "SRV"))) == 1
 
 
-def test_an_answer_is_not_larger_than_the_client_accepts() -> None:
+def test_a_response_is_not_larger_than_the_client_accepts() -> None:
     cluster = many(8)
     name = "_port0._tcp.web.trimast"
     large = asked(cluster, name, "SRV")
@@ -165,44 +165,44 @@ def test_ipv6_addresses_have_records_of_their_own() -> None:
     cluster = many(2, "2001:db8::{}:{}")
     assert texts(asked(cluster, "web.trimast", "AAAA")) == ["2001:db8::", "2001:db8::1"]
     assert texts(asked(cluster, "web.trimast", "A")) == []
-    answer = asked(cluster, "_port0._tcp.web.trimast", "SRV")
-    assert [str(each[0]) for each in answer.additional if each.rdtype.name == "AAAA"]
+    response = asked(cluster, "_port0._tcp.web.trimast", "SRV")
+    assert [str(each[0]) for each in response.additional if each.rdtype.name == "AAAA"]
 
 
 def test_a_master_that_lacks_entries_lets_clients_ask_another_one() -> None:
     reader = AddressReader(a_running_service().registry, FakeAppliedLog(commit_index=0))
-    answer = asyncio.run(ask(QueryHandler(reader, HostAddresses()), "web.trimast"))
-    assert answer.rcode() == SERVFAIL
+    response = asyncio.run(ask(QueryHandler(reader, HostAddresses()), "web.trimast"))
+    assert response.rcode() == SERVFAIL
 
 
 def raw(query: bytes, *, is_limited: bool = False) -> bytes | None:
-    answers = answering(a_running_service())
+    answers = query_handler(a_running_service())
     return asyncio.run(answers.answer(query, is_tcp=False, is_limited=is_limited))
 
 
 def test_garbage_gets_an_error_or_nothing() -> None:
     query = make_query("web.trimast", "A").to_wire()
     for garbage in (query[:20], query + b"x", query[:12] + b"\xff" * 20, query + bytes(2_000)):
-        answer = raw(garbage)
-        assert answer is not None
-        assert (answer[:2], from_wire(answer).rcode()) == (query[:2], FORMERR)
+        response = raw(garbage)
+        assert response is not None
+        assert (response[:2], from_wire(response).rcode()) == (query[:2], FORMERR)
     assert raw(query[:11]) is None
-    assert raw(query[:2] + b"\x80" + query[3:]) is None  # An answer.
+    assert raw(query[:2] + b"\x80" + query[3:]) is None  # This is a response.
 
 
 def test_orders_to_change_names_are_refused() -> None:
     query = bytearray(make_query("web.trimast", "A").to_wire())
     query[2] |= 5 << 3
-    answer = raw(bytes(query))
-    assert answer is not None
-    assert answer[3] & 0xF in {NOTIMP, FORMERR}
+    response = raw(bytes(query))
+    assert response is not None
+    assert response[3] & 0xF in {NOTIMP, FORMERR}
 
 
 def test_a_client_that_asks_too_much_is_told_to_use_tcp() -> None:
     query = make_query("web.trimast", "A").to_wire()
-    answer = raw(query, is_limited=True)
-    assert answer is not None
-    assert (len(answer) <= len(query), from_wire(answer).flags & TC) == (True, TC)
+    response = raw(query, is_limited=True)
+    assert response is not None
+    assert (len(response) <= len(query), from_wire(response).flags & TC) == (True, TC)
 
 
 def test_names_are_looked_up_once_a_minute(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -236,7 +236,9 @@ def test_names_are_looked_up_once_a_minute(monkeypatch: pytest.MonkeyPatch) -> N
     asyncio.run(tell())
 
 
-def test_a_resolver_that_does_not_answer_takes_few_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_resolver_that_does_not_respond_takes_few_threads(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(subject, "WAIT_MAX_S", 0)
     asked: list[str] = []
 

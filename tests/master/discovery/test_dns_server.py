@@ -80,20 +80,20 @@ def test_a_port_in_use_is_named() -> None:
     asyncio.run(story())
 
 
-def test_a_connection_serves_several_queries_and_ends_with_garbage() -> None:
+def test_a_connection_serves_several_queries_and_is_closed_on_garbage() -> None:
     async def story() -> None:
         async with serving() as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             asked = QUERY.to_wire()
 
-            async def answer() -> Message:
+            async def read_response() -> Message:
                 size = int.from_bytes(await reader.readexactly(2))
                 return from_wire(await reader.readexactly(size))
 
             writer.write(2 * (len(asked).to_bytes(2) + asked))
-            assert [(await answer()).rcode() for _ in range(2)] == [NOERROR, NOERROR]
+            assert [(await read_response()).rcode() for _ in range(2)] == [NOERROR, NOERROR]
             writer.write((20).to_bytes(2) + asked[:20])
-            assert (await answer()).rcode() == FORMERR
+            assert (await read_response()).rcode() == FORMERR
             writer.write((3).to_bytes(2) + b"abc")
             assert await reader.read() == b""
             writer.close()
@@ -109,23 +109,23 @@ def test_a_client_that_has_got_too_much_over_udp_comes_back_over_tcp(
     async def story() -> None:
         async with serving() as port:
             assert not (await over_udp(port)).flags & TC
-            answer = await over_udp(port)
-            assert (answer.flags & TC, texts(answer)) == (TC, [])
+            response = await over_udp(port)
+            assert (response.flags & TC, texts(response)) == (TC, [])
             assert len(texts(await over_tcp(port))) == 1
 
     asyncio.run(story())
 
 
-def test_silent_connections_make_room_for_new_ones() -> None:
+def test_idle_connections_make_room_for_new_ones() -> None:
     async def story() -> None:
         async with serving(connections_max=2) as port:
             opening = (asyncio.open_connection("127.0.0.1", port) for _ in range(5))
-            silent = await asyncio.gather(*opening)
+            idle = await asyncio.gather(*opening)
             assert len(texts(await over_tcp(port))) == 1
-            for reader, _writer in silent[:4]:
+            for reader, _writer in idle[:4]:
                 with suppress(ConnectionError):
                     assert await asyncio.wait_for(reader.read(), WAIT_S) == b""
-            for _reader, writer in silent:
+            for _reader, writer in idle:
                 writer.close()
 
     asyncio.run(story())

@@ -32,7 +32,7 @@ def served(
     asyncio.run(run())
 
 
-async def answer(client: _Client, path: str) -> Any:
+async def get_json(client: _Client, path: str) -> Any:
     async with client.get(path) as response:
         return await response.json()
 
@@ -42,10 +42,10 @@ def test_a_client_can_wait_for_changes() -> None:
     report(cluster, 0)
 
     async def story(client: _Client) -> None:
-        first = await answer(client, "/v1/jobs/web/addresses")
+        first = await get_json(client, "/v1/jobs/web/addresses")
         assert [each["number"] for each in first["addresses"]] == [0]
         path = f"/v1/jobs/web/addresses?wait={first['version']}"
-        waiting = asyncio.create_task(answer(client, path))
+        waiting = asyncio.create_task(get_json(client, path))
         done, _ = await asyncio.wait([waiting], timeout=0.1)
         assert not done
         report(cluster, 1)
@@ -63,16 +63,16 @@ def test_other_programs_read_their_own_format() -> None:
     report(cluster, 0)
 
     async def story(client: _Client) -> None:
-        [address] = (await answer(client, "/v1/jobs/web/addresses"))["addresses"]
-        [target] = await answer(client, "/v1/jobs/web/addresses?format=prometheus")
+        [address] = (await get_json(client, "/v1/jobs/web/addresses"))["addresses"]
+        [target] = await get_json(client, "/v1/jobs/web/addresses?format=prometheus")
         assert target["targets"] == [address["address"]]
-        [namespace] = await answer(client, "/v1/services")
+        [namespace] = await get_json(client, "/v1/services")
         assert namespace["Services"] == [{"ServiceName": "web", "Tags": ["traefik.enable=true"]}]
-        [instance] = await answer(client, "/v1/service/web")
+        [instance] = await get_json(client, "/v1/service/web")
         assert (instance["Address"], instance["Port"]) == (address["host"], address["ports"][0])
-        [app] = (await answer(client, "/v2/apps/?embed=apps.tasks"))["apps"]
+        [app] = (await get_json(client, "/v2/apps/?embed=apps.tasks"))["apps"]
         assert app["tasks"][0]["ports"] == address["ports"]
-        assert await answer(client, "/v1/service/unknown") == []
+        assert await get_json(client, "/v1/service/unknown") == []
 
     served(cluster, story, FakeAppliedLog())
 

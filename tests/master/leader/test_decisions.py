@@ -42,9 +42,9 @@ def test_a_launch_refused_by_the_log_is_dropped() -> None:
     offer = cluster.next_offer()
     cluster.holds_log = True
     cluster.feed(ev.OffersAccepted(STREAM, (offer.offer_id,), (a_task(),), 0))
-    [answer] = refuse_all(cluster)
-    assert isinstance(answer, fx.SendUpdate)
-    assert (answer.update.state, answer.update.message) == (TaskState.DROPPED, BUSY.detail)
+    [response] = refuse_all(cluster)
+    assert isinstance(response, fx.SendUpdate)
+    assert (response.update.state, response.update.message) == (TaskState.DROPPED, BUSY.detail)
     assert cluster.leader.state.launching == {}
     cluster.assert_sums_balance()
 

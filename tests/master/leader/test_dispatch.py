@@ -1,4 +1,4 @@
-"""Requests that have failed before get an answer, and are not handled again."""
+"""Requests that have failed before get a response, and are not handled again."""
 
 from master.leader import events as ev
 from master.leader.effects import CloseFrameworkStream, RespondToOperator, SendOrder, SendUpdate
@@ -27,7 +27,7 @@ def refused(request: ev.LeaderEvent) -> ev.RequestRefused:
     return ev.RequestRefused(request, WHY)
 
 
-def test_the_tasks_of_a_refused_launch_end_and_its_offer_is_free_again() -> None:
+def test_the_tasks_of_a_refused_launch_terminate_and_its_offer_is_free_again() -> None:
     cluster = a_cluster_with_agent_and_framework()
     offer = cluster.next_offer()
     launch = ev.OffersAccepted(STREAM, (offer.offer_id,), (a_task(),), 0)
@@ -41,15 +41,15 @@ def test_the_tasks_of_a_refused_launch_end_and_its_offer_is_free_again() -> None
 def test_clients_that_wait_get_the_reason() -> None:
     cluster = a_cluster_with_agent_and_framework()
     drain = ev.CommandRequested(7, DrainAgent(AGENT, None))
-    answer = RespondToOperator(7, Refused(RefusalReason.INTERNAL_ERROR, WHY), 0)
-    assert cluster.feed(refused(drain)) == [answer]
+    response = RespondToOperator(7, Refused(RefusalReason.INTERNAL_ERROR, WHY), 0)
+    assert cluster.feed(refused(drain)) == [response]
     subscribed = ev.FrameworkSubscribed(StreamId(9), FRAMEWORK, FRAMEWORK_INFO)
     assert cluster.feed(refused(subscribed)) == [CloseFrameworkStream(StreamId(9), WHY)]
     connected = agent_link.Hello(LinkId(9), AGENT, AGENT_INFO, b"", 0)
     assert cluster.feed(refused(connected)) == [SendOrder(LinkId(9), AgentRejected(WHY))]
 
 
-def test_calls_without_an_answer_have_no_effect() -> None:
+def test_calls_without_a_response_have_no_effect() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     assert cluster.feed(refused(ev.KillRequested(STREAM, TASK, AGENT, None))) == []

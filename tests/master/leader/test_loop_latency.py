@@ -1,6 +1,6 @@
-"""Event loop turns of a leader stay short with 200,000 tasks, 10,000 agents and 100 frameworks.
+"""A leader's loop iterations stay short with 200,000 tasks, 10,000 agents and 100 frameworks.
 
-During a turn the leader sends no heartbeats, and its followers may start an election.
+During an iteration the leader sends no heartbeats, and its followers may start an election.
 """
 
 import gc
@@ -39,14 +39,14 @@ TASKS: Final = 200_000
 TASKS_AN_AGENT: Final = 20
 AGENTS: Final = TASKS // TASKS_AN_AGENT
 FRAMEWORKS: Final = 100
-TURN_S_MAX: Final = 0.020
+ITERATION_S_MAX: Final = 0.020
 MACHINE_HELD_UP_MAX: Final = 3
 """The kernel counts some of its own work, such as allocating memory, as CPU time of this thread. So
-the third longest turn of each kind of event counts."""
+the third longest iteration of each kind of event counts."""
 
 
 class TimedLeader(LedCluster):
-    """Records the longest turns for each kind of event, in CPU time of this thread."""
+    """A leader that records its longest iterations for each kind of event, in thread CPU time."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -54,7 +54,7 @@ class TimedLeader(LedCluster):
         self.sent: Counter[str] = Counter()
 
     def feed(self, event: ev.LeaderEvent) -> list[fx.LeaderEffect]:
-        """Handles resulting events, too, each in a turn of its own. Returns only offers."""
+        """Handle the event and those it causes, each in its own iteration. Return only offers."""
         waiting, offers = [event], []
         while waiting:
             for effect in self._timed(waiting.pop(0)):
@@ -91,7 +91,7 @@ def cluster() -> Iterator[TimedLeader]:
 
 
 @pytest.mark.long
-def test_no_turn_of_a_leader_takes_long_at_full_size(cluster: TimedLeader) -> None:
+def test_no_iteration_of_a_leader_takes_long_at_full_size(cluster: TimedLeader) -> None:
     registry = cluster.registry
     for number in range(AGENTS):
         agent_id = AgentId(f"A-{number}")
@@ -136,7 +136,7 @@ def test_no_turn_of_a_leader_takes_long_at_full_size(cluster: TimedLeader) -> No
     cluster.wait(200_000)
 
     assert {"DeadlinePassed", "CommandDecided", "StreamDrained"} <= set(cluster.longest_s)
-    check_turns(cluster)
+    check_iterations(cluster)
 
 
 @pytest.mark.long
@@ -155,7 +155,7 @@ def test_a_new_leader_offers_and_starts_a_job_at_once_at_full_size() -> None:
             assert cluster.offers_within(5)
             assert cluster.sent[RunTask.__name__] == 1
         took_s.append(thread_time() - began_s)
-    assert min(took_s) < TURN_S_MAX
+    assert min(took_s) < ITERATION_S_MAX
 
 
 @pytest.mark.parametrize("problem", ["none", "too large", "offer closed", "offer invalid"])
@@ -177,12 +177,12 @@ def test_an_accept_with_many_tasks_is_handled_in_batches(problem: str) -> None:
     assert not cluster.leader.state.accepts
 
 
-def check_turns(cluster: TimedLeader) -> None:
-    too_long = {name: s for name, s in cluster.longest_s.items() if s[0] > TURN_S_MAX}
-    assert not too_long, f"longer than {TURN_S_MAX} s: {too_long}"
+def check_iterations(cluster: TimedLeader) -> None:
+    too_long = {name: s for name, s in cluster.longest_s.items() if s[0] > ITERATION_S_MAX}
+    assert not too_long, f"longer than {ITERATION_S_MAX} s: {too_long}"
 
 
-def test_no_turn_takes_long_while_all_instances_of_a_large_job_fail_at_once() -> None:
+def test_no_iteration_takes_long_while_all_instances_of_a_large_job_fail_at_once() -> None:
     """Case 11 of jobs: they are retried later, and not all at the same time."""
     agents, each = 100, 100
     count = agents * each
@@ -213,4 +213,4 @@ def test_no_turn_takes_long_while_all_instances_of_a_large_job_fail_at_once() ->
     running = [len(registry.tasks) for _ in range(400) if cluster.wait(5) is not None]
     first = next(filter(None, running))
     assert first < count / 2 < running[-1], running
-    check_turns(cluster)
+    check_iterations(cluster)

@@ -46,27 +46,27 @@ def ask(
     return cluster.feed(ConversionRequested(REQUEST, agent_id, Operation(kind, resources)))
 
 
-def answer_in(effects: list[LeaderEffect]) -> RefusalReason | None:
+def refusal_in(effects: list[LeaderEffect]) -> RefusalReason | None:
     """None on success."""
-    [answer] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
-    assert answer.request == REQUEST
-    if isinstance(answer.outcome, Refused):
-        return answer.outcome.reason
-    assert isinstance(answer.outcome, Applied)
+    [response] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
+    assert response.request == REQUEST
+    if isinstance(response.outcome, Refused):
+        return response.outcome.reason
+    assert isinstance(response.outcome, Applied)
     return None
 
 
 def test_an_operator_can_reserve_and_unreserve_resources() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
-    assert answer_in(ask(cluster, OperationKind.RESERVE)) is None
+    assert refusal_in(ask(cluster, OperationKind.RESERVE)) is None
     assert cluster.registry.reserved[AGENT] == RESERVED
     assert str(cluster.leader.state.ledger.accounts[AGENT].free) == (
         "cpus:1;cpus(db):1;mem:960;mem(db):64"
     )
-    assert answer_in(ask(cluster, OperationKind.UNRESERVE)) is None
+    assert refusal_in(ask(cluster, OperationKind.UNRESERVE)) is None
     assert AGENT not in cluster.registry.reserved
-    assert answer_in(ask(cluster, OperationKind.UNRESERVE)) is RefusalReason.NOT_ENOUGH_RESOURCES
+    assert refusal_in(ask(cluster, OperationKind.UNRESERVE)) is RefusalReason.NOT_ENOUGH_RESOURCES
 
 
 def test_conflicting_offers_are_rescinded_and_sent_again() -> None:
@@ -74,7 +74,7 @@ def test_conflicting_offers_are_rescinded_and_sent_again() -> None:
     offer = cluster.next_offer()
     effects = ask(cluster, OperationKind.RESERVE)
     assert RescindOffer(STREAM, offer.offer_id) in effects
-    assert answer_in(effects) is None
+    assert refusal_in(effects) is None
     assert str(cluster.next_offer(2_000).resources) == "cpus:1;mem:960"
 
 
@@ -83,20 +83,20 @@ def test_a_reservation_must_not_exceed_the_limit_of_its_role() -> None:
     cluster.agent_connects()
     limit = Quantities((Quantity("cpus", 999),))
     cluster.feed(CommandRequested(1, SetRoles((RoleChange("db", limit=limit),))))
-    [answer] = ask(cluster, OperationKind.RESERVE)
-    assert isinstance(answer, RespondToOperator)
-    assert isinstance(answer.outcome, Refused)
-    assert answer.outcome.detail == "role db uses 0 of 0.999 cpus in its quota"
-    assert answer_in(ask(cluster, OperationKind.RESERVE, Resources.of({"mem(db)": 9_000}))) is None
+    [response] = ask(cluster, OperationKind.RESERVE)
+    assert isinstance(response, RespondToOperator)
+    assert isinstance(response.outcome, Refused)
+    assert response.outcome.detail == "role db uses 0 of 0.999 cpus in its quota"
+    assert refusal_in(ask(cluster, OperationKind.RESERVE, Resources.of({"mem(db)": 9_000}))) is None
 
 
 def test_resources_in_use_cannot_be_reserved() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     too_much = Resources.of({"cpus(db)": 1_500})
-    refusal = answer_in(ask(cluster, OperationKind.RESERVE, too_much))
+    refusal = refusal_in(ask(cluster, OperationKind.RESERVE, too_much))
     assert refusal is RefusalReason.NOT_ENOUGH_RESOURCES
-    assert answer_in(ask(cluster, OperationKind.RESERVE)) is None
+    assert refusal_in(ask(cluster, OperationKind.RESERVE)) is None
 
 
 def test_resources_are_not_offered_during_a_reservation() -> None:
@@ -107,7 +107,7 @@ def test_resources_are_not_offered_during_a_reservation() -> None:
     all_of_it = Resources.of({"cpus(db)": 2_000, "mem(db)": 1_024_000})
     assert ask(cluster, OperationKind.RESERVE, all_of_it) == []
     assert cluster.offers_within(1_000) == []
-    assert answer_in(cluster.release_log()) is None
+    assert refusal_in(cluster.release_log()) is None
     assert cluster.leader.state.ledger.held_by_framework(FRAMEWORK).is_empty
 
 
@@ -117,15 +117,15 @@ def test_the_agent_receives_new_volumes() -> None:
     disk = Resources.of({"disk(db)": 10_000})
     volume = Kind("disk", "db", volume=VolumeName("files", "data")).text
     made = Resources.of({volume: 10_000})
-    assert answer_in(ask(cluster, OperationKind.RESERVE, disk)) is None
+    assert refusal_in(ask(cluster, OperationKind.RESERVE, disk)) is None
     effects = ask(cluster, OperationKind.CREATE, made)
-    assert answer_in(effects) is None
+    assert refusal_in(effects) is None
     assert len(orders_in(effects, KeepVolumes)) == 1
-    assert answer_in(ask(cluster, OperationKind.CREATE, made)) is not None
+    assert refusal_in(ask(cluster, OperationKind.CREATE, made)) is not None
     effects = ask(cluster, OperationKind.DESTROY, made)
     [told] = orders_in(effects, KeepVolumes)
     assert [record.is_doomed for record in told.volumes] == [True]
-    assert answer_in(ask(cluster, OperationKind.DESTROY, made)) is RefusalReason.INVALID
+    assert refusal_in(ask(cluster, OperationKind.DESTROY, made)) is RefusalReason.INVALID
 
 
 @pytest.mark.parametrize(
@@ -138,15 +138,15 @@ def test_the_agent_receives_new_volumes() -> None:
 def test_invalid_operations_are_refused(resources: Resources, reason: RefusalReason) -> None:
     cluster = LedCluster()
     cluster.agent_connects()
-    assert answer_in(ask(cluster, OperationKind.RESERVE, resources)) is reason
+    assert refusal_in(ask(cluster, OperationKind.RESERVE, resources)) is reason
 
 
 def test_a_disconnected_agent_refuses_operations() -> None:
     cluster = LedCluster()
-    assert answer_in(ask(cluster, OperationKind.RESERVE)) is RefusalReason.AGENT_UNKNOWN
+    assert refusal_in(ask(cluster, OperationKind.RESERVE)) is RefusalReason.AGENT_UNKNOWN
     cluster.agent_connects()
     cluster.feed(AgentDisconnected(LINK))
-    assert answer_in(ask(cluster, OperationKind.RESERVE)) is RefusalReason.AGENT_UNKNOWN
+    assert refusal_in(ask(cluster, OperationKind.RESERVE)) is RefusalReason.AGENT_UNKNOWN
 
 
 def test_resources_balance_if_the_agent_disconnects_during_an_operation() -> None:
@@ -156,7 +156,7 @@ def test_resources_balance_if_the_agent_disconnects_during_an_operation() -> Non
     ask(cluster, OperationKind.RESERVE)
     cluster.feed(AgentDisconnected(LINK))
     effects = cluster.release_log()
-    assert answer_in(effects) is None
+    assert refusal_in(effects) is None
     cluster.assert_sums_balance()
     assert cluster.registry.reserved[AGENT] == RESERVED
 
@@ -167,10 +167,10 @@ def _with_disk() -> AgentInfo:
 
 
 def refusal(cluster: LedCluster, task_id: TaskId = TASK) -> str:
-    [answer] = cluster.feed(PauseRequested(9, FRAMEWORK, task_id, True))
-    assert isinstance(answer, RespondToOperator)
-    assert isinstance(answer.outcome, Refused)
-    return answer.outcome.detail
+    [response] = cluster.feed(PauseRequested(9, FRAMEWORK, task_id, True))
+    assert isinstance(response, RespondToOperator)
+    assert isinstance(response.outcome, Refused)
+    return response.outcome.detail
 
 
 def test_a_pause_is_sent_to_the_agent() -> None:

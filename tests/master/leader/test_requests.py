@@ -50,7 +50,7 @@ def test_events_without_a_client_are_no_requests() -> None:
         assert request_digest(event) is None
 
 
-def test_only_operators_wait_for_an_answer() -> None:
+def test_only_operators_wait_for_a_response() -> None:
     assert request_number(ev.CommandRequested(3, DRAIN)) == 3
     assert request_number(ev.CommandDecided(DRAIN, 9, APPLIED, 3)) == 3
     assert request_number(ev.CommandDecided(AdmitAgent(AGENT, AGENT_INFO), 9, APPLIED, 3)) == 0

@@ -111,10 +111,10 @@ def test_a_limit_below_what_is_used_must_be_forced() -> None:
     cluster = a_cluster()
     cluster.submit(role="eng/ml", count=2)
     change = SetRoles((RoleChange("eng", limit=cores(1)),))
-    [answer] = cluster.decide(change)
-    assert isinstance(answer, RespondToOperator)
-    assert isinstance(answer.outcome, Refused)
-    assert answer.outcome.detail.startswith("eng uses 2 cpus, which is more than 1; ")
+    [response] = cluster.decide(change)
+    assert isinstance(response, RespondToOperator)
+    assert isinstance(response.outcome, Refused)
+    assert response.outcome.detail.startswith("eng uses 2 cpus, which is more than 1; ")
     cluster.decide(replace(change, is_forced=True))
     cluster.end("job.0.0")
     cluster.submit(name="next", role="eng/ml")
@@ -123,7 +123,7 @@ def test_a_limit_below_what_is_used_must_be_forced() -> None:
     assert cluster.all_running == ["next.0.0"]
 
 
-def test_a_framework_has_offers_filters_and_silence_for_each_of_its_roles() -> None:
+def test_a_framework_has_offers_filters_and_a_backoff_for_each_of_its_roles() -> None:
     cluster = a_cluster(agents=2)
     both = replace(FRAMEWORK_INFO, roles=("a", "b"), capabilities=frozenset({"MULTI_ROLE"}))
     cluster.framework_subscribes(info=both)

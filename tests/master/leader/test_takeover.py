@@ -32,7 +32,7 @@ def test_a_new_leader_knows_the_resources_of_each_framework() -> None:
     assert ledger.held == {FRAMEWORK: {"*": ONE_CORE}}
 
 
-def test_ended_tasks_hold_no_resources() -> None:
+def test_finished_tasks_hold_no_resources() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))

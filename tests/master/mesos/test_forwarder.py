@@ -27,7 +27,7 @@ from trimast.process.event_loop import Throttle
 STREAM = {"Mesos-Stream-Id": "s", "Authorization": "Basic eA==", "Cookie": "secret=1"}
 
 
-async def leader_answers(request: web.Request) -> web.Response:
+async def handle_as_leader(request: web.Request) -> web.Response:
     sent = {"body": (await request.text()), **request.headers}
     return web.json_response(sent, status=202, headers={"X-Internal": "1"})
 
@@ -49,7 +49,7 @@ async def ask_follower(
         hangs_up: the client disconnects before that.
     """
     leading = new_application()
-    leading.router.add_route("*", "/api/v1/scheduler", leader_answers)
+    leading.router.add_route("*", "/api/v1/scheduler", handle_as_leader)
     leader_server = HttpServer(leading, host="127.0.0.1", port=0)
     await leader_server.start()
     address = leader_server.address if leader is None else leader
@@ -84,12 +84,12 @@ async def ask_follower(
             aiohttp.ClientSession() as session,
             session.post(
                 f"http://{follower.address}/api/v1/scheduler", data=body, headers=headers
-            ) as answer,
+            ) as response,
         ):
-            assert "X-Internal" not in answer.headers
-            is_json = answer.content_type == "application/json"
-            text = await answer.json() if is_json else await answer.text()
-            return answer.status, text, registry
+            assert "X-Internal" not in response.headers
+            is_json = response.content_type == "application/json"
+            text = await response.json() if is_json else await response.text()
+            return response.status, text, registry
     finally:
         await follower.stop()
         await leader_server.stop()
@@ -191,7 +191,7 @@ Story = Callable[[aiohttp.ClientResponse, ForwardedStreams, asyncio.Event], Awai
 
 
 async def with_a_stream(story: Story) -> None:
-    """The leader sends two records, and ends the stream when the event is set."""
+    """Run a story with a leader that sends two records and closes the stream on the event."""
     registry = CollectorRegistry()
     streams = ForwardedStreams(Throttle(), registry)
     ended = asyncio.Event()
@@ -235,9 +235,9 @@ async def with_a_stream(story: Story) -> None:
     assert len(streams) == 0
 
 
-async def chunk(answer: aiohttp.ClientResponse) -> bytes:
+async def chunk(response: aiohttp.ClientResponse) -> bytes:
     parts = b""
-    async for part, is_end in answer.content.iter_chunks():
+    async for part, is_end in response.content.iter_chunks():
         parts += part
         if is_end:
             break
@@ -246,20 +246,20 @@ async def chunk(answer: aiohttp.ClientResponse) -> bytes:
 
 def test_the_end_of_a_stream_is_passed_on() -> None:
     async def story(
-        answer: aiohttp.ClientResponse, _streams: ForwardedStreams, ended: asyncio.Event
+        response: aiohttp.ClientResponse, _streams: ForwardedStreams, ended: asyncio.Event
     ) -> None:
         ended.set()
-        assert await answer.read() == b""
+        assert await response.read() == b""
 
     asyncio.run(with_a_stream(story))
 
 
 def test_a_client_loses_its_connection_when_another_master_leads() -> None:
     async def story(
-        answer: aiohttp.ClientResponse, streams: ForwardedStreams, _ended: asyncio.Event
+        response: aiohttp.ClientResponse, streams: ForwardedStreams, _ended: asyncio.Event
     ) -> None:
         await streams.close_other_leaders("10.0.0.9:5050")
         with pytest.raises(aiohttp.ClientPayloadError):
-            await answer.read()
+            await response.read()
 
     asyncio.run(with_a_stream(story))

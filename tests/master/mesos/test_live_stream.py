@@ -124,9 +124,9 @@ def test_a_client_that_does_not_read_a_large_response_is_disconnected(
     told: list[str] = []
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        answer = await legacy_routes.body_response(request, ENDLESS, {"Content-Type": JSON})
+        response = await legacy_routes.body_response(request, ENDLESS, {"Content-Type": JSON})
         told.append("slow")
-        return answer
+        return response
 
     async def story() -> None:
         async with asked(handler) as (reader, _):

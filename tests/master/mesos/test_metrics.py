@@ -61,7 +61,7 @@ def test_cluster_metrics_have_the_names_of_mesos() -> None:
     assert {name: numbers[name] for name in expected} == expected
 
 
-def test_ends_and_messages_are_counted() -> None:
+def test_finished_tasks_and_messages_are_counted() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     registry = CollectorRegistry()

@@ -94,7 +94,7 @@ def test_operation_updates_are_separate_events() -> None:
     assert operation_update_from_proto(status, FRAMEWORK) == UPDATE
 
 
-def test_too_many_operations_in_one_question_are_refused() -> None:
+def test_too_many_operations_in_one_request_are_refused() -> None:
     call = Call(type=Call.RECONCILE_OPERATIONS)
     for _ in range(5_001):
         call.reconcile_operations.operations.add().operation_id.value = "o"

@@ -134,8 +134,8 @@ def test_unknown_agents_are_refused_as_in_mesos(kind: "_Call.Type.ValueType") ->
     name = _Call.Type.Name(kind)
     with pytest.raises(Refusal) as refusal:
         agent_command(registry(), a_call(name, "nobody"), NOW_MS)
-    answer = (refusal.value.status, str(refusal.value))
-    assert answer == expected.get(name, (400, "Unknown agent"))
+    response = (refusal.value.status, str(refusal.value))
+    assert response == expected.get(name, (400, "Unknown agent"))
 
 
 def test_agents_cannot_be_drained_for_good_in_one_step() -> None:

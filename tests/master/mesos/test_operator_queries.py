@@ -36,7 +36,7 @@ _Call = master_pb2.Call
 HALF_A_CORE = Resources.of({"cpus": 500})
 
 
-def answered(view: RegistryView, kind: "_Call.Type.ValueType") -> master_pb2.Response:
+def response_to(view: RegistryView, kind: "_Call.Type.ValueType") -> master_pb2.Response:
     response = empty_response(master_pb2.Response, _Call.Type.Name(kind))
     steps = CLUSTER_QUERIES[kind](response, view)
     whole = b"".join(in_slices(response, steps, PROTOBUF))
@@ -51,7 +51,7 @@ def viewed(change: Callable[[LedCluster], object] = lambda _: None) -> RegistryV
 
 
 def test_tasks_have_their_statuses() -> None:
-    [task] = answered(viewed(), _Call.GET_TASKS).get_tasks.tasks
+    [task] = response_to(viewed(), _Call.GET_TASKS).get_tasks.tasks
     assert (task.task_id.value, task.framework_id.value, task.agent_id.value) == ("t1", "f1", "a1")
     assert task.state == task.status_update_state == mesos_pb2.TASK_RUNNING
     [status] = task.statuses
@@ -64,15 +64,15 @@ def test_unreachable_tasks_are_listed_separately() -> None:
         cluster.feed(AgentDisconnected(LINK))
         cluster.wait(40_000)
 
-    tasks = answered(viewed(lose), _Call.GET_TASKS).get_tasks
+    tasks = response_to(viewed(lose), _Call.GET_TASKS).get_tasks
     assert not tasks.tasks
     assert [task.state for task in tasks.unreachable_tasks] == [mesos_pb2.TASK_UNREACHABLE]
-    assert not answered(viewed(lose), _Call.GET_AGENTS).get_agents.agents
+    assert not response_to(viewed(lose), _Call.GET_AGENTS).get_agents.agents
 
 
 def test_agents_have_their_used_and_offered_resources() -> None:
     view = viewed(LedCluster.next_offer)
-    [agent] = answered(view, _Call.GET_AGENTS).get_agents.agents
+    [agent] = response_to(view, _Call.GET_AGENTS).get_agents.agents
     assert (agent.active, agent.pid, agent.agent_info.id.value) == (
         True,
         "slave(1)@host-1:5051",
@@ -83,12 +83,12 @@ def test_agents_have_their_used_and_offered_resources() -> None:
 
 
 def test_frameworks_have_their_offers_and_completed_ones_are_listed() -> None:
-    found = answered(viewed(LedCluster.next_offer), _Call.GET_FRAMEWORKS).get_frameworks
+    found = response_to(viewed(LedCluster.next_offer), _Call.GET_FRAMEWORKS).get_frameworks
     [framework] = found.frameworks
     assert (framework.active, framework.recovered, len(framework.offers)) == (True, False, 1)
     assert not framework.framework_info.HasField("principal")
     over = viewed(lambda cluster: cluster.feed(TeardownRequested(STREAM)))
-    found = answered(over, _Call.GET_FRAMEWORKS).get_frameworks
+    found = response_to(over, _Call.GET_FRAMEWORKS).get_frameworks
     assert not found.frameworks
     [framework] = found.completed_frameworks
     assert (framework.connected, framework.HasField("unregistered_time")) == (False, True)
@@ -101,7 +101,7 @@ def test_executors_are_listed_once() -> None:
     tasks = [
         replace(record, info=replace(a_task(TaskId(f"t{n}")), executor=executor)) for n in range(3)
     ]
-    found = answered(dataclasses.replace(view, tasks=tasks), _Call.GET_EXECUTORS).get_executors
+    found = response_to(dataclasses.replace(view, tasks=tasks), _Call.GET_EXECUTORS).get_executors
     [told] = found.executors
     assert told.executor_info.executor_id.value == "e1"
     assert told.executor_info.framework_id.value == "f1"
@@ -122,7 +122,7 @@ def test_no_listing_contains_commands_environments_or_data() -> None:
     info = replace(record.info, command=command, executor=executor, health_check=check)
     record = replace(record, info=info, latest=latest, reports=(latest,))
     view = dataclasses.replace(view, tasks=[record], completed_tasks=[record])
-    state = answered(view, _Call.GET_STATE)
+    state = response_to(view, _Call.GET_STATE)
     assert len(state.get_state.get_executors.executors) == 1
     added = event_of(cluster.leader.state, TaskAdded(record))
     updated = event_of(cluster.leader.state, TaskUpdated(latest))
@@ -142,9 +142,9 @@ def test_resources_name_the_role_that_uses_them() -> None:
     cluster.running_task(replace(a_task(resources=HALF_A_CORE), executor=executor))
     cluster.next_offer()
     view = take_view(cluster.leader.state)
-    [task] = answered(view, _Call.GET_TASKS).get_tasks.tasks
-    [framework] = answered(view, _Call.GET_FRAMEWORKS).get_frameworks.frameworks
-    [executed] = answered(view, _Call.GET_EXECUTORS).get_executors.executors
+    [task] = response_to(view, _Call.GET_TASKS).get_tasks.tasks
+    [framework] = response_to(view, _Call.GET_FRAMEWORKS).get_frameworks.frameworks
+    [executed] = response_to(view, _Call.GET_EXECUTORS).get_executors.executors
     used = view.tasks[0].role
     for resources, role in (
         (task.resources, used),
@@ -157,7 +157,7 @@ def test_resources_name_the_role_that_uses_them() -> None:
 
 
 def test_the_state_contains_all_other_listings() -> None:
-    state = answered(viewed(), _Call.GET_STATE).get_state
+    state = response_to(viewed(), _Call.GET_STATE).get_state
     assert len(state.get_tasks.tasks) == len(state.get_agents.agents) == 1
     assert len(state.get_frameworks.frameworks) == 1
     assert state.HasField("get_executors")
@@ -186,11 +186,11 @@ def test_many_tasks_are_written_in_small_pieces() -> None:
 
 def test_a_framework_uses_nothing_on_an_unreachable_agent() -> None:
     view = viewed(lambda cluster: (cluster.feed(AgentDisconnected(LINK)), cluster.wait(62_000)))
-    [framework] = answered(view, _Call.GET_FRAMEWORKS).get_frameworks.frameworks
+    [framework] = response_to(view, _Call.GET_FRAMEWORKS).get_frameworks.frameworks
     assert not framework.allocated_resources
 
 
-def answers(cluster: LedCluster) -> list[Any]:
+def responses_of(cluster: LedCluster) -> list[Any]:
     """Without their type."""
     found = []
     for kind, fill in ROLE_QUERIES.items():
@@ -202,7 +202,7 @@ def answers(cluster: LedCluster) -> list[Any]:
 
 
 def test_an_empty_cluster_has_none() -> None:
-    assert answers(LedCluster()) == [{"get_roles": {}}, {"get_quota": {"status": {}}}, {}]
+    assert responses_of(LedCluster()) == [{"get_roles": {}}, {"get_quota": {"status": {}}}, {}]
 
 
 def test_roles_quota_and_weights_are_listed() -> None:
@@ -210,7 +210,7 @@ def test_roles_quota_and_weights_are_listed() -> None:
     cluster.running_task()
     cluster.set_role("eng", limit="cpus:3", guarantee="cpus:1")
     cluster.set_role("ops", weight=2.5)
-    roles, quota, weights = answers(cluster)
+    roles, quota, weights = responses_of(cluster)
     assert roles["get_roles"]["roles"] == [
         {
             "name": "*",

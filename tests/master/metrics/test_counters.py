@@ -120,7 +120,7 @@ def test_the_largest_share_of_a_client_in_the_jobs_is_shown() -> None:
     assert registry.get_sample_value("trimast_master_job_descriptions_bytes") == size
 
 
-def test_calls_and_ended_tasks_are_counted_by_kind() -> None:
+def test_calls_and_finished_tasks_are_counted_by_kind() -> None:
     registry = CollectorRegistry()
     cluster = a_cluster_with_agent_and_framework()
     metrics = MasterMetrics(registry, cluster.registry)

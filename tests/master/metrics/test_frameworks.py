@@ -15,7 +15,7 @@ from trimast.model.task_lifecycle import TaskState
 OFFERS = (OfferId("o1"), OfferId("o2"))
 
 
-def test_calls_offers_operations_and_ends_are_counted() -> None:
+def test_calls_offers_operations_and_finished_tasks_are_counted() -> None:
     counts = FrameworkCounts()
     steps = (a_task(), Operation(OperationKind.RESERVE, TWO_CORES))
     counts.handled(OffersAccepted(STREAM, OFFERS, steps, 0))

@@ -40,7 +40,7 @@ THREE = Configuration(
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class CommandResult:
     code: int
     out: str
     err: str
@@ -50,12 +50,12 @@ class Ended:
         return json.loads(self.out)
 
 
-def run(*arguments: object, stdin: str | None = None) -> Ended:
+def run(*arguments: object, stdin: str | None = None) -> CommandResult:
     """One of the commands, with the words and the exit code that its users see."""
     done = CliRunner().invoke(cli, [str(each) for each in arguments], input=stdin)
     if done.exception is not None and not isinstance(done.exception, SystemExit):
         raise done.exception
-    return Ended(done.exit_code, done.stdout, done.stderr)
+    return CommandResult(done.exit_code, done.stdout, done.stderr)
 
 
 def commands(tasks: int) -> list[Command]:

@@ -24,7 +24,7 @@ from master.registry.snapshot import capture
 from master.registry.state import RegistryState
 from replication.recovery.backup_file import BackupHeader, BackupRefused
 from tests.master.job_cluster import JobCluster
-from tests.master.recovery.stored_cluster import THREE, Ended, run
+from tests.master.recovery.stored_cluster import THREE, CommandResult, run
 from trimast.auth.authority import Authority, Seal, sealed_authority
 from trimast.auth.certificates import key_digest
 from trimast.auth.own_identity import OwnIdentity
@@ -70,7 +70,7 @@ class Site:
         (self.root / "backup").write_bytes(b"".join(writer.parts()))
         return self.root / "backup"
 
-    def restore(self, *options: str, key: str = KEY.secret, user: str = "root") -> Ended:
+    def restore(self, *options: str, key: str = KEY.secret, user: str = "root") -> CommandResult:
         new = self.root / "new"
         where = ("--data-dir", new / "data", "--identity", new / "identity")
         who = ("--addresses", "new:1/new:2/new:3", "--user", user)
@@ -80,7 +80,7 @@ class Site:
         findings = inspect_directory(self.root / "new/data").findings
         return registry_after(findings, findings.configuration.base_index)
 
-    def assert_refused(self, done: Ended, reason: str) -> None:
+    def assert_refused(self, done: CommandResult, reason: str) -> None:
         assert done.code
         assert reason in done.err
         assert not (self.root / "new").exists()

@@ -94,8 +94,8 @@ def test_a_recovery_can_be_repeated(tmp_path: Path, survivor: Path) -> None:
 def test_a_recovery_asks_for_confirmation(tmp_path: Path, survivor: Path) -> None:
     plan = a_plan(tmp_path, survivor)
     before = contents(survivor)
-    for answer in ("n\n", ""):
-        refused = run("recover", "apply", "--data-dir", survivor, "--plan", plan, stdin=answer)
+    for response in ("n\n", ""):
+        refused = run("recover", "apply", "--data-dir", survivor, "--plan", plan, stdin=response)
         assert refused.code == 1
         assert "Make m1 the only master of prod" in refused.err
         assert contents(survivor) == before

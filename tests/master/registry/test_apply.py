@@ -192,7 +192,7 @@ def test_an_invalid_state_change_is_skipped() -> None:
     )
 
 
-def test_a_task_is_kept_until_its_framework_has_acknowledged_its_end() -> None:
+def test_a_task_is_kept_until_its_framework_has_acknowledged_its_final_status() -> None:
     story = a_story_with_a_task()
     ended = a_report(TaskState.FINISHED, 1, fence=4)
     story.decide(UpdateTaskStatus(ended))
@@ -203,7 +203,7 @@ def test_a_task_is_kept_until_its_framework_has_acknowledged_its_end() -> None:
     assert reason_of(again) is RefusalReason.TASK_UNKNOWN
 
 
-def test_a_task_id_can_be_reused_after_the_end_is_acknowledged() -> None:
+def test_a_task_id_can_be_reused_after_the_final_status_is_acknowledged() -> None:
     story = a_story_with_a_task()
     ended = a_report(TaskState.FINISHED, 1, fence=4)
     story.decide(UpdateTaskStatus(ended))

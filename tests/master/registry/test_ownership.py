@@ -118,7 +118,7 @@ def test_a_launch_of_an_earlier_job_does_not_belong_to_the_owner_of_its_name() -
     assert cluster.state.owner_of(replace(task, fence=index - 1)) == ""
 
 
-def test_permissions_may_have_ended_since_the_leader_was_asked() -> None:
+def test_permissions_may_have_been_revoked_since_the_leader_was_asked() -> None:
     cluster = Cluster()
     cluster.decide(GrantAccess("olga", Grant(Level.DEVELOPER, ("team/*",))))
     assert not is_allowed(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "olga"))

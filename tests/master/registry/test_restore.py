@@ -84,7 +84,7 @@ def test_a_task_launched_after_the_backup_is_killed() -> None:
     )
 
 
-def test_a_task_can_end_although_the_backup_lacks_some_reports() -> None:
+def test_a_task_can_finish_although_the_backup_lacks_some_reports() -> None:
     cluster = restored(a_backup(sequence=1))
     come(cluster, HeldTask(FRAMEWORK, TASK, 4))
     report = a_report(TaskState.FINISHED, 5, fence=4)
@@ -109,7 +109,7 @@ def test_a_launch_pending_in_the_backup_is_not_repeated() -> None:
     assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state.is_terminal
 
 
-def test_ended_tasks_are_unchanged() -> None:
+def test_finished_tasks_are_unchanged() -> None:
     ended = replace(
         a_backup(), tasks=[TaskRecord(FRAMEWORK, a_task(), 4, 7, TaskState.FINISHED, sequence=3)]
     )

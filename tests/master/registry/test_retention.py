@@ -1,4 +1,4 @@
-"""Of tasks and frameworks that have ended, the registry keeps only what is shown."""
+"""The registry keeps only the displayed fields of finished tasks and frameworks."""
 
 import pytest
 from msgspec.structs import replace
@@ -89,7 +89,7 @@ def bytes_in_snapshot(story: Story) -> int:
 
 
 @pytest.mark.parametrize("task", LARGE_TASKS.values(), ids=LARGE_TASKS)
-def test_an_ended_task_keeps_what_is_shown_and_can_be_read_again(task: TaskInfo) -> None:
+def test_a_finished_task_keeps_what_is_shown_and_can_be_read_again(task: TaskInfo) -> None:
     story = a_story()
     ended = end(story, task)
     [waiting] = story.state.tasks.values()
@@ -113,7 +113,7 @@ def test_a_small_task_stays_as_it_is() -> None:
     assert kept.info == task
 
 
-def test_an_ended_framework_keeps_its_name_and_owner() -> None:
+def test_a_finished_framework_keeps_its_name_and_owner() -> None:
     story = a_story()
     roles = tuple(f"role{number}" for number in range(900))
     large = FrameworkInfo(
@@ -128,7 +128,7 @@ def test_an_ended_framework_keeps_its_name_and_owner() -> None:
     assert len(repr(kept)) < 3_000
 
 
-def test_listings_show_when_and_where_an_ended_task_has_run() -> None:
+def test_listings_show_when_and_where_a_finished_task_has_run() -> None:
     story = a_story()
     story.decide(LaunchTask(FRAMEWORK, a_task(resources=Resources.of({"cpus": 100}))))
     container = ContainerStatus("7-ab", 42, "10.0.0.7")

@@ -194,7 +194,7 @@ def test_an_authority_is_replaced_in_three_steps() -> None:
         assert [*state.authorities] == authorities
 
 
-def test_ended_tokens_are_forgotten() -> None:
+def test_expired_tokens_are_forgotten() -> None:
     state = founded(CreateToken(FOR_AGENTS), CreateToken(FOR_ALICE))
     DeleteToken(FOR_ALICE.digest).change(state, 1_000)
     assert "no such token" in refusal_of(state, DeleteToken(FOR_ALICE.digest))

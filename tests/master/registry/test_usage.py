@@ -1,4 +1,4 @@
-"""Counts for their clients what ended tasks have used."""
+"""The usage of finished tasks is charged to their users."""
 
 from msgspec.structs import replace
 
@@ -37,7 +37,7 @@ def test_old_days_are_forgotten_and_very_many_uses_keep_only_their_owner() -> No
     assert usage[RETENTION_DAYS][ANN._replace(work="")] == CORE.times(2)
 
 
-def test_the_end_of_a_task_counts_it() -> None:
+def test_usage_is_counted_when_a_task_finishes() -> None:
     story = a_story_with_a_task()
     task = story.state.tasks[TaskKey(FRAMEWORK, TASK)]
     story.state.tasks[TaskKey(FRAMEWORK, TASK)] = replace(

@@ -92,7 +92,7 @@ class Master:
         return rest
 
 
-def test_a_task_that_cannot_be_sent_ends_and_the_stream_goes_on() -> None:
+def test_a_task_that_cannot_be_sent_terminates_and_the_stream_goes_on() -> None:
     master = Master()
     large = replace(a_task(), data=bytes(MESSAGE_BYTES_MAX))
 

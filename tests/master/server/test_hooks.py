@@ -19,7 +19,7 @@ TOKEN = "trimast1-a-secret@10.0.0.1:5050"
         ("sleep 600", 1, "timed out after 1ms"),
     ],
 )
-def test_the_end_of_a_hook_is_described(script: str, timeout_ms: int, error: str) -> None:
+def test_the_exit_of_a_hook_is_described(script: str, timeout_ms: int, error: str) -> None:
     call = run_hook(["/bin/sh", "-c", script], dict(os.environ), TOKEN, timeout_ms)
     assert asyncio.run(call) == error
 

@@ -52,7 +52,7 @@ class EffectHandler:
 
 class OneMaster:
     def __init__(self) -> None:
-        self.turns: deque[Callable[[], None]] = deque()
+        self.pending: deque[Callable[[], None]] = deque()
         self.registry_log = RegistryLog()
         self.handler = EffectHandler()
         self.metrics = MasterMetrics(CollectorRegistry(), self.registry_log.state)
@@ -69,19 +69,19 @@ class OneMaster:
         self.log = InMemoryLog(
             self.registry_log,
             self.leadership,
-            later=self.turns.append,
+            later=self.pending.append,
             replica_id="m1",
             command_version=COMMAND_VERSION,
         )
         self.leadership.begin(self.log, self.handler)
 
-    def turn(self) -> None:
-        while self.turns:
-            self.turns.popleft()()
+    def run_pending(self) -> None:
+        while self.pending:
+            self.pending.popleft()()
 
     def lead(self) -> None:
         self.log.gain_leadership()
-        self.turn()
+        self.run_pending()
 
     def epoch_led(self) -> int | None:
         leader = self.leadership.leader
@@ -93,10 +93,10 @@ class OneMaster:
 
 
 def story(tell: Callable[[OneMaster], None]) -> None:
-    async def telling() -> None:
+    async def run_story() -> None:
         tell(OneMaster())
 
-    run_in_virtual_time(telling())
+    run_in_virtual_time(run_story())
 
 
 def test_leadership_begins_once_its_epoch_is_committed() -> None:
@@ -105,7 +105,7 @@ def test_leadership_begins_once_its_epoch_is_committed() -> None:
         master.lead()
         assert master.epoch_led() is None
         master.log.release()
-        master.turn()
+        master.run_pending()
         assert master.epoch_led() == 1
         assert master.registry_log.state.leader_id == "m1"
 
@@ -117,7 +117,7 @@ def test_the_leader_receives_the_outcome_of_its_commands() -> None:
         master.lead()
         master.ask(7)
         assert master.handler.performed == []
-        master.turn()
+        master.run_pending()
         assert master.handler.performed == [RespondToOperator(7, APPLIED, index=4)]
 
     story(tell)
@@ -135,7 +135,7 @@ def test_lost_leadership_disconnects_all_clients() -> None:
         assert master.handler.closings == 1
         # Late messages of streams of an earlier leader are ignored, and so are its decisions.
         leader.submit(CommandRequested(2, ConfirmQuorum()))
-        master.turn()
+        master.run_pending()
         assert master.handler.performed == []
 
     story(tell)
@@ -146,7 +146,7 @@ def test_an_unknown_outcome_starts_a_new_epoch() -> None:
         master.lead()
         master.log.drop_next_outcome()
         master.ask(1)
-        master.turn()
+        master.run_pending()
         assert master.handler.closings == 1
         assert master.epoch_led() == 2
 
@@ -169,7 +169,7 @@ def test_leadership_lost_before_the_epoch_is_committed_has_no_effect() -> None:
         master.log.hold()
         master.lead()
         master.log.lose_leadership(commit_open=True)
-        master.turn()
+        master.run_pending()
         assert master.epoch_led() is None
         assert master.handler.closings == 0
 
@@ -187,7 +187,7 @@ def test_a_command_that_a_master_does_not_know_is_refused(monkeypatch: pytest.Mo
         leader = master.leadership.leader
         assert leader is not None
         leader.submit(CommandRequested(1, DrainAgent(AgentId("a"), None)))
-        master.turn()
+        master.run_pending()
         why = (
             f"cannot {DrainAgent(AgentId('a'), None)}: master m2 runs a release that does not "
             "support it; upgrade that master first"
@@ -214,7 +214,7 @@ def test_a_rolling_upgrade_adopts_new_rules_after_the_last_master(
             master.log.command_versions.update(versions)
             for _ in range(3):
                 await asyncio.sleep(RULES_AGAIN_MS / 1000)
-                master.turn()
+                master.run_pending()
 
         master.lead()
         for version_of_m3 in (1, None):
@@ -237,14 +237,16 @@ def test_a_command_is_proposed_without_asking_once_its_version_is_in_the_log(
         leader = master.leadership.leader
         assert leader is not None
         leader.submit(CommandRequested(1, DrainAgent(AgentId("a"), None)))
-        master.turn()
+        master.run_pending()
         assert master.registry_log.state.command_version == 2
         master.log.command_versions["m2"] = None
         leader.submit(CommandRequested(2, DrainAgent(AgentId("a"), None)))
-        master.turn()
-        answers = [each for each in master.handler.performed if isinstance(each, RespondToOperator)]
-        assert all(answer.index for answer in answers)
-        assert len(answers) == 2
+        master.run_pending()
+        responses = [
+            each for each in master.handler.performed if isinstance(each, RespondToOperator)
+        ]
+        assert all(response.index for response in responses)
+        assert len(responses) == 2
 
     story(tell)
 
@@ -263,29 +265,29 @@ def fail_once(patch: pytest.MonkeyPatch, raised_by: type[LeaderEvent]) -> None:
     patch.setattr(Leader, "handle", careless)
 
 
-def test_a_request_that_makes_the_core_raise_costs_one_answer(
+def test_a_request_that_makes_the_core_raise_gets_one_error_response(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def tell(master: OneMaster) -> None:
         master.lead()
         fail_once(monkeypatch, CommandRequested)
         master.ask(1)
-        [answer] = master.handler.performed
-        assert isinstance(answer, RespondToOperator)
-        assert isinstance(answer.outcome, Refused)
-        assert answer.outcome.reason is RefusalReason.INTERNAL_ERROR
-        assert "internal error of m1, and nothing was done" in answer.outcome.detail
-        master.turn()
+        [response] = master.handler.performed
+        assert isinstance(response, RespondToOperator)
+        assert isinstance(response.outcome, Refused)
+        assert response.outcome.reason is RefusalReason.INTERNAL_ERROR
+        assert "internal error of m1, and nothing was done" in response.outcome.detail
+        master.run_pending()
         # The same master leads again, with a new core.
         assert (master.epoch_led(), master.handler.closings) == (2, 1)
         master.handler.performed.clear()
         leader = master.leadership.leader
         assert leader is not None
         leader.submit(CommandRequested(2, DrainAgent(AgentId("a"), None)))
-        master.turn()
-        answer = master.handler.performed[-1]
-        assert isinstance(answer, RespondToOperator)
-        assert (answer.request, answer.index > 0) == (2, True)
+        master.run_pending()
+        response = master.handler.performed[-1]
+        assert isinstance(response, RespondToOperator)
+        assert (response.request, response.index > 0) == (2, True)
 
     story(tell)
 
@@ -297,7 +299,7 @@ def test_a_request_that_has_failed_is_refused_by_all_masters(
         master.lead()
         fail_once(monkeypatch, CommandRequested)
         master.ask(1)
-        master.turn()
+        master.run_pending()
         other = RefusedRequests()
         for record, at_ms in master.recorded:
             other.add(record, at_ms)
@@ -309,10 +311,10 @@ def test_a_request_that_has_failed_is_refused_by_all_masters(
             assert refused_requests.validate_event(harmless) is None
         master.handler.performed.clear()
         master.ask(2)
-        [answer] = master.handler.performed
-        assert isinstance(answer, RespondToOperator)
-        assert isinstance(answer.outcome, Refused)
-        assert answer.outcome.reason is RefusalReason.INTERNAL_ERROR
+        [response] = master.handler.performed
+        assert isinstance(response, RespondToOperator)
+        assert isinstance(response.outcome, Refused)
+        assert response.outcome.reason is RefusalReason.INTERNAL_ERROR
         assert master.epoch_led() == 2, "the request was not handled again"
 
     story(tell)
@@ -325,7 +327,7 @@ def test_the_client_of_a_committed_command_gets_its_outcome_even_if_the_core_rai
         master.lead()
         fail_once(monkeypatch, CommandDecided)
         master.ask(1)
-        master.turn()
+        master.run_pending()
         assert master.handler.performed[0] == RespondToOperator(1, APPLIED, index=4)
         assert master.epoch_led() == 2
 
@@ -338,7 +340,7 @@ def test_a_command_that_cannot_be_written_is_refused(monkeypatch: pytest.MonkeyP
         leader = master.leadership.leader
         assert leader is not None
         leader.submit(CommandRequested(1, DrainAgent(AgentId("caf\udce9"), None)))
-        master.turn()
+        master.run_pending()
         why = "DrainAgent cannot be written to the log: agent_id is not valid UTF-8"
         assert master.handler.performed == [
             RespondToOperator(1, refused(RefusalReason.INVALID, why), index=0)
@@ -360,7 +362,7 @@ def test_a_leader_that_fails_again_without_a_request_does_without_jobs(
             if places_jobs:
                 fail_once(monkeypatch, DeadlinePassed)
                 leader.submit(DeadlinePassed())
-                master.turn()
+                master.run_pending()
 
     story(tell)
 
@@ -376,13 +378,13 @@ def test_a_leader_whose_clock_was_set_begins_a_new_epoch(monkeypatch: pytest.Mon
             monkeypatch.setattr("master.server.leadership.wall_ms", lambda at_ms=now_ms: at_ms)
             master.ask(1)
             await asyncio.sleep(0)
-            master.turn()
+            master.run_pending()
             assert master.epoch_led() == epoch
 
     run_in_virtual_time(story())
 
 
-def test_allocations_are_measured_and_other_turns_are_not() -> None:
+def test_allocations_are_measured_and_other_iterations_are_not() -> None:
     cluster = a_cluster_with_agent_and_framework()
     took_s: list[float] = []
     leader = TimedAllocation(cluster.leader, took_s.append)

@@ -1,4 +1,4 @@
-"""Operators receive the leader's answer, or an error if leadership is lost."""
+"""Operators receive the leader's response, or an error if leadership is lost."""
 
 import asyncio
 import json
@@ -35,7 +35,7 @@ def asked(number: int) -> LeaderEvent:
     return CommandRequested(number, ConfirmQuorum())
 
 
-def test_each_request_receives_its_own_answer() -> None:
+def test_each_request_receives_its_own_response() -> None:
     async def story() -> None:
         questions = OperatorRequests()
         numbers: list[int] = []
@@ -48,7 +48,7 @@ def test_each_request_receives_its_own_answer() -> None:
         await asyncio.sleep(0)
         for index, number in reversed(list(enumerate(numbers))):
             questions.resolve(RespondToOperator(number, APPLIED, index))
-        assert [answer.index for answer in await asyncio.gather(*both)] == [0, 1]
+        assert [response.index for response in await asyncio.gather(*both)] == [0, 1]
         questions.resolve(
             RespondToOperator(numbers[0], APPLIED, 9)
         )  # No caller waits for it any more.
@@ -56,7 +56,7 @@ def test_each_request_receives_its_own_answer() -> None:
     asyncio.run(story())
 
 
-def test_an_answer_may_arrive_at_once() -> None:
+def test_a_response_may_arrive_at_once() -> None:
     async def story() -> None:
         questions = OperatorRequests()
 
@@ -113,11 +113,11 @@ def test_a_task_that_has_changed_hands_is_not_paused() -> None:
         leader.state = SimpleNamespace(registry=registry)  # type: ignore[assignment]
         give_to("alice")
         with acting_for(alice):
-            answer = await questions.execute(
+            response = await questions.execute(
                 leader, lambda number: PauseRequested(number, JOBS, TaskId("web.0.0"), paused=True)
             )
-        assert isinstance(answer.outcome, Refused)
-        assert answer.outcome.reason is RefusalReason.NOT_ALLOWED
+        assert isinstance(response.outcome, Refused)
+        assert response.outcome.reason is RefusalReason.NOT_ALLOWED
 
     asyncio.run(story())
     assert len(submitted) == 1

@@ -22,10 +22,10 @@ class Receiver:
 
 
 def story(tell: Callable[[Receiver], Awaitable[None]]) -> None:
-    async def telling() -> None:
+    async def run_story() -> None:
         await tell(Receiver())
 
-    run_in_virtual_time(telling())
+    run_in_virtual_time(run_story())
 
 
 def test_a_single_item_is_passed_on_at_once() -> None:
@@ -38,7 +38,7 @@ def test_a_single_item_is_passed_on_at_once() -> None:
     story(tell)
 
 
-def test_items_of_one_turn_are_passed_on_together() -> None:
+def test_items_of_one_iteration_are_passed_on_together() -> None:
     async def tell(receiver: Receiver) -> None:
         for number in range(3):
             receiver.pacing.put(number)

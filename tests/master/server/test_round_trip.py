@@ -1,4 +1,4 @@
-"""All masters read from the log what the leader has accepted, also with odd values."""
+"""All masters read from the log what the leader has accepted, also with unusual values."""
 
 from collections.abc import Callable, Iterator, Sequence
 from random import Random

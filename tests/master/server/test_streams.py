@@ -59,7 +59,7 @@ def test_a_stream_ends_when_the_client_closes_it() -> None:
     assert heard == ["x", "y"]
 
 
-def test_an_invalid_message_ends_its_stream() -> None:
+def test_an_invalid_message_closes_its_stream() -> None:
     def refuse(text: str) -> None:
         raise ValueError(text)
 
@@ -150,7 +150,7 @@ def test_messages_of_an_active_stream_are_passed_on() -> None:
     asyncio.run(main())
 
 
-def test_a_silent_stream_times_out_with_a_reason() -> None:
+def test_an_idle_stream_times_out_with_a_reason() -> None:
     async def main() -> None:
         streams = IdleStreams("hello", timeout_s=0)
         with pytest.raises(IdleStreamError, match="no hello arrived within 0 s") as ended:
@@ -161,7 +161,7 @@ def test_a_silent_stream_times_out_with_a_reason() -> None:
     asyncio.run(main())
 
 
-def test_the_longest_silent_stream_is_displaced_first() -> None:
+def test_the_longest_idle_stream_is_displaced_first() -> None:
     async def main() -> None:
         streams = IdleStreams("hello")
         assert not streams.evict_oldest()

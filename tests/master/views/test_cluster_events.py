@@ -113,7 +113,7 @@ def test_tasks_of_jobs_have_a_framework_as_long_as_there_are_any() -> None:
     assert SEEN[-1] == FrameworkRemoved(JOBS)
 
 
-def test_tasks_that_are_sent_ahead_are_added_before_they_are_updated() -> None:
+def test_prefetched_tasks_are_added_before_they_are_updated() -> None:
     cluster = WatchedCluster()
     cluster.connect("a1", an_agent(cpus=1))
     SEEN.clear()

@@ -44,12 +44,12 @@ def test_each_agent_is_counted_with_the_reason() -> None:
     assert drained.startswith("1 of 1 agent: no new tasks")
 
 
-def test_a_framework_that_answers_nothing_is_told_so() -> None:
+def test_an_unresponsive_framework_is_told_so() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.leader.state.agents.link_of[AGENT].last_message_ms += 60_000
     cluster.wait(cluster.settings.offer_timeout_ms + 1_500)
-    [silent] = explained(cluster)
-    assert silent.startswith("1 of 1 agent: backing off because the framework ignored")
+    [unresponsive] = explained(cluster)
+    assert unresponsive.startswith("1 of 1 agent: backing off because the framework ignored")
 
 
 def test_resources_that_are_reserved_for_others_are_not_offered() -> None:

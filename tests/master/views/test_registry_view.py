@@ -57,13 +57,13 @@ def test_later_changes_do_not_affect_a_view() -> None:
 
 def grouped(view: RegistryView) -> tuple[Groups, int]:
     """Also returns the number of pauses."""
-    grouping, turns = group(view), 0
+    grouping, iterations = group(view), 0
     while True:
         try:
             next(grouping)
         except StopIteration as stop:
-            return stop.value, turns
-        turns += 1
+            return stop.value, iterations
+        iterations += 1
 
 
 def test_active_unreachable_and_completed_are_kept_apart() -> None:
@@ -91,8 +91,8 @@ def test_many_tasks_are_grouped_with_pauses() -> None:
     cluster.running_task()
     view = take_view(cluster.leader.state)
     many = replace(view, tasks=view.tasks * (3 * BATCH_SIZE))
-    groups, turns = grouped(many)
-    assert (len(groups.active[FRAMEWORK]), turns) == (3 * BATCH_SIZE, 3)
+    groups, iterations = grouped(many)
+    assert (len(groups.active[FRAMEWORK]), iterations) == (3 * BATCH_SIZE, 3)
 
 
 def test_offers_go_to_their_framework() -> None:

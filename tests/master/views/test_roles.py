@@ -119,7 +119,7 @@ def test_the_resources_of_a_role_include_ports() -> None:
     assert shares_of_tasks(RegistryState(), tasks) == {"web": both, "db": CORE}
 
 
-def test_an_executor_counts_once_and_an_ended_task_not_at_all() -> None:
+def test_an_executor_counts_once_and_a_finished_task_not_at_all() -> None:
     tasks = [with_executor(a_record("a", "web")), with_executor(a_record("b", "web"))]
     ended = replace(a_record("c", "web"), state=TaskState.FINISHED)
     assert shares_of_tasks(RegistryState(), [*tasks, ended]) == {"web": CORE.times(3)}

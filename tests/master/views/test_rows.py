@@ -148,7 +148,7 @@ def test_records_forgotten_in_the_meantime_are_still_shown() -> None:
     assert [(row.id, row.state) for row in tasks if row is not None] == [(TASK, "unreachable")]
 
 
-def test_the_newest_ended_tasks_of_jobs_are_completed() -> None:
+def test_the_newest_finished_tasks_of_jobs_are_completed() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     name = cluster.submit(count=2)
@@ -203,7 +203,7 @@ def test_a_framework_that_has_not_come_back_after_a_failover_is_away() -> None:
     assert states() == ["disconnected"]
 
 
-def test_tasks_and_agents_show_gpus_until_the_task_has_ended() -> None:
+def test_tasks_and_agents_show_gpus_until_the_task_has_finished() -> None:
     cluster = LedCluster()
     gpus = Resources.of({"cpus": 1_000, "mem": 512_000, "gpus": 2_000})
     cluster.agent_connects(info=replace(AGENT_INFO, resources=gpus))

@@ -1,4 +1,4 @@
-"""Clients get only addresses at which something answers."""
+"""Clients get only addresses at which something responds."""
 
 from msgspec.structs import replace
 

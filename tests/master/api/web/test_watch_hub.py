@@ -16,7 +16,7 @@ def new_hub(registry_log: RegistryLog) -> WatchHub:
     return WatchHub("c", cast(Any, None), registry_log, list, None)
 
 
-def test_a_few_watchers_wake_in_each_turn_of_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_few_watchers_wake_in_each_event_loop_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch_hub, "TICK_S", 0)
 
     async def story() -> None:

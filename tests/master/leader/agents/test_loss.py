@@ -43,7 +43,7 @@ def test_offers_of_a_disconnected_agent_are_rescinded() -> None:
     assert cluster.offers_within(5_000) == []
 
 
-def test_an_agent_is_pinged_and_keeps_its_link_as_long_as_it_answers() -> None:
+def test_an_agent_is_pinged_and_keeps_its_link_as_long_as_it_responds() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
     for _ in range(20):
@@ -51,7 +51,7 @@ def test_an_agent_is_pinged_and_keeps_its_link_as_long_as_it_answers() -> None:
     assert cluster.leader.state.agents.active_link(AGENT) is not None
 
 
-def test_a_silent_agent_is_disconnected_and_then_unreachable() -> None:
+def test_an_unresponsive_agent_is_disconnected_and_then_unreachable() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     cluster.answers_pings = False
@@ -77,13 +77,13 @@ def test_lost_agents_are_logged_when_disconnected_and_when_unreachable() -> None
     assert [effect for effect in seen if isinstance(effect, fx.LogAgentLoss)] == [gone]
 
 
-def test_silent_agents_are_logged() -> None:
+def test_unresponsive_agents_are_logged() -> None:
     cluster = LedCluster(answers_pings=False)
     cluster.agent_connects()
     seen = cluster.wait(cluster.settings.agent_timeout_ms + 3_000)
-    [silent, _] = [effect for effect in seen if isinstance(effect, fx.LogAgentLoss)]
-    assert silent.reason.startswith("no message for ")
-    assert not silent.is_unreachable
+    [unresponsive, _] = [effect for effect in seen if isinstance(effect, fx.LogAgentLoss)]
+    assert unresponsive.reason.startswith("no message for ")
+    assert not unresponsive.is_unreachable
 
 
 def test_many_lost_agents_are_marked_a_few_at_a_time() -> None:

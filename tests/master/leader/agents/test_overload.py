@@ -61,7 +61,7 @@ def test_no_deadline_passes_while_the_leader_cannot_listen() -> None:
 
 def test_a_machine_that_dies_during_an_overload_is_replaced_afterwards() -> None:
     cluster, [dead, *_] = a_busy_cluster(3)
-    cluster.silent.add(dead)
+    cluster.unresponsive.add(dead)
     wait_deaf(cluster, LONG_MS)
     assert replaced(cluster) == 0
     cluster.wait(9_000)

@@ -119,7 +119,7 @@ def test_a_launch_that_the_agent_missed_is_repeated() -> None:
 
 
 @pytest.mark.parametrize("checkpoint", [True, False])
-def test_run_orders_say_whether_the_task_ends_with_the_agent(checkpoint: bool) -> None:
+def test_run_orders_say_whether_the_task_terminates_with_the_agent(checkpoint: bool) -> None:
     cluster = a_cluster_with_agent_and_framework()
     record = cluster.registry.frameworks[FRAMEWORK]
     info = replace(record.info, checkpoint=checkpoint)
@@ -148,7 +148,7 @@ def test_surplus_tasks_of_an_agent_are_killed() -> None:
     assert effects == [SendOrder(LINK, KillTask(FRAMEWORK, TaskId("stray"), None))]
 
 
-def test_a_task_that_has_ended_is_not_killed_again() -> None:
+def test_a_task_that_has_finished_is_not_killed_again() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))

@@ -74,7 +74,7 @@ def test_a_late_report_of_an_earlier_launch_is_ignored() -> None:
     assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state is TaskState.RUNNING
 
 
-def test_the_end_of_a_task_frees_its_resources() -> None:
+def test_a_finished_task_frees_its_resources() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     cluster.report(a_report(TaskState.FAILED, 2, fence=fence))
@@ -82,7 +82,7 @@ def test_the_end_of_a_task_frees_its_resources() -> None:
     assert account.used.is_empty
 
 
-def test_reports_after_the_end_are_ignored() -> None:
+def test_reports_after_the_final_status_are_ignored() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
@@ -118,7 +118,7 @@ def test_a_report_is_repeated_at_growing_intervals_until_acknowledged() -> None:
     assert updates_in(cluster.wait(700_000)) == []
 
 
-def test_an_acknowledged_end_leaves_only_a_tombstone() -> None:
+def test_an_acknowledged_final_status_leaves_only_a_tombstone() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))

@@ -19,7 +19,7 @@ def test_an_address_has_the_first_port(host: str, ports: int, peers: tuple[str, 
     assert peers_of(cluster.registry, cluster.job(), 0, lambda _agent: host) == peers
 
 
-def test_an_instance_that_has_ended_keeps_its_place() -> None:
+def test_an_instance_that_has_finished_keeps_its_place() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent())
     cluster.submit(count=2)

@@ -122,7 +122,7 @@ class AnyMoves(RuleBasedStateMachine):
 
     @precondition(lambda self: self.used)
     @rule()
-    def end_one(self) -> None:
+    def finish_one(self) -> None:
         self.ledger.release(AGENT, HOLDER, self.used.pop())
 
     @invariant()

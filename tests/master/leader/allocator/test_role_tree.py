@@ -101,7 +101,7 @@ def test_idle_reservations_count_for_the_limit_but_not_for_the_share() -> None:
     assert tree.allowed(in_roles("eng")[0]) == {"cpus": 2_000}
 
 
-def test_a_guarantee_is_kept_free_for_its_role() -> None:
+def test_a_guarantee_is_reserved_for_its_role() -> None:
     tree = a_tree(a_role("ops", guarantee=4))
     [eng, ops] = in_roles("eng", "ops")
     assert divided(tree, [eng]) == [8]

@@ -155,8 +155,8 @@ def test_a_refused_launch_gives_its_resources_back() -> None:
     cluster.holds_log = True
     cluster.accept(a_task(), offers=[offer.offer_id])
     del cluster.registry.frameworks[FRAMEWORK]
-    [answer] = cluster.release_log()
-    assert isinstance(answer, SendUpdate)
+    [response] = cluster.release_log()
+    assert isinstance(response, SendUpdate)
     account = cluster.leader.state.ledger.accounts[AGENT]
     assert (account.free, account.promised) == (TWO_CORES, NOTHING)
 
@@ -242,14 +242,14 @@ def a_cluster(level: Level = Level.DEVELOPER, *, is_enrolled: bool = True) -> Le
 
 
 def launch(cluster: LedCluster, name: str, data: bytes = b"") -> list[StatusUpdate]:
-    """By the framework that is offered the agent next. Returns the answers."""
+    """Launch a task for the framework that is offered the agent next. Return the responses."""
     *_, offer = cluster.offers_within(1_000)
     stream = cluster.leader.state.frameworks.stream_of[offer.framework_id]
     task = replace(a_task(TaskId(name)), data=data)
     return updates_in(cluster.accept(task, offers=[offer.offer_id], stream_id=stream.stream_id))
 
 
-def end_with_data(cluster: LedCluster, name: str) -> StatusUpdate:
+def finish_with_data(cluster: LedCluster, name: str) -> StatusUpdate:
     [task] = [each for each in cluster.registry.tasks.values() if each.info.task_id == name]
     ended = a_report(TaskState.FINISHED, 1, fence=task.fence, task_id=TaskId(name))
     ended = replace(ended, framework_id=task.framework_id, data=bytes(2 * MIB))
@@ -260,10 +260,10 @@ def end_with_data(cluster: LedCluster, name: str) -> StatusUpdate:
 def test_launches_wait_until_status_updates_are_acknowledged() -> None:
     cluster = a_cluster()
     assert launch(cluster, "large") == []
-    ended = end_with_data(cluster, "large")
-    [answer] = launch(cluster, "next")
-    assert answer.state is TaskState.DROPPED
-    assert answer.message == (
+    ended = finish_with_data(cluster, "large")
+    [response] = launch(cluster, "next")
+    assert response.state is TaskState.DROPPED
+    assert response.message == (
         "Task launched while tasks of c2 take 2 MiB on each master, and the limit is 1 MiB:"
         " kill some,"
         " or acknowledge their status updates"
@@ -273,7 +273,7 @@ def test_launches_wait_until_status_updates_are_acknowledged() -> None:
     assert launch(cluster, "next") == []
 
 
-def test_running_tasks_count_until_they_end() -> None:
+def test_running_tasks_count_until_they_finish() -> None:
     cluster = a_cluster()
     assert launch(cluster, "large", data=bytes(2 * MIB)) == []
     assert len(launch(cluster, "next")) == 1

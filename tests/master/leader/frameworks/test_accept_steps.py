@@ -170,7 +170,7 @@ def test_a_task_cannot_use_part_of_a_volume() -> None:
     assert "cannot be divided" in update.message
 
 
-def test_a_volume_is_free_when_its_task_ends() -> None:
+def test_a_volume_is_free_when_its_task_finishes() -> None:
     cluster = a_cluster()
     cluster.feed(accepted(cluster, RESERVE, CREATE, WITH_VOLUME))
     fence = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].fence
@@ -180,7 +180,7 @@ def test_a_volume_is_free_when_its_task_ends() -> None:
     assert cluster.registry.used_on(AGENT) == WITH_VOLUME.resources
 
 
-def faults_of_reserving(
+def reservation_errors(
     level: Level,
     *cpus: float,
     is_enrolled: bool = True,
@@ -214,20 +214,20 @@ def faults_of_reserving(
 
 @pytest.mark.parametrize("holds_log", [False, True])
 def test_a_client_can_reserve_half_of_what_all_agents_have(holds_log: bool) -> None:
-    assert faults_of_reserving(Level.DEVELOPER, 1, 1, holds_log=holds_log) == []
-    [fault] = faults_of_reserving(Level.DEVELOPER, 1.5, 1, holds_log=holds_log)
+    assert reservation_errors(Level.DEVELOPER, 1, 1, holds_log=holds_log) == []
+    [fault] = reservation_errors(Level.DEVELOPER, 1.5, 1, holds_log=holds_log)
     assert fault == (
         "c2 has reserved 1.5 cpus on all agents, and the limit is 2, so it cannot reserve 1 more"
     )
 
 
 def test_the_limit_is_a_setting_and_does_not_hold_for_others() -> None:
-    assert faults_of_reserving(Level.DEVELOPER, 2, 2, percent=100) == []
-    assert faults_of_reserving(Level.OPERATOR, 2, 2) == []
-    assert faults_of_reserving(Level.DEVELOPER, 2, 2, is_enrolled=False) == []
+    assert reservation_errors(Level.DEVELOPER, 2, 2, percent=100) == []
+    assert reservation_errors(Level.OPERATOR, 2, 2) == []
+    assert reservation_errors(Level.DEVELOPER, 2, 2, is_enrolled=False) == []
 
 
-def faults_of_labels(*labels: str) -> list[str]:
+def label_errors(*labels: str) -> list[str]:
     """A framework of the client reserves a little for each label, on one agent."""
     cluster = LedCluster()
     cluster.feed(CommandRequested(1, FOUND))
@@ -244,10 +244,10 @@ def faults_of_labels(*labels: str) -> list[str]:
 
 
 def test_a_client_cannot_cut_an_agent_into_thousands_of_pieces() -> None:
-    [fault] = faults_of_labels(*map(str, range(KINDS_MAX + 1)))
+    [fault] = label_errors(*map(str, range(KINDS_MAX + 1)))
     assert fault == ("c2 has 200 different reservations and volumes on a1, and 200 are allowed")
 
 
 def test_labels_of_reservations_have_a_limit() -> None:
-    [fault] = faults_of_labels("x" * 9_000, "x" * 10_000)
+    [fault] = label_errors("x" * 9_000, "x" * 10_000)
     assert fault == "its role, labels and path have more than 10000 characters"

@@ -45,7 +45,7 @@ def test_messages_to_disconnected_agents_are_dropped() -> None:
     assert cluster.feed(ExecutorShutdownRequested(STREAM, AgentId("a9"), NAME)) == []
 
 
-def test_a_framework_receives_messages_and_the_end_of_its_executor() -> None:
+def test_a_framework_receives_messages_and_the_exit_of_its_executor() -> None:
     cluster = a_cluster_with_agent_and_framework()
     said = MessageFromExecutor(LINK, FRAMEWORK, NAME, b"hi")
     assert cluster.feed(said) == [SendExecutorMessage(STREAM, AGENT, NAME, b"hi")]

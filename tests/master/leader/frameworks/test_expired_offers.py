@@ -37,7 +37,7 @@ OTHER = FrameworkId("f2")
 
 
 def a_cluster() -> LedCluster:
-    """With offers that end before a silent agent is lost."""
+    """Return a cluster whose offers expire before an unresponsive agent becomes unreachable."""
     cluster = LedCluster(settings=LeaderSettings(offer_timeout_ms=EXPIRY_MS))
     cluster.agent_connects()
     cluster.framework_subscribes()
@@ -169,12 +169,12 @@ def test_a_client_is_answered_once_all_launches_are_committed(count: int) -> Non
     tasks = tuple(a_task(TaskId(f"t{n}"), small) for n in range(count))
     cluster.holds_log = True
     event = OffersAccepted(STREAM, (offer_id,), tasks, 0, request=7)
-    answer = RespondToOperator(7, APPLIED, 0)
+    response = RespondToOperator(7, APPLIED, 0)
     seen = cluster.feed(event)
     while cluster.held_back:
-        assert answer not in seen
+        assert response not in seen
         seen = cluster.release_one(cluster.held_back.pop(0))
-    assert answer in seen
+    assert response in seen
     assert len(cluster.registry.tasks) == count
 
 

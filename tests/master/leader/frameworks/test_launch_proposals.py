@@ -43,7 +43,7 @@ def launch(cluster: LedCluster, *tasks: TaskInfo) -> list[str]:
     return [update.message for update in updates_in(effects)]
 
 
-def ends(cluster: LedCluster, task_id: TaskId) -> None:
+def finish_task(cluster: LedCluster, task_id: TaskId) -> None:
     fence = cluster.registry.tasks[TaskKey(FRAMEWORK, task_id)].fence
     cluster.report(a_report(TaskState.FINISHED, 1, task_id=task_id, fence=fence))
 
@@ -79,9 +79,9 @@ def test_later_tasks_of_an_executor_hold_only_their_own_resources() -> None:
 def test_the_last_task_frees_the_resources_of_its_executor() -> None:
     cluster = a_cluster_with_agent_and_framework()
     launch(cluster, by_executor(), by_executor(SECOND))
-    ends(cluster, TASK)
+    finish_task(cluster, TASK)
     assert used(cluster) == cpus(1_000)
-    ends(cluster, SECOND)
+    finish_task(cluster, SECOND)
     assert used(cluster) == cpus(0)
 
 
@@ -124,12 +124,12 @@ def test_invalid_executors_are_refused(info: ExecutorInfo, message: str) -> None
     assert fault.startswith(message)
 
 
-def test_a_launch_is_dropped_if_its_executor_has_just_ended() -> None:
+def test_a_launch_is_dropped_if_its_executor_has_just_exited() -> None:
     cluster = a_cluster_with_agent_and_framework()
     launch(cluster, by_executor())
     offer = cluster.next_offer()
     cluster.holds_log = True
-    ends(cluster, TASK)
+    finish_task(cluster, TASK)
     cluster.feed(OffersAccepted(STREAM, (offer.offer_id,), (by_executor(SECOND),), 0))
     found = {u.task_id: u for u in updates_in(cluster.release_log())}
     dropped = found[SECOND]

@@ -78,7 +78,7 @@ def test_every_agent_is_offered_to_every_framework(refuse_ms: int) -> None:
     assert len({(each.framework_id, each.agent_id) for each in market.run(4_500)}) == 900
 
 
-def test_sweeps_end_when_everything_is_filtered() -> None:
+def test_sweeps_stop_when_everything_is_filtered() -> None:
     market = Market().open(agents=300, frameworks=2, refuse_ms=3_600_000)
     assert len(market.run(4_000)) == 600
     assert market.leader.state.allocator.pacer.next_refill_ms is None

@@ -103,7 +103,7 @@ def test_very_small_resources_are_not_offered() -> None:
     assert cluster.offers_within(1_000) == []
 
 
-def test_resources_of_ended_tasks_are_offered_at_once() -> None:
+def test_resources_of_finished_tasks_are_offered_at_once() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     cluster.next_offer()

@@ -1,4 +1,4 @@
-"""Long answers are sent in batches, as fast as the framework reads."""
+"""Long responses are sent in batches, as fast as the framework reads."""
 
 import pytest
 
@@ -44,7 +44,7 @@ def test_the_next_batch_is_sent_when_the_last_one_was_read() -> None:
     assert [update.task_id for batch in told for update in updates_in(batch)] == TASKS
 
 
-def test_answers_are_sent_one_after_another() -> None:
+def test_responses_are_sent_one_after_another() -> None:
     cluster = a_cluster_with_five_tasks()
     leader, now_ms = cluster.leader, cluster.now_ms
     leader.handle(ReconciliationRequested(STREAM, ()), now_ms)
@@ -73,7 +73,7 @@ def test_new_reports_do_not_overtake_pending_ones() -> None:
     assert [e.update for e in seen if isinstance(e, SendUpdate)] == [*running, ended]
 
 
-def test_a_framework_that_does_not_read_answers_is_disconnected(
+def test_a_framework_that_does_not_read_responses_is_disconnected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(paced_responses, "WAITING_MAX", 1)

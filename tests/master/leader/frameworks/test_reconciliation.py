@@ -62,7 +62,7 @@ def test_reconciliation_includes_the_agent_and_container() -> None:
     assert (update.container, update.healthy, update.executor_id) == (place, True, ExecutorId(TASK))
 
 
-def test_reconciliation_includes_unacknowledged_ended_tasks() -> None:
+def test_reconciliation_includes_unacknowledged_finished_tasks() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     cluster.report(a_report(TaskState.FAILED, 2, fence=fence))
@@ -72,8 +72,8 @@ def test_reconciliation_includes_unacknowledged_ended_tasks() -> None:
 def test_the_state_of_an_unknown_task_depends_on_its_agent() -> None:
     cluster = a_cluster_with_agent_and_framework()
     asked = ((LOST, None), (LOST, AGENT), (LOST, AgentId("nobody")))
-    answers = [state for task in asked for _, state in ask(cluster, task)]
-    assert answers == [TaskState.UNKNOWN, TaskState.GONE, TaskState.UNKNOWN]
+    responses = [state for task in asked for _, state in ask(cluster, task)]
+    assert responses == [TaskState.UNKNOWN, TaskState.GONE, TaskState.UNKNOWN]
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(40_000)
     assert ask(cluster, (LOST, AGENT)) == [(LOST, TaskState.UNREACHABLE)]
@@ -89,7 +89,7 @@ def test_a_pending_launch_is_not_reported_as_unknown() -> None:
     assert ask(cluster, (TASK, AGENT)) == [(TASK, TaskState.STAGING)]
 
 
-def test_a_new_leader_answers_before_agents_reconnect() -> None:
+def test_a_new_leader_responds_before_agents_reconnect() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     cluster.elect("m2")
@@ -136,13 +136,13 @@ def test_an_operator_is_answered() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     effects = cluster.feed(CommandRequested(5, RequestKill(FRAMEWORK, TASK, None)))
-    answer = effects[0]
-    assert isinstance(answer, RespondToOperator)
-    assert isinstance(answer.outcome, Applied)
+    response = effects[0]
+    assert isinstance(response, RespondToOperator)
+    assert isinstance(response.outcome, Applied)
     assert effects[1:] == [SendOrder(LINK, KillTask(FRAMEWORK, TASK, None))]
-    [answer] = cluster.feed(CommandRequested(6, RequestKill(FRAMEWORK, TaskId("none"), None)))
-    assert isinstance(answer, RespondToOperator)
-    assert isinstance(answer.outcome, Refused)
+    [response] = cluster.feed(CommandRequested(6, RequestKill(FRAMEWORK, TaskId("none"), None)))
+    assert isinstance(response, RespondToOperator)
+    assert isinstance(response.outcome, Refused)
 
 
 def test_a_client_is_answered_once_its_kill_is_committed() -> None:
@@ -151,9 +151,9 @@ def test_a_client_is_answered_once_its_kill_is_committed() -> None:
     cluster.running_task()
     cluster.holds_log = True
     assert cluster.feed(KillRequested(STREAM, TASK, AGENT, None, request=5)) == []
-    answer, order = cluster.release_log()
-    assert isinstance(answer, RespondToOperator)
-    assert answer.request == 5
+    response, order = cluster.release_log()
+    assert isinstance(response, RespondToOperator)
+    assert response.request == 5
     assert order == SendOrder(LINK, KillTask(FRAMEWORK, TASK, None))
 
 
@@ -163,7 +163,7 @@ def test_a_kill_of_an_unknown_task_is_answered() -> None:
     assert RespondToOperator(5, APPLIED, 0) in effects
 
 
-def test_a_kill_on_a_stream_that_has_ended_is_refused() -> None:
+def test_a_kill_on_a_stream_that_has_closed_is_refused() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    [answer] = cluster.feed(KillRequested(StreamId(99), TASK, None, None, request=5))
-    assert answer == RespondToOperator(5, NOT_SUBSCRIBED, 0)
+    [response] = cluster.feed(KillRequested(StreamId(99), TASK, None, None, request=5))
+    assert response == RespondToOperator(5, NOT_SUBSCRIBED, 0)

@@ -170,7 +170,7 @@ def test_a_replaced_stream_cannot_accept_offers() -> None:
     assert cluster.registry.tasks == {}
 
 
-def test_teardown_ends_the_tasks_and_the_stream() -> None:
+def test_teardown_kills_the_tasks_and_closes_the_stream() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     effects = cluster.feed(TeardownRequested(STREAM, request=5))
@@ -240,7 +240,7 @@ def update(info: FrameworkInfo = RENAMED, *, suppressed: str = "") -> FrameworkU
     return FrameworkUpdateRequested(STREAM, info, frozenset(suppressed), REQUEST)
 
 
-def answers_in(effects: list[LeaderEffect]) -> list[RespondToOperator]:
+def responses_in(effects: list[LeaderEffect]) -> list[RespondToOperator]:
     return [effect for effect in effects if isinstance(effect, RespondToOperator)]
 
 
@@ -271,9 +271,9 @@ def test_an_updated_framework_is_away_after_it_disconnects() -> None:
 )
 def test_immutable_fields_are_named_in_the_refusal(info: FrameworkInfo) -> None:
     cluster = a_cluster_with_agent_and_framework()
-    [answer] = answers_in(cluster.feed(update(info)))
-    assert isinstance(answer.outcome, Refused)
-    assert "Updating 'FrameworkInfo." in answer.outcome.detail
+    [response] = responses_in(cluster.feed(update(info)))
+    assert isinstance(response.outcome, Refused)
+    assert "Updating 'FrameworkInfo." in response.outcome.detail
     assert cluster.registry.frameworks[FRAMEWORK].info == FRAMEWORK_INFO
 
 
@@ -309,9 +309,9 @@ def test_suppress_and_revive_ignore_foreign_roles() -> None:
 
 def test_an_update_needs_a_subscription() -> None:
     cluster = LedCluster()
-    [answer] = answers_in(cluster.feed(update()))
-    assert isinstance(answer.outcome, Refused)
-    assert answer.outcome.reason is RefusalReason.FRAMEWORK_UNKNOWN
+    [response] = responses_in(cluster.feed(update()))
+    assert isinstance(response.outcome, Refused)
+    assert response.outcome.reason is RefusalReason.FRAMEWORK_UNKNOWN
 
 
 @pytest.mark.parametrize("how", ["disconnected", "torn down", "failed over"])
@@ -327,8 +327,8 @@ def test_pending_updates_are_answered_when_the_stream_ends(how: str) -> None:
     if how == "disconnected":
         effects += cluster.feed(FrameworkDisconnected(STREAM))
     effects += cluster.release_log()
-    [answer] = answers_in(effects)
-    assert isinstance(answer.outcome, Refused)
+    [response] = responses_in(effects)
+    assert isinstance(response.outcome, Refused)
 
 
 def test_a_late_update_of_the_former_instance_does_not_affect_the_new_one() -> None:

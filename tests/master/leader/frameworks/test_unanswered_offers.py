@@ -1,4 +1,4 @@
-"""A framework that answers no offers waits longer and longer for the next ones."""
+"""The leader backs off exponentially from a framework that ignores its offers."""
 
 from master.leader.events import (
     FrameworkDisconnected,
@@ -35,7 +35,7 @@ def wait_for_offer(cluster: LedCluster) -> tuple[Offer, int]:
     return offers[0], cluster.now_ms - began_ms
 
 
-def test_the_wait_doubles_up_to_a_limit_until_the_framework_answers() -> None:
+def test_the_backoff_grows_up_to_a_limit_until_the_framework_responds() -> None:
     cluster = a_cluster()
     offer = cluster.next_offer()
     waits = []
@@ -49,7 +49,7 @@ def test_the_wait_doubles_up_to_a_limit_until_the_framework_answers() -> None:
     assert waited_ms < cluster.settings.offer_timeout_ms + FIRST_WAIT_MS + 3 * TICK_MS
 
 
-def silent_framework(agents: int) -> tuple[LedCluster, list[Offer]]:
+def unresponsive_framework(agents: int) -> tuple[LedCluster, list[Offer]]:
     """It has let all offers expire several times, and will wait for minutes."""
     cluster = a_cluster(agents)
     offers: list[Offer] = []
@@ -60,8 +60,8 @@ def silent_framework(agents: int) -> tuple[LedCluster, list[Offer]]:
     return cluster, offers[-agents:]
 
 
-def test_revive_brings_a_silent_framework_one_offer_and_the_others_after_its_answer() -> None:
-    cluster, _ = silent_framework(agents=3)
+def test_revive_brings_an_unresponsive_framework_one_offer_and_the_rest_after_it_responds() -> None:
+    cluster, _ = unresponsive_framework(agents=3)
     for _ in range(5):
         cluster.feed(OffersRevived(STREAM))
         cluster.wait(1_100)
@@ -70,22 +70,22 @@ def test_revive_brings_a_silent_framework_one_offer_and_the_others_after_its_ans
     assert len(cluster.offers_within(1_100)) == 3
 
 
-def test_a_new_connection_does_not_hide_the_silence() -> None:
-    cluster, _ = silent_framework(agents=3)
+def test_a_new_connection_does_not_reset_the_backoff() -> None:
+    cluster, _ = unresponsive_framework(agents=3)
     cluster.feed(FrameworkDisconnected(STREAM))
     cluster.framework_subscribes(stream_id=StreamId(2))
     assert len(cluster.offers_within(5_000)) == 1
 
 
-def test_a_late_answer_is_an_answer() -> None:
-    cluster, offers = silent_framework(agents=3)
+def test_a_late_response_resets_the_backoff() -> None:
+    cluster, offers = unresponsive_framework(agents=3)
     cluster.feed(OffersDeclined(STREAM, (offers[0].offer_id,), refuse_ms=60_000))
     assert {offer.agent_id for offer in cluster.offers_within(1_100)} == {
         offer.agent_id for offer in offers[1:]
     }
 
 
-def test_a_framework_without_resources_does_not_wait_for_silent_ones() -> None:
+def test_a_framework_without_resources_does_not_wait_for_unresponsive_ones() -> None:
     cluster = a_cluster()
     for number in range(2, 9):
         cluster.framework_subscribes(FrameworkId(f"f{number}"), stream_id=StreamId(number))
@@ -94,7 +94,7 @@ def test_a_framework_without_resources_does_not_wait_for_silent_ones() -> None:
     assert "last" in {offer.framework_id for offer in offers}
 
 
-def subscribe_silent(cluster: LedCluster, client: str, count: int) -> None:
+def subscribe_unresponsive(cluster: LedCluster, client: str, count: int) -> None:
     for number in range(count):
         framework_id, stream_id = FrameworkId(f"{client}-{number}"), StreamId(100 + number)
         cluster.feed(
@@ -104,10 +104,10 @@ def subscribe_silent(cluster: LedCluster, client: str, count: int) -> None:
         )
 
 
-def test_silent_frameworks_of_a_client_wait_together() -> None:
+def test_unresponsive_frameworks_of_a_client_wait_together() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
-    subscribe_silent(cluster, "c2", 60)
+    subscribe_unresponsive(cluster, "c2", 60)
     cluster.framework_subscribes()
     for most_ms in (7_000, 2_000, 2_000):
         offers = cluster.offers_within(most_ms)
@@ -118,7 +118,7 @@ def test_silent_frameworks_of_a_client_wait_together() -> None:
 def test_a_client_cannot_pass_an_agent_on_from_one_framework_to_the_next() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
-    subscribe_silent(cluster, "c2", 60)
+    subscribe_unresponsive(cluster, "c2", 60)
     cluster.framework_subscribes()
     first = cluster.next_offer()
     assert first.framework_id != FRAMEWORK
@@ -130,10 +130,10 @@ def test_a_client_cannot_pass_an_agent_on_from_one_framework_to_the_next() -> No
 def test_a_framework_that_has_answered_does_not_wait_for_others_of_its_client() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
-    subscribe_silent(cluster, "c2", 1)
+    subscribe_unresponsive(cluster, "c2", 1)
     first = cluster.next_offer()
     cluster.feed(OffersDeclined(StreamId(100), (first.offer_id,), refuse_ms=8_000))
-    subscribe_silent(cluster, "c2", 3)  # The first one reconnects.
+    subscribe_unresponsive(cluster, "c2", 3)  # The first one reconnects.
     takers = [offer.framework_id for offer in cluster.offers_within(60_000)]
     assert takers[0] != first.framework_id
     assert first.framework_id in takers[:2]

@@ -255,7 +255,7 @@ def can_start(state: LeaderState, job: JobInfo, tasks: list[TaskRecord], *, offe
 
 
 class Stall(NamedTuple):
-    """A state that violates work conservation or progress, unless the leader ends it shortly."""
+    """A state that violates work conservation or progress, unless the leader resolves it soon."""
 
     invariant: str
     job: JobName
@@ -279,7 +279,7 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
     for job in possible:
         info, name = job.info, job.info.name
         if name not in state.jobs.queue:
-            # Only tasks that never end by themselves may keep a job from waiting for its turn.
+            # Only tasks that never exit by themselves may keep a job from waiting for its turn.
             lasting = [each for each in tasks if _is_lasting(registry, each, info)]
             if can_start(state, info, lasting, offers=False):
                 yield Stall("progress", name, "could run, but is not in the queue")

@@ -244,7 +244,7 @@ class RandomRun:
         cluster = self.cluster
         for task_id in sorted(cluster.running[agent_id])[-1:]:
             task = cluster.registry.tasks.get(TaskKey(JOBS, task_id))
-            if task is not None and task.latest is None and task_id not in cluster.lined_up:
+            if task is not None and task.latest is None and task_id not in cluster.prefetched:
                 cluster.count_start(task_id, -1)
                 update = cluster.ended(task_id, TaskState.DROPPED, agent_id)
                 cluster.report_from(agent_id, replace(update, reason=StatusReason.AGENT_RESTARTED))
@@ -259,7 +259,7 @@ def place_beside_rivals(seed: int, *, rivals: int) -> list[list[tuple[TaskId, Ag
     random, cluster = Random(seed), CheckedCluster()
     for number in range(random.randint(2, AGENTS)):
         cluster.connect(f"a{number}", an_agent(cpus=random.randint(1, 4)))
-    # The size of this agent lets a job start in one turn, so its instances are numbered alike.
+    # On this large agent a job starts in one iteration, so its instances are numbered alike.
     licensed = resources_from_text("cpus:1000;mem:1000000;license:1")
     rack = Attribute(name="rack", text="licensed")
     cluster.connect("licensed", replace(an_agent(), resources=licensed, attributes=(rack,)))

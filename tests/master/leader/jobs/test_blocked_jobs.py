@@ -37,7 +37,7 @@ def test_a_job_starts_after_the_one_it_waits_for() -> None:
 
 
 @pytest.mark.parametrize("end", ["failed", "cancelled", "removed"])
-def test_19_a_job_that_waits_in_vain_ends_with_the_reason(end: str) -> None:
+def test_19_a_job_that_waits_in_vain_terminates_with_the_reason(end: str) -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     first = cluster.submit(name="first")

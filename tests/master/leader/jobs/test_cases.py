@@ -67,7 +67,7 @@ def test_03_starts_of_a_deposed_leader_are_refused() -> None:
     assert cluster.job().next == 2
 
 
-def test_04_an_end_that_is_reported_to_two_leaders_counts_once() -> None:
+def test_04_an_exit_that_is_reported_to_two_leaders_counts_once() -> None:
     cluster = JobCluster()
     agent = cluster.connect("a1")
     cluster.submit(count=3)
@@ -129,14 +129,14 @@ def test_a_dead_machine_is_noticed_within_seconds(
     if is_closed:
         cluster.disconnect(agent)
     else:
-        cluster.silent.add(agent)
+        cluster.unresponsive.add(agent)
     cluster.wait(most_s * 1_000 - 3_000)
     assert cluster.all_running == ["job.0.0"]
     cluster.wait(4_000)
     assert cluster.all_running == ["job.0.0", "job.0.1"]
 
 
-def test_07_an_old_task_that_has_succeeded_ends_its_replacement() -> None:
+def test_07_an_old_task_that_has_succeeded_stops_its_replacement() -> None:
     cluster = JobCluster()
     agent = cluster.connect("a1")
     for other in ("a2", "a3"):
@@ -153,7 +153,7 @@ def test_07_an_old_task_that_has_succeeded_ends_its_replacement() -> None:
     assert cluster.registry.tasks == {}
 
 
-def test_08_nothing_is_replaced_while_half_of_the_agents_are_silent() -> None:
+def test_08_nothing_is_replaced_while_half_of_the_agents_are_unresponsive() -> None:
     cluster = JobCluster()
     agents = [cluster.connect(f"a{number}") for number in range(4)]
     cluster.submit(count=8, lost_after="1m")
@@ -198,7 +198,7 @@ def test_instances_on_unreachable_agents_do_not_count_as_running() -> None:
     )
 
 
-def test_agents_that_were_retired_do_not_end_the_repair_of_services() -> None:
+def test_agents_that_were_retired_do_not_stop_the_repair_of_services() -> None:
     cluster = JobCluster()
     for name in ("old1", "old2", "old3", "old4"):
         cluster.disconnect(cluster.connect(name))
@@ -237,7 +237,7 @@ def test_09_an_instance_that_takes_its_agents_down_stops_after_five() -> None:
     assert cluster.job().number_failed == 1
 
 
-def test_13_a_drain_moves_services_and_lets_other_tasks_end() -> None:
+def test_13_a_drain_moves_services_and_lets_other_tasks_finish() -> None:
     cluster = JobCluster()
     agent = cluster.connect("a1", an_agent(cpus=3))
     cluster.submit(name="web", service=True)
@@ -348,7 +348,7 @@ def test_16_a_job_continues_after_a_restore_from_an_old_backup() -> None:
 
 
 def test_12_many_jobs_that_fit_nowhere_do_not_keep_others_from_being_served() -> None:
-    """They are more than one event loop turn can compare with all agents."""
+    """There are more jobs than one event loop iteration can compare with all agents."""
     cluster = JobCluster()
     for number in range(50):
         cluster.connect(f"a{number}", an_agent(cpus=1))

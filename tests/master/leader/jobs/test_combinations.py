@@ -241,7 +241,7 @@ def test_a_lowered_max_parallel_also_stops_prefetching() -> None:
     cluster = two_agents()
     cluster.submit(count=5_000)
     cluster.end(*cluster.all_running)
-    assert cluster.lined_up
+    assert cluster.prefetched
     cluster.submit(count=5_000, max_parallel=1)
     for _ in range(3):
         cluster.end(*cluster.all_running)

@@ -124,7 +124,7 @@ def test_18_a_leader_whose_clock_is_an_hour_off_repeats_nothing() -> None:
     assert runs(cluster) == ["02:00Z", "03:00Z"]
 
 
-def test_18_a_clock_that_was_years_off_does_not_end_a_schedule() -> None:
+def test_18_a_clock_that_was_years_off_does_not_stop_a_cron_job() -> None:
     cluster = scheduled("0 * * * *")
     cluster.leader.state.calendar_offset_ms += 20 * 365 * 24 * HOUR_MS
     pass_time(cluster, 2)
@@ -227,8 +227,8 @@ def test_a_refused_job_is_not_written_to_the_log() -> None:
     cluster = a_cluster()
     before = len(cluster.log)
     submit = SubmitJob(job_from_fields({"name": "big", "command": "x" * 3_000}))
-    [answer] = cluster.feed(CommandRequested(7, submit, "ann"))
-    assert isinstance(answer, RespondToOperator)
-    assert isinstance(answer.outcome, Refused)
-    assert answer.outcome.reason is RefusalReason.OVERLOADED
+    [response] = cluster.feed(CommandRequested(7, submit, "ann"))
+    assert isinstance(response, RespondToOperator)
+    assert isinstance(response.outcome, Refused)
+    assert response.outcome.reason is RefusalReason.OVERLOADED
     assert len(cluster.log) == before

@@ -99,12 +99,12 @@ def test_orders_dependencies_and_the_queue_are_explained() -> None:
     ]
 
 
-def test_an_ended_job_waits_for_nothing() -> None:
+def test_a_finished_job_waits_for_nothing() -> None:
     ended = replace(a_job(), next=4, done=3, failed=0b1, ended_at_ms=9)
     assert explained(ended)[1:] == ["  it has finished: 3 instances done, 1 failed"]
 
 
-def test_a_job_that_has_ended_is_behind_no_other() -> None:
+def test_a_job_that_has_finished_is_behind_no_other() -> None:
     ahead = Queue(1, 7)
     assert (
         "ahead of it in the queue: 1 job with"

@@ -104,7 +104,7 @@ def test_a_framework_that_uses_one_agent_does_not_keep_others_from_jobs_for_long
     assert "big.0.0" in cluster.all_running
 
 
-def test_a_job_does_not_wait_for_a_single_silent_framework() -> None:
+def test_a_job_does_not_wait_for_a_single_unresponsive_framework() -> None:
     cluster = JobCluster()
     cluster.framework_subscribes()
     cluster.connect("a1", an_agent(cpus=2))
@@ -132,7 +132,7 @@ def test_offers_are_not_taken_for_jobs_that_they_do_not_help() -> None:
     assert list(crowd.leader.state.ledger.open_offers) == before
 
 
-def test_a_framework_that_answers_now_and_then_keeps_its_offers() -> None:
+def test_a_framework_that_responds_now_and_then_keeps_its_offers() -> None:
     cluster = JobCluster()
     cluster.framework_subscribes()
     for number in range(5):

@@ -17,7 +17,7 @@ def a_cluster(cpus: int = 1, agents: int = 1) -> JobCluster:
 
 
 def in_line(cluster: JobCluster) -> list[str]:
-    return [run.task.task_id for run in cluster.lined_up.values()]
+    return [run.task.task_id for run in cluster.prefetched.values()]
 
 
 def test_the_next_instances_are_there_before_a_core_is_free() -> None:

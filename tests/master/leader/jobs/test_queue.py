@@ -65,7 +65,7 @@ def test_a_removed_job_is_not_served() -> None:
     assert ([*queue.of("*")], len(queue), queue.roles) == ([], 0, [])
 
 
-def test_a_job_is_next_if_it_would_be_the_first_after_the_end_of_an_instance() -> None:
+def test_a_job_is_next_if_it_would_be_the_first_after_an_instance_finishes() -> None:
     queue = JobQueue(cluster=CLUSTER)
     mine, same, other = a_job("mine"), a_job("same"), a_job("other")
     for job, client, index in ((mine, "ann", 1), (same, "ann", 2), (other, "bob", 3)):

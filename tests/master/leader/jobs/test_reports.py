@@ -1,4 +1,4 @@
-"""Ends of instances, as agents report them."""
+"""Agents report the exits of instances."""
 
 from msgspec.structs import replace
 

@@ -252,7 +252,7 @@ def test_a_new_instance_may_need_the_place_of_the_old_one() -> None:
     assert cluster.count("v2") == 2
 
 
-def test_workers_that_end_normally_are_updated_like_others() -> None:
+def test_workers_that_exit_normally_are_updated_like_others() -> None:
     cluster = a_service()
     cluster.deploy("v2")
     for _ in range(60):

@@ -34,7 +34,7 @@ def test_the_new_job_starts() -> None:
 
 
 @pytest.mark.parametrize("state", [TaskState.FINISHED, TaskState.FAILED])
-def test_the_end_of_the_old_task_is_no_result_of_the_new_job(state: TaskState) -> None:
+def test_the_exit_of_the_old_task_is_no_result_of_the_new_job(state: TaskState) -> None:
     cluster = with_a_task_of_an_earlier_job()
     cluster.submit(command=["new"], retries=1, cpus=3)
     cluster.connect("away", an_agent(cpus=1))

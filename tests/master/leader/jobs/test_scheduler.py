@@ -1,4 +1,4 @@
-"""Instances that are being lined up."""
+"""The scheduler prefetches instances, tracks failing agents and forgets finished jobs."""
 
 import pytest
 
@@ -18,7 +18,7 @@ from trimast.model.ids import AgentId, JobName, TaskId
 JOB = JobName("job")
 
 
-def test_an_instance_is_lined_up_once() -> None:
+def test_an_instance_is_prefetched_once() -> None:
     lines = PendingPrefetches()
     first = PrefetchInstances(JOB, (PrefetchQueue(TaskId("job.0.0"), (2, 3)),))
     second = PrefetchInstances(JOB, (PrefetchQueue(TaskId("job.1.0"), (4,)),))
@@ -118,7 +118,7 @@ def test_no_agent_is_failing_if_the_job_is_at_fault() -> None:
     assert agents.of(JOB) == {}
 
 
-def test_an_ended_job_is_forgotten() -> None:
+def test_a_finished_job_is_forgotten() -> None:
     agents = failing(FAILURES_MAX)
     agents.forget(JOB)
     assert agents == FailingAgents()

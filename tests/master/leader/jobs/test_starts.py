@@ -49,7 +49,7 @@ def test_the_item_or_number_stands_in_the_command() -> None:
     ]
 
 
-def test_an_array_uses_all_free_resources_and_continues_as_tasks_end() -> None:
+def test_an_array_uses_all_free_resources_and_continues_as_tasks_finish() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=2))
     cluster.connect("a2", an_agent(cpus=3))
@@ -133,7 +133,7 @@ def test_a_cancelled_job_is_stopped_and_can_be_retried() -> None:
     assert cluster.all_running == ["job.0.1", "job.1.1"]
 
 
-def test_a_service_is_restarted_whatever_way_it_ends() -> None:
+def test_a_service_is_restarted_however_it_exits() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     cluster.submit(service=True)

@@ -57,7 +57,7 @@ def test_an_update_goes_on() -> None:
     assert alive(cluster) == ["job.0.1"]
 
 
-def test_a_cancelled_job_ends_and_its_task_is_killed_if_the_agent_returns() -> None:
+def test_a_cancelled_job_terminates_and_its_task_is_killed_if_the_agent_returns() -> None:
     cluster = with_a_dead_machine()
     cluster.decide(ControlJob(JOB, JobAction.CANCEL))
     cluster.wait(LOST_MS)

@@ -165,7 +165,7 @@ def test_a_final_exit_code_in_a_restart_leaves_the_old_instance() -> None:
     assert cluster.rollout[0] == "failed"
 
 
-def test_a_new_version_revives_a_service_that_has_ended_with_a_final_exit_code() -> None:
+def test_a_new_version_revives_a_service_that_has_exited_with_a_final_exit_code() -> None:
     cluster = start(final_exit_codes=[3])
     exit_with(cluster, "web.0.0", 3)
     assert cluster.state(WEB) is JobState.FAILED

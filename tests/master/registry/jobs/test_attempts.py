@@ -100,7 +100,9 @@ def test_an_instance_costs_at_most_40_bytes(count: int) -> None:
         ),
     ],
 )
-def test_the_end_reason_is_recorded(state: TaskState, fields: dict[str, Any], reason: str) -> None:
+def test_the_termination_reason_is_recorded(
+    state: TaskState, fields: dict[str, Any], reason: str
+) -> None:
     cluster = a_cluster()
     cluster.report_from(A1, replace(cluster.ended(TaskId("job.0.0"), state, A1), **fields))
     assert history(cluster) == [(0, reason, True)]

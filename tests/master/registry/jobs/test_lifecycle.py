@@ -1,4 +1,4 @@
-"""The next step after an attempt has ended, for batch jobs and services."""
+"""Batch jobs and services choose their next step after an attempt has finished."""
 
 import pytest
 
@@ -22,7 +22,7 @@ PATIENT = job_from_fields({"name": "j", "command": ["x"], "retries": 20})
 SERVICE = job_from_fields({"name": "j", "command": ["x"], "service": True})
 
 
-def ended(end: AttemptOutcome, ran_ms: int = 10) -> FinishedAttempt:
+def finished_attempt(end: AttemptOutcome, ran_ms: int = 10) -> FinishedAttempt:
     return FinishedAttempt(end, AGENT, ran_ms, at_ms=1_000)
 
 
@@ -38,56 +38,60 @@ def ended(end: AttemptOutcome, ran_ms: int = 10) -> FinishedAttempt:
 def test_batch_instances_that_have_a_result(
     end: AttemptOutcome, failures: int, result: Result
 ) -> None:
-    assert next_step(BATCH, 0, Instance(0, failures=failures), ended(end)) is result
+    assert next_step(BATCH, 0, Instance(0, failures=failures), finished_attempt(end)) is result
 
 
 def test_a_failure_is_retried_later_and_elsewhere() -> None:
-    step = next_step(BATCH, 0, Instance(0), ended(AttemptOutcome.FAILED))
+    step = next_step(BATCH, 0, Instance(0), finished_attempt(AttemptOutcome.FAILED))
     assert isinstance(step, Instance)
     assert (step.failures, step.avoid, step.is_running) == (1, (AGENT,), False)
     assert 1_500 <= step.not_before_ms <= 2_000
 
 
 def test_a_lost_instance_starts_again_at_once_and_has_not_failed() -> None:
-    step = next_step(BATCH, 0, Instance(0), ended(AttemptOutcome.LOST))
+    step = next_step(BATCH, 0, Instance(0), finished_attempt(AttemptOutcome.LOST))
     assert step == Instance(0, is_running=False, not_before_ms=1_000, losses=1, avoid=(AGENT,))
 
 
 @pytest.mark.parametrize("reason", list(StopReason))
 def test_an_instance_that_the_masters_stopped_has_not_failed(reason: StopReason) -> None:
-    step = next_step(BATCH, 0, Instance(3, stopping=reason), ended(AttemptOutcome.KILLED))
+    step = next_step(
+        BATCH, 0, Instance(3, stopping=reason), finished_attempt(AttemptOutcome.KILLED)
+    )
     avoided = (AGENT,) if reason is StopReason.MOVED else ()
     assert step == Instance(3, is_running=False, not_before_ms=1_000, avoid=avoided)
 
 
 @pytest.mark.parametrize("end", list(AttemptOutcome))
 def test_services_always_start_again(end: AttemptOutcome) -> None:
-    step = next_step(SERVICE, 0, Instance(0, failures=50), ended(end))
+    step = next_step(SERVICE, 0, Instance(0, failures=50), finished_attempt(end))
     assert isinstance(step, Instance)
 
 
 @pytest.mark.parametrize("job", [SERVICE, PATIENT])
 def test_a_long_run_resets_the_back_off_and_not_the_number_of_retries(job: JobInfo) -> None:
-    step = next_step(job, 0, Instance(0, failures=8), ended(AttemptOutcome.FAILED, HEALTHY_MS))
+    step = next_step(
+        job, 0, Instance(0, failures=8), finished_attempt(AttemptOutcome.FAILED, HEALTHY_MS)
+    )
     assert isinstance(step, Instance)
     assert (step.failures, step.not_before_ms <= 2_000) == (9, True)
-    step = next_step(job, 0, step, ended(AttemptOutcome.FAILED))
+    step = next_step(job, 0, step, finished_attempt(AttemptOutcome.FAILED))
     assert isinstance(step, Instance)
     assert (step.failures, 2_000 <= step.not_before_ms <= 3_000) == (10, True)
 
 
 def test_long_attempts_use_up_the_retries() -> None:
-    long = ended(AttemptOutcome.FAILED, HEALTHY_MS)
+    long = finished_attempt(AttemptOutcome.FAILED, HEALTHY_MS)
     step = next_step(BATCH, 0, Instance(0), long)
     assert isinstance(step, Instance)
     assert next_step(BATCH, 0, step, long) is Result.FAILED
 
 
 @pytest.mark.parametrize("end", [AttemptOutcome.SUCCEEDED, AttemptOutcome.KILLED])
-def test_a_service_that_ends_without_a_failure_starts_again_after_a_second(
+def test_a_service_that_exits_without_a_failure_starts_again_after_a_second(
     end: AttemptOutcome,
 ) -> None:
-    step = next_step(SERVICE, 0, Instance(0, failures=9), ended(end))
+    step = next_step(SERVICE, 0, Instance(0, failures=9), finished_attempt(end))
     assert step == Instance(0, is_running=False, not_before_ms=2_000)
 
 

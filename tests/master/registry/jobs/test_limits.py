@@ -67,7 +67,7 @@ def test_all_clients_together_have_a_limit() -> None:
     assert why.endswith("this one 3.0 MiB, and 2.0 MiB are allowed")
 
 
-def test_ended_jobs_make_room_for_new_ones() -> None:
+def test_finished_jobs_make_room_for_new_ones() -> None:
     told, budget = Told(), replace(AMPLE, user_bytes=5 * MIB)
     assert [told.submit(a_job(name, mib=2), budget) for name in "ab"] == ["", ""]
     why = told.submit(a_job("c", mib=2), budget)

@@ -110,7 +110,7 @@ def test_only_the_last_of_a_line_can_get_another_one_behind_it() -> None:
     assert prefetched(told, "job.1.0", 2) == ["job.2.0"]
 
 
-def test_nothing_is_lined_up_on_an_agent_that_is_drained() -> None:
+def test_nothing_is_prefetched_on_an_agent_that_is_drained() -> None:
     told = story()
     started(told, (A1, (0,)))
     told.decide(DrainAgent(A1, Drain(None)))

@@ -1,4 +1,4 @@
-"""Ended jobs are kept, and no client can push those of others out."""
+"""Finished jobs are kept, and no user can evict the jobs of other users."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def few_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("master.registry.jobs.state.PAST_JOBS_MAX", 4)
 
 
-def end_jobs(cluster: Cluster, client: str, number: int) -> None:
+def finish_jobs(cluster: Cluster, client: str, number: int) -> None:
     for each in range(number):
         name = JobName(f"{client}-{each}")
         cluster.decide(SubmitJob(job_from_fields({"name": name, "command": "x"})), client)
@@ -26,11 +26,11 @@ def end_jobs(cluster: Cluster, client: str, number: int) -> None:
 def kept_after_many_others() -> Cluster:
     cluster = Cluster()
     cluster.decide(ControlJob(JOB, JobAction.CANCEL), "carl")
-    end_jobs(cluster, "dora", 9)
+    finish_jobs(cluster, "dora", 9)
     return cluster
 
 
-def test_the_client_with_the_most_ended_jobs_loses_its_oldest() -> None:
+def test_the_client_with_the_most_finished_jobs_loses_its_oldest() -> None:
     jobs = kept_after_many_others().state.jobs
     assert list(jobs.records) == [JOB, "dora-7", "dora-8"]
     assert list(jobs.past) == ["dora-3", "dora-4", "dora-5", "dora-6"]
@@ -39,22 +39,22 @@ def test_the_client_with_the_most_ended_jobs_loses_its_oldest() -> None:
 def test_results_are_kept_alike_after_a_snapshot() -> None:
     cluster = Cluster()
     for client in ("dora", "carl", "olga", "dora", "carl"):
-        end_jobs(cluster, client, 4)
+        finish_jobs(cluster, client, 4)
         reading = SnapshotDecoder()
         for chunk in snapshot_chunks(capture(cluster.state)):
             reading.take(chunk)
         restored = Cluster()
         restored.state, restored._index = reading.state, cluster._index
         for each in (cluster, restored):
-            end_jobs(each, "vera", 3)
-            end_jobs(each, "olga", 3)
+            finish_jobs(each, "vera", 3)
+            finish_jobs(each, "olga", 3)
         assert restored.state == cluster.state
         assert list(restored.state.jobs.past) == list(cluster.state.jobs.past)
 
 
 def test_a_past_job_does_not_name_the_jobs_that_it_has_waited_for() -> None:
     cluster = Cluster()
-    end_jobs(cluster, "carl", 4)
+    finish_jobs(cluster, "carl", 4)
     name = JobName("next")
     info = job_from_fields({"name": name, "command": "x", "after": ["carl-0:any"]})
     cluster.decide(SubmitJob(info), "carl")
