@@ -37,7 +37,7 @@ class InMemoryLog:
     """Implements `ReplicatedLog`, and passes the same contract tests as the real one.
 
     Args:
-        later: runs a function in a later turn: `loop.call_soon`, or a test's own queue.
+        later: runs a function in a later iteration: `loop.call_soon`, or a test's own queue.
         command_bytes_max, pending_proposals_max: beyond them proposals are refused.
 
     Attributes:
@@ -66,7 +66,7 @@ class InMemoryLog:
         self._is_leading = False
         self._is_holding = False
         self._outcomes_to_drop = 0
-        self._turn_is_due = False
+        self._iteration_is_due = False
         self._refused: deque[tuple[OutcomeListener, RefusalCause]] = deque()
         self._waiting: list[_Proposal] = []
         self._refused_reads: deque[tuple[ReadListener, ReadRefusalCause]] = deque()
@@ -81,7 +81,7 @@ class InMemoryLog:
             self._waiting.append((command, on_outcome))
         else:
             self._refused.append((on_outcome, cause))
-        self._ask_for_turn()
+        self._schedule_iteration()
 
     def read(self, on_outcome: ReadListener) -> None:
         if not self._is_leading:
@@ -90,7 +90,7 @@ class InMemoryLog:
             self._refused_reads.append((on_outcome, ReadRefusalCause.OVERLOADED))
         else:
             self._reads.append(on_outcome)
-        self._ask_for_turn()
+        self._schedule_iteration()
 
     def transfer_leadership(self, to: str | None, on_outcome: TransferListener) -> None:
         """There is no other replica."""
@@ -161,12 +161,12 @@ class InMemoryLog:
             self._count_entry(len(proposals))
 
     def hold(self) -> None:
-        """Commit nothing and answer no read until `release`."""
+        """Commit nothing and serve no read until `release`."""
         self._is_holding = True
 
     def release(self) -> None:
         self._is_holding = False
-        self._ask_for_turn()
+        self._schedule_iteration()
 
     def drop_next_outcome(self) -> None:
         """The next command is committed and applied, but its outcome is `OutcomeUnknown`."""
@@ -181,13 +181,13 @@ class InMemoryLog:
             return RefusalCause.OVERLOADED
         return None
 
-    def _ask_for_turn(self) -> None:
-        if not self._turn_is_due:
-            self._turn_is_due = True
-            self._later(self._turn)
+    def _schedule_iteration(self) -> None:
+        if not self._iteration_is_due:
+            self._iteration_is_due = True
+            self._later(self._iterate)
 
-    def _turn(self) -> None:
-        self._turn_is_due = False
+    def _iterate(self) -> None:
+        self._iteration_is_due = False
         for _ in range(len(self._refused)):
             on_outcome, cause = self._refused.popleft()
             on_outcome(ProposalRefused(cause))

@@ -9,14 +9,14 @@ from tests.replication.real_cluster import Recorder
 
 class Fixture:
     def __init__(self) -> None:
-        self.turns: list[Callable[[], None]] = []
+        self.callbacks: list[Callable[[], None]] = []
         self.recorder = Recorder()
-        self.log = InMemoryLog(self.recorder, self.recorder, later=self.turns.append)
+        self.log = InMemoryLog(self.recorder, self.recorder, later=self.callbacks.append)
         self.outcomes: list[object] = []
 
     def run(self) -> None:
-        while self.turns:
-            self.turns.pop(0)()
+        while self.callbacks:
+            self.callbacks.pop(0)()
 
 
 def test_nothing_is_committed_while_the_log_is_held() -> None:

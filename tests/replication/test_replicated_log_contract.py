@@ -127,7 +127,9 @@ def test_the_outcome_comes_once_and_never_from_within_propose(run_story: Tell) -
     run_story(story)
 
 
-def test_the_proposals_of_one_turn_share_an_entry_and_keep_their_order(run_story: Tell) -> None:
+def test_the_proposals_of_one_iteration_share_an_entry_and_keep_their_order(
+    run_story: Tell,
+) -> None:
     async def story(subject: Subject) -> None:
         outcomes: list[ProposalOutcome] = []
         commands = [b"%d" % number for number in range(10)]

@@ -38,7 +38,7 @@ def last_sequence(a: LoneReplica) -> int:
     return max(body.sequence for _, e in a.sent if isinstance(body := e.body, msg.Append))
 
 
-def test_a_proposal_without_an_answer_has_an_unknown_outcome_after_its_deadline() -> None:
+def test_a_proposal_without_a_response_has_an_unknown_outcome_after_its_deadline() -> None:
     with simulated(1, proposal_deadline_ms=100) as world:
         a = world.elect("a")
         world.replicas["b"].sync_s = world.replicas["c"].sync_s = 5.0
@@ -51,7 +51,7 @@ def test_a_proposal_without_an_answer_has_an_unknown_outcome_after_its_deadline(
         assert a.state == [b"x"], "unknown, but committed in the end"
 
 
-def test_a_deposed_leader_answers_open_proposals_before_leadership_lost(
+def test_a_deposed_leader_resolves_open_proposals_before_leadership_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with simulated(2) as world:
@@ -105,7 +105,7 @@ def test_proposals_made_while_an_entry_is_under_way_share_the_next() -> None:
         assert len(set(indexes)) == 2
 
 
-def test_an_answer_without_effect_requests_no_step() -> None:
+def test_a_response_without_effect_requests_no_step() -> None:
     with lone_replica("a") as a:
         elect(a)
         a.world.propose(a.replica, b"x")
@@ -120,7 +120,7 @@ def test_an_answer_without_effect_requests_no_step() -> None:
         assert not wants_step(a)
 
 
-def test_an_answer_for_a_pending_read_requests_a_step() -> None:
+def test_a_response_for_a_pending_read_requests_a_step() -> None:
     with lone_replica("a") as a:
         elect(a)
         outcomes: list[object] = []
@@ -153,7 +153,7 @@ def test_a_malformed_frame_changes_nothing() -> None:
         assert b.replica.engine.status() == before
 
 
-def test_a_full_disk_ends_the_replica_with_the_reason() -> None:
+def test_a_full_disk_stops_the_replica_with_the_reason() -> None:
     with simulated(4, "a") as world:
         a = world.replicas["a"]
         world.run(1.0)
@@ -201,7 +201,7 @@ def test_an_error_logged_about_another_replica_is_ignored() -> None:
         assert fatal == []
 
 
-def test_two_leaders_of_one_term_end_the_replica() -> None:
+def test_two_leaders_of_one_term_stop_the_replica() -> None:
     with lone_replica("a") as a:
         a.replica.engine._instance.elections._campaign()
         a.receive("c", 1, msg.Vote())
@@ -209,7 +209,7 @@ def test_two_leaders_of_one_term_end_the_replica() -> None:
         assert [fatal.cause for _, fatal in a.world.ledger.fatal] == [FatalCause.ENGINE_BROKEN]
 
 
-def answer_all(a: LoneReplica, term: int, matched_below: int) -> None:
+def respond_to_all(a: LoneReplica, term: int, matched_below: int) -> None:
     sequence = max(body.sequence for _, e in a.sent if isinstance(body := e.body, Append))
     a.receive("b", term, Matched(matched_below), echo=sequence)
 
@@ -224,10 +224,10 @@ def test_leadership_is_announced_once_all_earlier_entries_are_applied() -> None:
         a.run(0.01)
         assert a.replica.is_raft_leader
         assert not a.replica.engine.status().leading
-        answer_all(a, 2, 6)
+        respond_to_all(a, 2, 6)
         a.run(0.01)
         assert not a.replica.engine.status().leading, "no entry of its own is committed"
-        answer_all(a, 2, 7)
+        respond_to_all(a, 2, 7)
         a.run(0.01)
         status = a.replica.engine.status()
         assert status.leading

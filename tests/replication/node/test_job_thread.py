@@ -8,7 +8,7 @@ from replication.node.workers import JobThread, pause_after
 from replication.storage.job_queue import Job
 
 
-class Ends:
+class Completions:
     """The calls on the event loop."""
 
     def __init__(self) -> None:
@@ -22,7 +22,7 @@ def job_of(steps: Iterator[None]) -> Job:
     return Job("count", steps, lambda: None, lambda error: None)
 
 
-def test_a_job_runs_in_a_thread_and_its_end_is_reported_on_the_loop() -> None:
+def test_a_job_runs_in_a_thread_and_its_completion_is_reported_on_the_loop() -> None:
     at_work: list[int] = []
 
     def steps() -> Iterator[None]:
@@ -31,7 +31,7 @@ def test_a_job_runs_in_a_thread_and_its_end_is_reported_on_the_loop() -> None:
             yield
 
     async def scenario() -> None:
-        ends, job = Ends(), job_of(steps())
+        ends, job = Completions(), job_of(steps())
         thread = JobThread("jobs", ends)
         thread.start(job)
         assert thread.is_busy
@@ -47,7 +47,7 @@ def test_an_exception_in_a_step_is_reported() -> None:
     full = OSError("no space")
 
     async def scenario() -> None:
-        ends = Ends()
+        ends = Completions()
         thread = JobThread("jobs", ends)
         thread.start(job_of(_raise_at_the_second(full)))
         assert (await ends.all.get())[1] is full
@@ -74,7 +74,7 @@ def test_a_stop_waits_for_the_step_under_way_and_no_more_are_done() -> None:
             yield
 
     async def scenario() -> None:
-        ends = Ends()
+        ends = Completions()
         thread = JobThread("jobs", ends)
         thread.start(job_of(steps()))
         await asyncio.to_thread(begun.wait)

@@ -19,7 +19,7 @@ def test_the_clock_runs_normally_while_the_event_loop_is_on_time() -> None:
     assert [loop.after(0.1), loop.after(0.02), loop.after(0.14)] == [50.1, 50.12, 50.26]
 
 
-def test_a_long_turn_counts_as_a_short_one() -> None:
+def test_a_long_iteration_counts_as_a_short_one() -> None:
     loop = Loop()
     assert loop.after(2.0) == 50.15
     assert loop.after(0.1) == 50.25

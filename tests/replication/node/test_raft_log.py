@@ -101,8 +101,8 @@ def test_peers_are_listed_with_their_status(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_long_turns_of_the_event_loop_cost_no_leader(tmp_path: Path) -> None:
-    """All three share the event loop, so answers and heartbeats wait in the sockets meanwhile."""
+def test_long_iterations_of_the_event_loop_cost_no_leader(tmp_path: Path) -> None:
+    """The replicas share the event loop, so responses and heartbeats wait in the sockets."""
 
     async def main() -> None:
         async with real_cluster(tmp_path, "abc") as cluster:
@@ -117,7 +117,7 @@ def test_long_turns_of_the_event_loop_cost_no_leader(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_an_exception_in_the_state_machine_ends_the_replica(tmp_path: Path) -> None:
+def test_an_exception_in_the_state_machine_stops_the_replica(tmp_path: Path) -> None:
     class Faulty(Recorder):
         def apply(self, index: int, command: bytes) -> object:
             raise ZeroDivisionError
@@ -144,7 +144,7 @@ def test_an_exception_in_the_state_machine_ends_the_replica(tmp_path: Path) -> N
     ("error", "cause"),
     [(OSError(28, "full"), FatalCause.DISK_FULL), (OSError(5, "bad"), FatalCause.DISK_FAILED)],
 )
-def test_a_failed_sync_ends_the_replica_and_is_not_tried_again(
+def test_a_failed_sync_stops_the_replica_and_is_not_tried_again(
     tmp_path: Path, error: OSError, cause: FatalCause
 ) -> None:
     async def main() -> None:

@@ -106,7 +106,7 @@ class Disk:
         self.synced_by.add(threading.get_ident())
 
 
-class Ends:
+class Completions:
     def __init__(self) -> None:
         self.all: asyncio.Queue[tuple[Flush, float | Exception]] = asyncio.Queue()
 
@@ -116,7 +116,7 @@ class Ends:
 
 def test_a_flush_runs_in_the_thread_and_is_reported_on_the_loop() -> None:
     async def main() -> None:
-        disk, ends = Disk(), Ends()
+        disk, ends = Disk(), Completions()
         thread = DiskThread("disk", ends)
         for number in range(100):
             flush = Flush(disk, [Chunk(None, b"%d" % number)])
@@ -134,7 +134,7 @@ def test_a_flush_runs_in_the_thread_and_is_reported_on_the_loop() -> None:
 
 def test_an_error_of_the_disk_is_reported() -> None:
     async def main() -> None:
-        disk, ends = Disk(), Ends()
+        disk, ends = Disk(), Completions()
         disk.error = OSError(5, "Input/output error")
         thread = DiskThread("disk", ends)
         thread.start(Flush(disk, [Chunk(None, b"x")]))
@@ -147,7 +147,7 @@ def test_an_error_of_the_disk_is_reported() -> None:
 
 def test_a_stop_waits_for_the_current_flush() -> None:
     async def main() -> None:
-        disk, ends = Disk(), Ends()
+        disk, ends = Disk(), Completions()
         thread = DiskThread("disk", ends)
         disk.may_go_on.clear()
         thread.start(Flush(disk, [Chunk(None, b"x")]))
@@ -164,7 +164,7 @@ def test_a_stop_waits_for_the_current_flush() -> None:
 
 def test_an_unused_thread_stops_at_once() -> None:
     async def main() -> None:
-        await DiskThread("disk", Ends()).stop()
+        await DiskThread("disk", Completions()).stop()
 
     asyncio.run(main())
 

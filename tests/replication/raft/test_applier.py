@@ -1,4 +1,4 @@
-"""Committed entries are applied in order, up to a seal, in turns of bounded length."""
+"""Committed entries are applied in order, up to a seal, in iterations of bounded length."""
 
 from pathlib import Path
 from random import Random
@@ -69,7 +69,7 @@ def test_only_committed_commands_are_applied() -> None:
     assert log.machine.applied[-1] == b"4"
 
 
-def test_the_next_turn_continues_where_the_last_one_ended() -> None:
+def test_the_next_iteration_continues_where_the_last_one_stopped() -> None:
     log = Log(*(entry.pack([b"x", b"y"]) for _ in range(3)), commands_max=3)
     log.run(4)
     assert log.applying.applied_index == 3, "an entry is applied whole"
@@ -77,7 +77,7 @@ def test_the_next_turn_continues_where_the_last_one_ended() -> None:
     assert log.applying.applied_index == 4
 
 
-def test_a_turn_ends_early_if_commands_take_long() -> None:
+def test_an_iteration_stops_early_if_commands_take_long() -> None:
     log = Log(*(entry.pack([b"x"]) for _ in range(9)))
 
     def apply_slowly(index: int, command: bytes) -> int:
@@ -91,7 +91,7 @@ def test_a_turn_ends_early_if_commands_take_long() -> None:
     assert log.applying.applied_index == 7
 
 
-def test_entries_without_commands_also_count_towards_a_turn() -> None:
+def test_entries_without_commands_also_count_towards_an_iteration() -> None:
     log = Log(*(b"" for _ in range(9)), commands_max=4)
     log.run(10)
     assert log.applying.applied_index == 5

@@ -41,7 +41,7 @@ def test_an_entry_on_two_of_three_disks_is_committed() -> None:
         assert a.replica.engine.is_leading
 
 
-def test_an_answer_of_an_older_term_counts_for_nothing() -> None:
+def test_a_response_of_an_older_term_counts_for_nothing() -> None:
     """S1."""
     with lone_replica("a") as a:
         term = lead(a, "b")
@@ -50,7 +50,7 @@ def test_an_answer_of_an_older_term_counts_for_nothing() -> None:
         assert a.replica.engine.status().commit_index == 1
 
 
-def test_without_the_defence_the_old_answer_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_the_defence_the_old_response_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shows that pysyncobj has S1."""
     monkeypatch.setattr(
         RaftInstance,
@@ -98,7 +98,7 @@ def test_entries_are_sent_once_in_a_session() -> None:
         assert len(again) == len(set(again)) == 21
 
 
-def test_no_entry_holds_more_than_may_be_applied_in_a_turn() -> None:
+def test_no_entry_holds_more_than_may_be_applied_in_an_iteration() -> None:
     with lone_replica("a", entry_weight_max=3) as a:
         term = lead(a, "b")
         a.receive("b", term, Matched(3), echo=last_sequence(a, "b"))
@@ -129,7 +129,7 @@ def test_an_append_for_two_followers_is_encoded_once() -> None:
 
 
 def test_a_probe_has_a_sequence_of_its_own() -> None:
-    """N5: its answers are recognised by the sequence."""
+    """N5: the responses to a probe are recognised by its sequence."""
     with lone_replica("a") as a:
         term = lead(a, "b")
         a.receive("b", term, Matched(3), echo=last_sequence(a, "b"))
@@ -173,7 +173,7 @@ def test_a_commit_index_is_sent_with_entries_if_there_are_any() -> None:
         assert [(b.commit_index, b.entries) for b in alone if isinstance(b, Append)] == [(3, ())]
 
 
-def test_a_leader_without_answers_steps_down_after_one_timeout() -> None:
+def test_a_leader_without_responses_steps_down_after_one_timeout() -> None:
     """S6a."""
     with simulated(1) as world:
         a = world.elect("a")
@@ -328,7 +328,7 @@ def test_round_trips_are_smoothed() -> None:
     assert follower.round_trip_s == pytest.approx(0.009)
 
 
-def test_late_answers_do_not_set_the_contact_back() -> None:
+def test_late_responses_do_not_set_the_contact_back() -> None:
     follower = Progress()
     follower.record_response(sequence=2_000_000, now_s=2.1)
     follower.record_response(sequence=1_000_000, now_s=2.2)

@@ -109,7 +109,7 @@ def test_a_leader_goes_on_after_a_transfer_that_timed_out() -> None:
         assert len(world.ledger.leaders) == leaders
 
 
-def test_a_transfer_ends_when_its_target_disconnects() -> None:
+def test_a_transfer_is_aborted_when_its_target_disconnects() -> None:
     with simulated(6) as world:
         a = world.elect("a")
         world.run(0.5)

@@ -53,7 +53,7 @@ def test_a_single_replica_reads_at_once() -> None:
         assert outcomes == [ReadReady(a.engine.status().applied_index)]
 
 
-def test_reads_of_one_turn_share_a_round_of_heartbeats() -> None:
+def test_reads_of_one_iteration_share_a_round_of_heartbeats() -> None:
     with simulated(4) as world:
         a = led(world)
         questions: list[str] = []
@@ -71,7 +71,7 @@ def test_reads_of_one_turn_share_a_round_of_heartbeats() -> None:
         assert sorted(questions) == ["b", "b", "c", "c"]
 
 
-def test_a_leader_without_answers_serves_no_reads() -> None:
+def test_a_leader_without_responses_serves_no_reads() -> None:
     for is_cut in (True, False):
         with simulated(5) as world:
             a = led(world)
@@ -85,9 +85,8 @@ def test_a_leader_without_answers_serves_no_reads() -> None:
             assert outcomes == [NOT_LEADING]
 
 
-def test_answers_to_messages_from_before_the_read_do_not_count() -> None:
-    """S6a: old answers of the peers wait in the sockets, and the peers have another leader
-    since."""
+def test_responses_to_messages_from_before_the_read_do_not_count() -> None:
+    """S6a: old responses wait in the sockets, and the peers have since elected another leader."""
     with simulated(6) as world:
         a = led(world)
         for other in "bc":
@@ -137,7 +136,7 @@ def test_a_read_waits_until_committed_entries_are_applied() -> None:
         assert outcomes == [ReadReady(a.engine.status().commit_index)]
 
 
-def test_a_read_without_answers_is_refused_after_its_deadline() -> None:
+def test_a_read_without_responses_is_refused_after_its_deadline() -> None:
     with simulated(8, proposal_deadline_ms=200) as world:
         a = led(world)
         for other in "bc":

@@ -139,7 +139,7 @@ def test_a_commit_index_is_known_again_after_a_restart() -> None:
 
 
 def test_a_commit_index_never_outlives_its_entries() -> None:
-    """S12: at whatever byte the log is cut off."""
+    """S12: this holds at whatever byte the log is truncated."""
     disk = new_disk()
     wal = open_wal(disk)
     for number in range(2, 6):
@@ -187,7 +187,7 @@ def test_a_missing_segment_is_refused() -> None:
         open_wal(disk)
 
 
-def test_a_log_cut_off_at_any_byte_loses_only_unsynced_entries() -> None:
+def test_a_log_truncated_at_any_byte_loses_only_unsynced_entries() -> None:
     disk = new_disk()
     wal = open_wal(disk)
     add(wal, b"one", b"two")
@@ -208,7 +208,7 @@ def test_a_log_cut_off_at_any_byte_loses_only_unsynced_entries() -> None:
         assert payloads(open_wal(disk))[-1] == b"five"
 
 
-def test_a_first_segment_cut_off_at_any_byte_is_an_empty_log() -> None:
+def test_a_first_segment_truncated_at_any_byte_is_an_empty_log() -> None:
     disk = new_disk()
     wal = open_wal(disk)
     add(wal, b"one")
@@ -361,7 +361,7 @@ def test_dropped_entries_return_if_the_drop_was_not_flushed() -> None:
     assert payloads(open_wal(disk)) == [b"1", b"2", b"3", b"4", b"5"]
 
 
-def test_a_drop_that_is_cut_off_at_any_byte_applies_completely_or_not_at_all() -> None:
+def test_a_drop_that_is_interrupted_at_any_byte_applies_completely_or_not_at_all() -> None:
     disk, wal = sealed_at_3()
     (name,) = segment_names(disk)
     synced_bytes = len(disk.read(name))

@@ -47,7 +47,7 @@ def check_mended(disk: SimDisk) -> None:
     assert payloads(again)[-1] == b"five"
 
 
-def test_a_write_that_ends_at_any_byte_loses_only_unsynced_entries() -> None:
+def test_a_write_that_is_interrupted_at_any_byte_loses_only_unsynced_entries() -> None:
     """All, some or none of the zeros may have reached the disk."""
     disk, name, synced_bytes, written_bytes, whole = a_log_with_zeros_ahead()
     for kept in range(synced_bytes, written_bytes + 1):

@@ -230,7 +230,7 @@ def test_an_unknown_client_that_sends_garbage_is_disconnected(data: bytes) -> No
         (b"\x00\x00\x00\x00", "malformed_frame"),
     ],
 )
-def test_a_bad_frame_ends_the_session_and_nothing_else(data: bytes, cause: str) -> None:
+def test_a_bad_frame_closes_the_session_and_nothing_else(data: bytes, cause: str) -> None:
     async def story(_: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.say_hello()
@@ -245,7 +245,7 @@ def test_a_bad_frame_ends_the_session_and_nothing_else(data: bytes, cause: str) 
     run(story)
 
 
-def test_a_silent_connection_is_closed() -> None:
+def test_an_idle_connection_is_closed() -> None:
     async def story(_: Network, user: User, dial: Dial) -> None:
         client = await dial()
         assert await client.is_closed()

@@ -238,7 +238,7 @@ def test_tls_to_a_plaintext_port_is_named_on_both_sides(tmp_path: Path) -> None:
         (b"\x16" + bytes(range(255)), "tls_broken"),
     ],
 )
-def test_garbage_instead_of_a_handshake_ends_only_that_connection(
+def test_garbage_instead_of_a_handshake_closes_only_that_connection(
     tmp_path: Path, data: bytes, cause: str
 ) -> None:
     async def main() -> None:
@@ -319,7 +319,7 @@ def test_a_peer_that_does_not_read_loses_its_tls_session(tmp_path: Path) -> None
     asyncio.run(main())
 
 
-def test_a_reset_by_the_peer_ends_the_session_at_once(tmp_path: Path) -> None:
+def test_a_reset_by_the_peer_closes_the_session_at_once(tmp_path: Path) -> None:
     async def main() -> None:
         ports = dict(zip("ab", free_ports(2), strict=True))
         async with link("a", ports, good_tls(tmp_path, "a")) as user:

@@ -23,7 +23,7 @@ def open_ends(directory: Path) -> tuple[TlsChannel, TlsChannel]:
     return dialling, accepting
 
 
-def test_both_ends_authenticate_and_exchange_data(tmp_path: Path) -> None:
+def test_both_peers_authenticate_and_exchange_data(tmp_path: Path) -> None:
     dialling, accepting = open_ends(tmp_path)
     assert (dialling.peer, accepting.peer) == (master("b"), master("a"))
     text = bytes(range(256)) * 10_000
@@ -54,7 +54,7 @@ def test_bytes_may_come_one_by_one(tmp_path: Path) -> None:
     assert heard == b"hello"
 
 
-def test_a_changed_bit_ends_the_connection(tmp_path: Path) -> None:
+def test_a_changed_bit_closes_the_connection(tmp_path: Path) -> None:
     dialling, accepting = open_ends(tmp_path)
     dialling.encrypt(b"hello")
     changed = bytearray(dialling.to_send())
@@ -64,7 +64,7 @@ def test_a_changed_bit_ends_the_connection(tmp_path: Path) -> None:
     assert failed.value.failure is TlsFailure.BROKEN
 
 
-def test_a_replayed_tls_record_ends_the_connection(tmp_path: Path) -> None:
+def test_a_replayed_tls_record_closes_the_connection(tmp_path: Path) -> None:
     dialling, accepting = open_ends(tmp_path)
     dialling.encrypt(b"hello")
     record = dialling.to_send()

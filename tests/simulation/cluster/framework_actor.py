@@ -32,9 +32,9 @@ class FrameworkActor:
     """
     Attributes:
         ends: the terminal states of each task, each counted once by its uuid.
-        open: launched tasks whose end it does not know.
+        open: launched tasks whose final state it does not know.
         states: the newest state of each task that it was told.
-        has_whims: it kills a task now and then, and launches on offers that have ended.
+        has_whims: it kills a task now and then, and launches on offers that are gone.
         used: offers that it has answered, also those of earlier leaders.
     """
 
@@ -84,10 +84,10 @@ class FrameworkActor:
             case Event.OFFERS:
                 for message in event.offers.offers:
                     offer = offer_from_proto(message)
-                    self._answer(offer)
+                    self._respond(offer)
                     self.used.append(offer)
                 if self.has_whims and self.world.random.random() < 0.2:
-                    self._answer(self._ended_offer())
+                    self._respond(self._ended_offer())
             case Event.UPDATE:
                 self._update(status_from_proto(event.update.status, self.framework_id))
             case _:
@@ -98,7 +98,7 @@ class FrameworkActor:
         finished = sum(TaskState.FINISHED in ends for ends in self.ends.values())
         return finished >= self.wanted and not self.open
 
-    def _answer(self, offer: Offer) -> None:
+    def _respond(self, offer: Offer) -> None:
         call = Call(type=Call.ACCEPT)
         call.accept.offer_ids.add(value=offer.offer_id)
         call.accept.filters.refuse_seconds = 0.1

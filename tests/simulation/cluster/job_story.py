@@ -25,7 +25,7 @@ SURE, FLAKY, ONCE, SERVICE, GANG, SCHEDULE, QUICK = (
 )
 """The first always succeeds, the second fails often, the third must not start twice. The service
 runs until it is cancelled, and is updated meanwhile. The instances of the gang start together and
-fail sometimes. The schedule runs once a minute. The quick ones are lined up on their agents, and
+fail sometimes. The cron job runs once a minute. The quick jobs are prefetched to their agents, and
 must not start twice, either."""
 DESCRIPTIONS: dict[JobName, dict[str, Any]] = {
     SURE: {"count": 12, "lost_after": "1s", "ports": 2, "role": "eng/a"},
@@ -112,7 +112,7 @@ class JobStory(Story):
         return int(self.world.random.random() < share_failed)
 
     def _ask(self) -> None:
-        """Repeat each request until it is committed: answers may be lost with a leader."""
+        """Repeat each request until it is committed: responses may be lost with a leader."""
         jobs = self.masters.registry_log.state.jobs
         if not self.masters.registry_log.state.roles:
             self._request(SET_LIMIT)

@@ -22,9 +22,9 @@ class Processes:
         tell: receives events while the agent is up.
         starts: how often each task was started, by key and fence, for the check of rule T2.
         running: running tasks with their resources.
-        ends: tasks that have ended; never forgotten.
+        ends: tasks that have exited; never forgotten.
         last_forever: tasks run until they are killed.
-        exit_code_of: of a task that ends by itself; None for one that does not.
+        exit_code_of: the exit code of a task that exits by itself; None for other tasks.
         most_ms_of: how long a task lasts at most.
         next_of: the order that waits for each launch.
         loses_orders: start orders are lost.
@@ -78,7 +78,7 @@ class Processes:
         else:
             self._tell_soon(ProcessMissing(*launch))
 
-    def answer(self) -> None:
+    def respond(self) -> None:
         waiting, self.unanswered = self.unanswered or [], None
         for order in waiting:
             self.find(order)

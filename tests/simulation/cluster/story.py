@@ -51,7 +51,7 @@ class Story:
     elections: int = 0
     deposed_unaware: int = 0
     cuts: int = 0
-    cut_off: list[AgentActor] = field(default_factory=list)
+    partitioned: list[AgentActor] = field(default_factory=list)
     """Agents that reach nobody."""
     _numbers: int = 0
     _checked: dict[Hashable, tuple[object, ...]] = field(default_factory=dict)
@@ -108,7 +108,7 @@ class Story:
         self.world.after(self.world.random.randint(500, 2_000), strike)
 
     def _depose(self) -> None:
-        """Elect another leader, because the leader died or is cut off and does not know it."""
+        """Elect another leader, because the leader died or is partitioned and does not know it."""
         leader = self.masters.newest
         if self.masters.electing or leader is None:
             return
@@ -167,7 +167,7 @@ class Story:
             if life != agent.crashes:
                 return
             leader = self._leader_for(epoch_min)
-            if leader is None or agent in self.cut_off:
+            if leader is None or agent in self.partitioned:
                 self.world.after(100, try_it)
                 return
             number, connection = self._connect(leader, agent)

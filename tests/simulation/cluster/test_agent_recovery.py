@@ -59,7 +59,7 @@ def staged(tasks: int = 1) -> tuple[Stage, AgentActor, TaskId]:
     return stage, agent, task
 
 
-def end_all(agent: AgentActor) -> None:
+def finish_all(agent: AgentActor) -> None:
     for launch in list(agent.processes.running):
         agent.processes.end(launch, exit_code=0)
 
@@ -67,12 +67,12 @@ def end_all(agent: AgentActor) -> None:
 def test_33_recover_task_status_update_manager() -> None:
     """An update that no master has received is sent again after the agent restarts."""
     stage, agent, task = staged()
-    stage.cut_off.append(agent)
+    stage.partitioned.append(agent)
     stage.cut_links_of(agent)
-    end_all(agent)
+    finish_all(agent)
     stage.wait(1_000)
     stage.crash(agent)
-    stage.cut_off.clear()
+    stage.partitioned.clear()
     agent.begin()
     stage.until_all(TaskState.FINISHED)
     assert stage.framework.ends[task] == [TaskState.FINISHED]
@@ -87,9 +87,9 @@ def test_36_ping_timeout_during_recovery() -> None:
     stage.wait(15_000)
     assert stage.framework.states[task] is TaskState.RUNNING
     assert agent.processes.unanswered
-    agent.processes.answer()
+    agent.processes.respond()
     stage.wait(1_000)
-    end_all(agent)
+    finish_all(agent)
     stage.until_all(TaskState.FINISHED)
 
 
@@ -188,7 +188,7 @@ def test_53_multiple_slaves() -> None:
 
 
 def test_54_restart_before_containerizer_launch() -> None:
-    """A task that was accepted but not started has ended, and never starts later."""
+    """A task that was accepted but not started has terminated, and never starts later."""
     stage = Stage()
     for agent in stage.agents:
         agent.processes.loses_orders = True
@@ -207,10 +207,10 @@ def test_54_restart_before_containerizer_launch() -> None:
 def test_56_agent_restart_no_reregister() -> None:
     """An agent that does not reconnect is unreachable with its tasks, until it does."""
     stage, agent, task = staged()
-    stage.cut_off.append(agent)
+    stage.partitioned.append(agent)
     stage.crash(agent)
     agent.begin()
     stage.until_all(TaskState.UNREACHABLE)
-    stage.cut_off.clear()
+    stage.partitioned.clear()
     stage.until(lambda: stage.framework.states[task] is TaskState.RUNNING)
     assert stage.starts == 1

@@ -9,7 +9,7 @@ import pytest
 
 from master.leader.frameworks import accept_steps, paced_responses, subscription
 from tests.simulation.cluster.test_cluster_stories import (
-    test_every_launch_ends_once_and_all_resources_are_freed as story_holds,
+    test_every_launch_finishes_once_and_all_resources_are_freed as story_holds,
 )
 from tests.simulation.cluster.test_cluster_stories import told
 from tests.simulation.seeds import with_long
@@ -28,5 +28,5 @@ def one_by_one(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("seed", with_long(SEEDS, short=SEEDS[5]))
-def test_every_launch_ends_once_with_the_smallest_batches(seed: int) -> None:
+def test_every_launch_finishes_once_with_the_smallest_batches(seed: int) -> None:
     story_holds(seed)

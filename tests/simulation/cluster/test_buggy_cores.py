@@ -12,7 +12,7 @@ from master.server import registry_log
 from tests.simulation.cluster.bugs import Bugs
 from tests.simulation.cluster.job_story import JobStory
 from tests.simulation.cluster.story import Story
-from tests.simulation.cluster.test_cluster_stories import SEEDS, assert_all_has_ended, seeds
+from tests.simulation.cluster.test_cluster_stories import SEEDS, assert_all_finished, seeds
 from tests.simulation.cluster.test_job_stories import assert_one_result_each
 from tests.simulation.seeds import with_long
 
@@ -32,10 +32,10 @@ def with_bugs(seed: int, patch: pytest.MonkeyPatch) -> Bugs:
 
 
 @pytest.mark.parametrize("seed", with_long(seeds(), short=5))
-def test_every_launch_ends_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_launch_finishes_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     story = Story(seed, with_bugs(seed, monkeypatch)).tell()
     assert story.bugs.found
-    assert_all_has_ended(story)
+    assert_all_finished(story)
 
 
 @pytest.mark.parametrize("seed", with_long(seeds()[: SEEDS // 2], short=3))

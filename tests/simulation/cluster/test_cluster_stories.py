@@ -1,4 +1,4 @@
-"""Leaders fail, links break, reports repeat: every launch ends once, and no resources are lost.
+"""Leaders fail, links break, reports repeat: every launch finishes once, and no resources leak.
 
 SEEDS=500 runs more seeds than usual; SEED=7 repeats that one.
 """
@@ -27,16 +27,16 @@ def told(seed: int) -> Story:
 
 
 @pytest.mark.parametrize("seed", with_long(seeds(), short=30, of_three=1))
-def test_every_launch_ends_once_and_all_resources_are_freed(seed: int) -> None:
-    assert_all_has_ended(told(seed))
+def test_every_launch_finishes_once_and_all_resources_are_freed(seed: int) -> None:
+    assert_all_finished(told(seed))
 
 
-def assert_all_has_ended(story: Story) -> None:
+def assert_all_finished(story: Story) -> None:
     seed = story.seed
     registry = story.masters.registry_log.state
     # T1: all wanted tasks have finished, and the framework knows the end of every launch.
     assert story.framework.is_content, f"seed {seed}: still open: {story.framework.open}"
-    # Each end was reported once, and is true.
+    # Each terminal state was reported once, and is correct.
     started = {key.task_id for agent in story.agents for key, _ in agent.processes.starts}
     for task_id, ends in story.framework.ends.items():
         assert len(ends) == 1, f"seed {seed}: {task_id} ended {ends}"
@@ -44,7 +44,7 @@ def assert_all_has_ended(story: Story) -> None:
             assert task_id in started
         if ends[0] in NEVER_RAN:
             assert task_id not in started, f"seed {seed}: {task_id} ran, and is {ends[0]}"
-    # Only committed launches started, and all of them have ended and are acknowledged.
+    # Only committed launches started, and all of them have finished and are acknowledged.
     committed = {(key, fence) for key, fence in registry.completed_tasks}
     for agent in story.agents:
         starts = agent.processes.starts

@@ -20,7 +20,7 @@ from master.server import registry_log
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.processes import Processes
 from tests.simulation.cluster.test_cluster_stories import (
-    test_every_launch_ends_once_and_all_resources_are_freed as story_holds,
+    test_every_launch_finishes_once_and_all_resources_are_freed as story_holds,
 )
 from tests.simulation.cluster.test_cluster_stories import told
 from trimast.model.ids import TaskKey
@@ -56,7 +56,7 @@ def reports_are_sent_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def resources_are_kept(patch: pytest.MonkeyPatch) -> None:
-    """Do not free the resources of a task that has ended."""
+    """Do not free the resources of a task that has finished."""
     patch.setattr(TaskRecord, "holds_resources", property(lambda _: True))
 
 

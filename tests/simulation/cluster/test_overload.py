@@ -21,7 +21,7 @@ from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.masters import SETTINGS, ActiveLeader
 from tests.simulation.cluster.overload import OverloadedMasters
 from tests.simulation.cluster.story import TOTAL, TROUBLE_MS, Story
-from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS, assert_all_has_ended
+from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS, assert_all_finished
 from tests.simulation.seeds import with_long
 from trimast.model.ids import FrameworkId
 from trimast.model.jobs.info import JOBS
@@ -156,8 +156,8 @@ def test_an_overload_loses_only_the_machine_that_dies(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", with_long(ALL_SEEDS, short=2))
-def test_every_launch_ends_once_despite_overloads(seed: int) -> None:
-    assert_all_has_ended(StoryWithOverloads(seed).tell())
+def test_every_launch_finishes_once_despite_overloads(seed: int) -> None:
+    assert_all_finished(StoryWithOverloads(seed).tell())
 
 
 def test_a_leader_without_deaf_time_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:

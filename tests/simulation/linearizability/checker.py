@@ -20,13 +20,13 @@ class SearchTooLong(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """A call of one client, and its answer.
+    """A call of one client, and its response.
 
     Attributes:
-        called, returned: times of one clock. If `returned` is None, there was no answer, so the
+        called, returned: times of one clock. If `returned` is None, there was no response, so the
             operation may have taken effect at any time after the call, or never.
         key: operations on different keys are independent.
-        asked, told: arguments and answer, in the terms of the model.
+        asked, told: arguments and response, in the terms of the model.
     """
 
     called: float
@@ -42,10 +42,10 @@ class Model(Protocol):
     initial: Any
 
     def step(self, state: Any, operation: Operation) -> Any:
-        """The state afterwards, or `REFUTED` if this answer is impossible in this state."""
+        """Return the next state, or `REFUTED` if this response is impossible in this state."""
 
     def only_looks(self, operation: Operation) -> bool:
-        """Whether an operation with this answer never changes the state."""
+        """Return whether an operation with this response never changes the state."""
 
 
 class _Refuted:
@@ -79,7 +79,7 @@ class _Search:
 
     def __init__(self, model: Model, history: Sequence[Operation]) -> None:
         self._model = model
-        # Reads without an answer constrain nothing.
+        # Reads without a response constrain nothing.
         self._operations = [
             operation
             for operation in history
@@ -149,8 +149,10 @@ class _Search:
         raise SearchTooLong(f"{steps_max} steps for {len(operations)} operations")
 
     def _find_twins(self) -> list[int | None]:
-        """Equal calls without answers are tried in order of their start: the earlier one can take
-        effect whenever a later one can."""
+        """Find equal calls without responses, which are tried in the order of their start.
+
+        The earlier call can take effect whenever a later one can.
+        """
         last: dict[Hashable, int] = {}
         twins: list[int | None] = []
         order = sorted(range(len(self._operations)), key=lambda n: self._operations[n].called)

@@ -18,7 +18,7 @@ class Write:
 
 @dataclass(frozen=True, slots=True)
 class CompareAndSet:
-    """Answered with whether the value was set."""
+    """A call whose response says whether the value was set."""
 
     expected: object
     value: object
@@ -30,7 +30,7 @@ class Append:
 
 
 ANYTHING: Final = "whatever it was told"
-"""The call was answered, but the history lacks the answer."""
+"""The call returned, but the history lacks its response."""
 
 
 class Register:

@@ -1,4 +1,4 @@
-"""Clients of a simulated cluster, which record every call and answer."""
+"""Clients of a simulated cluster, which record every call and response."""
 
 from dataclasses import replace
 from typing import Final
@@ -57,7 +57,7 @@ class Clients:
         replica.read(told)
 
     def check(self) -> None:
-        """C1, C2: all answers are linearizable."""
+        """Check C1 and C2: all responses are linearizable."""
         if not fits_some_order([*self._history, *self._unanswered.values()]):
             raise Violation("what clients were told fits no order of what they asked")
 

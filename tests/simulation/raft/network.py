@@ -9,8 +9,8 @@ from typing import Protocol
 
 from replication.transport.messages import ReplicaInfo
 
-SILENCE_MAX_S = 3.0
-"""After this time the kernel closes a session whose other side does not answer."""
+SESSION_TIMEOUT_S = 3.0
+"""After this time the kernel closes a session whose other side does not respond."""
 
 DISORDER_S = 0.4
 """The longest delay of a frame that overtakes none."""
@@ -164,11 +164,11 @@ class Network:
         for link in (self.links[a, b], self.links[b, a]):
             link.is_lossy = True
             link.queue.clear()
-        self._at(0.0 if at_once else SILENCE_MAX_S, lambda: self._end_if_lossy(a, b))
+        self._at(0.0 if at_once else SESSION_TIMEOUT_S, lambda: self._end_if_lossy(a, b))
 
     def lose_one_way(self, sender: str, receiver: str) -> None:
         self.links[sender, receiver].is_lossy = True
-        self._at(SILENCE_MAX_S, lambda: self._end_if_lossy(sender, receiver))
+        self._at(SESSION_TIMEOUT_S, lambda: self._end_if_lossy(sender, receiver))
 
     def hold(self, sender: str, receiver: str, for_s: float) -> None:
         self.links[sender, receiver].is_held = True
@@ -211,7 +211,7 @@ class Network:
             if with_word:
                 self._put(name, other, None)
             else:
-                self._at(SILENCE_MAX_S, lambda other=other: self._end_dead(name, other))  # type: ignore[misc]
+                self._at(SESSION_TIMEOUT_S, lambda other=other: self._end_dead(name, other))  # type: ignore[misc]
 
     def resume(self, name: str) -> None:
         for other in self.hosts:
@@ -264,7 +264,7 @@ class Network:
             back.queue.clear()
             self._put(receiver, sender, None)
             if back.is_lossy:
-                self._at(SILENCE_MAX_S, lambda: self._end_dead(receiver, sender))
+                self._at(SESSION_TIMEOUT_S, lambda: self._end_dead(receiver, sender))
         self._redial(frozenset((sender, receiver)))
 
     def _end_if_lossy(self, a: str, b: str) -> None:

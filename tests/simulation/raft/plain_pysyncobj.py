@@ -2,7 +2,7 @@
 journal.
 
 Where there are several ways to model it, the more favourable one is used: a damaged record ends the
-log instead of being loaded, and an exception ends the process, which is restarted.
+log instead of being loaded, and an exception crashes the process, which is restarted.
 """
 
 import json
@@ -171,7 +171,7 @@ class _Commands(pysyncobj.SyncObj):  # type: ignore[misc]
         return index
 
 
-class _Belonging:
+class _FixedMembership:
     """A configuration that never changes."""
 
     is_voter = True
@@ -185,8 +185,8 @@ class _Seen:
     def space_changed(self, *, is_short: bool) -> None:
         """pysyncobj does not check the disk space."""
 
-    def membership(self) -> _Belonging:
-        return _Belonging()
+    def membership(self) -> _FixedMembership:
+        return _FixedMembership()
 
     def __init__(self, replica: "PlainReplica") -> None:
         self._replica = replica

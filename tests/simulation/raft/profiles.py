@@ -49,7 +49,7 @@ PROFILES: Final = {
             *("start", "slow_disk", "slow_disk", "broken_disk", "short_disk", "transfer"),
         )
     ),
-    # Possible with TCP: frames of a replaced session still arrive, answers are very late, and
+    # Possible with TCP: frames of a replaced session still arrive, responses are very late, and
     # pending messages are sent again in a new session.
     "stale": Profile(
         (

@@ -125,7 +125,7 @@ class Replica(RecordedState):
             self.world.at(for_s, lambda: self.resume() if self.starts == starts else None)
 
     def hold_up(self, for_s: float) -> None:
-        """One long turn of the event loop. Due timers run after it, before frames are read."""
+        """Simulate one long loop iteration. Due timers run after it, before frames are read."""
         self.pause(for_s)
         self.reads_last = True
 

@@ -1,6 +1,6 @@
-"""S1: an answer of an older term does not count, even if the same replica leads again.
+"""S1: a response from an older term does not count, even if the same replica leads again.
 
-This needs five replicas: of three, the leader and one answer are a majority anyway. Random faults
+This needs five replicas: of three, the leader and one response are a majority anyway. Random faults
 almost never cause this sequence, so the test goes through it step by step.
 """
 
@@ -19,11 +19,11 @@ PRECIOUS = b"precious"
 
 
 def told_too_late(world: World) -> list[ProposalOutcome]:
-    """The outcomes of `PRECIOUS`, after answers of b from two terms earlier have arrived."""
+    """Return the outcomes of `PRECIOUS` after b's responses from two terms earlier have arrived."""
     network = world.network
     a = world.elect("a")
     world.run(0.5)
-    # b receives an entry that a could never commit, but its answers are delayed.
+    # b receives an entry that a could never commit, but its responses are delayed.
     world.partition("ab", "cde")
     network.links["b", "a"].is_held = True
     for number in range(12):
@@ -66,7 +66,7 @@ def lose_a_minority(world: World) -> None:
     world.run(3.0)
 
 
-def test_an_answer_from_an_older_term_acknowledges_nothing() -> None:
+def test_a_response_from_an_older_term_acknowledges_nothing() -> None:
     with simulated(1, "abcde", inflight_entries_max=64) as world:
         assert told_too_late(world) == []
         lose_a_minority(world)
@@ -75,7 +75,7 @@ def test_an_answer_from_an_older_term_acknowledges_nothing() -> None:
         assert b"other" in states[0]
 
 
-def test_answers_without_their_term_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_responses_without_their_term_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the defence, the same sequence acknowledges an entry that is then lost."""
     received = RaftInstance._received_response
 

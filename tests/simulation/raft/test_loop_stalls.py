@@ -19,7 +19,7 @@ def leaderships(seed: int) -> list[str]:
 
 
 def hold_up_a_leader(world: World) -> None:
-    """For longer than a leader may be without answers."""
+    """Stall a leader for longer than it may go without responses."""
     a = world.elect("a")
     world.run(1.0)
     for name in "bc":
@@ -33,7 +33,7 @@ def test_a_busy_machine_costs_no_leader(seed: int) -> None:
     assert leaderships(seed) == ["a"]
 
 
-def test_a_leader_reads_its_answers_before_it_steps_down() -> None:
+def test_a_leader_reads_its_responses_before_it_steps_down() -> None:
     with simulated(1) as world:
         hold_up_a_leader(world)
         assert [what for _, _, what, _ in world.ledger.leadership] == ["gained"]

@@ -1,7 +1,7 @@
 """Runs a transcript: commands to a simulated cluster, and what its replicas then send.
 
 A transcript is a text file. After each command stands `----`, and then the messages that the
-replicas sent, in order, up to the next empty line. Heartbeats and repeated answers are left out.
+replicas sent, in order, up to the next empty line. Heartbeats and repeated responses are left out.
 An entry is written as index/term.
 
     cluster abc [setting=number ...]   a new cluster without a leader
