@@ -17,7 +17,7 @@ OPERATOR = Principal(IdentityKind.USER, "root", Grant(Level.OPERATOR))
 AGENT = Principal(IdentityKind.AGENT, "S1", None)
 
 
-def test_calls_are_counted_for_each_client_until_they_end() -> None:
+def test_calls_are_counted_for_each_client_until_they_finish() -> None:
     calls = ClientCalls(1)
     with calls.counting(ANN):
         with pytest.raises(TooManyCalls, match=r"ann has reached the limit of open calls \(1\)"):
@@ -39,11 +39,11 @@ def test_a_part_is_left_to_operators() -> None:
     assert (usable_limit(ANN, 500), usable_limit(ANN, 1)) == (450, 1)
 
 
-def test_http_requests_are_counted_until_their_answer_is_sent() -> None:
-    async def answer(_request: web.Request) -> web.Response:
+def test_http_requests_are_counted_until_their_response_is_sent() -> None:
+    async def respond(_request: web.Request) -> web.Response:
         with acting_for(BEN):
             other = await calls.middleware(request, lambda _: asyncio.sleep(0, web.Response()))
-        refused = await calls.middleware(request, answer)
+        refused = await calls.middleware(request, respond)
         assert isinstance(refused, web.Response)
         assert isinstance(other, web.Response)
         return web.Response(text=f"{other.status} {refused.status}")
@@ -51,6 +51,6 @@ def test_http_requests_are_counted_until_their_answer_is_sent() -> None:
     calls = ClientCalls(1)
     request = make_mocked_request("GET", "/state")
     with acting_for(ANN):
-        outer = asyncio.run(calls.middleware(request, answer))
+        outer = asyncio.run(calls.middleware(request, respond))
     assert isinstance(outer, web.Response)
     assert outer.text == "200 429"

@@ -43,9 +43,7 @@ def ends_of(accepted: socket.socket) -> Ends:
         ("127.0.0.1", "::ffff:127.0.0.1"),
     ],
 )
-def test_the_user_of_the_other_end_is_found(
-    owners: ConnectionOwners, listens: str, dials: str
-) -> None:
+def test_the_user_of_the_peer_is_found(owners: ConnectionOwners, listens: str, dials: str) -> None:
     with listening(listens) as server:
         port = server.getsockname()[1]
         with socket.create_connection((dials, port)), closing(server.accept()[0]) as accepted:

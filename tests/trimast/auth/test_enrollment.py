@@ -33,7 +33,7 @@ class Masters:
             key_pem=certificate.key_pem,
         )
         self.asked: list[dict[str, Any]] = []
-        self.answer: Callable[[], web.Response] = lambda: json_error(403, "the token is used up")
+        self.respond: Callable[[], web.Response] = lambda: json_error(403, "the token is used up")
         app = new_application()
         app.router.add_get(AUTHORITY_PATH, self._authority)
         app.router.add_post(JOIN_PATH, self._join)
@@ -45,7 +45,7 @@ class Masters:
 
     async def _join(self, request: web.Request) -> web.Response:
         self.asked.append(await request.json())
-        return self.answer()
+        return self.respond()
 
 
 def join_with(masters: Masters, cluster: str) -> Enrolled:
@@ -84,11 +84,11 @@ def test_a_refusal_is_passed_on_with_its_reason(tmp_path: Path) -> None:
     assert "PRIVATE" not in str(asked)
 
 
-def test_an_answer_has_all_that_a_machine_needs(tmp_path: Path) -> None:
+def test_a_response_has_all_that_a_machine_needs(tmp_path: Path) -> None:
     masters = Masters(tmp_path)
     addresses = {"m1": {"grpc": "10.0.0.1:5052", "http": "10.0.0.1:5050"}}
     document = {"certificate": "c", "authorities": "a", "masters": addresses}
-    masters.answer = lambda: web.json_response(document)
+    masters.respond = lambda: web.json_response(document)
     assert join_with(masters, "blue") == Enrolled(b"a", b"c", addresses, b"", b"")
 
 

@@ -25,7 +25,7 @@ def numbers(file: ChainedFile) -> list[int]:
     return [json.loads(line)["number"] for line in file.lines()]
 
 
-def test_an_unchanged_file_has_no_faults_also_after_a_restart(tmp_path: Path) -> None:
+def test_an_unchanged_file_has_no_errors_also_after_a_restart(tmp_path: Path) -> None:
     written(tmp_path)
     file = written(tmp_path)
     checked = file.check()()

@@ -92,9 +92,9 @@ def tell(tmp_path: Path, story: Story) -> None:
             options = {"ssl": context, "server_hostname": MASTER_HOST, **more}
             async with (
                 aiohttp.ClientSession() as session,
-                session.request(method, url, **options) as answer,
+                session.request(method, url, **options) as response,
             ):
-                return answer.status, await answer.text()
+                return response.status, await response.text()
 
         try:
             await story(get, known, access)
@@ -181,7 +181,7 @@ def test_connections_of_outdated_clients_are_closed(tmp_path: Path, change: str)
         alice = viewer(tmp_path, known, "alice")
         waiting = [asyncio.ensure_future(get("/jobs?wait", each)) for each in (vera, alice)]
         async with asyncio.timeout(10):
-            while len(access._connections) < 2:  # noqa: ASYNC110 - TLS takes some turns.
+            while len(access._connections) < 2:  # noqa: ASYNC110 - TLS takes some iterations.
                 await asyncio.sleep(0)
         if change == "revoked":
             known.keys = {key: who for key, who in known.keys.items() if who[1] != "vera"}
@@ -217,14 +217,14 @@ def test_clients_that_do_not_complete_the_handshake_are_disconnected(
             url, context = f"https://{server.address}/", own.client_context()
             async with (
                 aiohttp.ClientSession() as client,
-                client.get(url, ssl=context, server_hostname=MASTER_HOST) as answer,
+                client.get(url, ssl=context, server_hostname=MASTER_HOST) as response,
             ):
-                assert answer.status == 404
+                assert response.status == 404
             with monkeypatch.context() as broken:
                 broken.setattr(server, "_connections", lambda: 1 / 0)
                 reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
                 writer.write(b"\x16")
-                with suppress(ConnectionResetError):  # An unexpected error ends one connection.
+                with suppress(ConnectionResetError):  # An unexpected error closes one connection.
                     assert await reader.read() == b""
                 writer.close()
             for _, writer in held:
@@ -287,9 +287,9 @@ def test_other_users_can_reach_only_the_open_paths(path: str, expected: str) -> 
         await server.start()
         try:
             url = f"http://{server.address}{path}"
-            answer = await asyncio.to_thread(run_as_nobody, "-c", ASK, url)
+            response = await asyncio.to_thread(run_as_nobody, "-c", ASK, url)
         finally:
             await server.stop()
-        return answer.stdout
+        return response.stdout
 
     assert asyncio.run(main()) == expected

@@ -15,7 +15,7 @@ LIMIT_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class CommandResult:
     code: int
     out: str
     err: str
@@ -25,7 +25,7 @@ class Ended:
         return json.loads(self.out)
 
 
-async def trimast(*arguments: str, **variables: str) -> Ended:
+async def trimast(*arguments: str, **variables: str) -> CommandResult:
     """
     Args:
         variables: added to an environment without settings of Trimast.
@@ -47,4 +47,4 @@ async def trimast(*arguments: str, **variables: str) -> Ended:
             process.kill()
             await process.communicate()
     assert process.returncode is not None
-    return Ended(process.returncode, out.decode(), err.decode())
+    return CommandResult(process.returncode, out.decode(), err.decode())

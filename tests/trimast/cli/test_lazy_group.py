@@ -41,7 +41,7 @@ def test_a_value_is_refused_by_the_name_of_its_argument(
         (("health", "http://[::1"), 2, "is not a valid address"),
     ],
 )
-def test_a_fault_is_one_sentence(arguments: tuple[str, ...], code: int, told: str) -> None:
+def test_an_error_is_one_sentence(arguments: tuple[str, ...], code: int, told: str) -> None:
     result = CliRunner().invoke(cli, arguments)
     assert (result.exit_code, told in result.output) == (code, True), result.output
 

@@ -6,7 +6,7 @@ from tests.trimast.framework.fake_master import FakeMaster, a_row, run
 from trimast.cli.cluster import frameworks
 
 
-def test_masters_that_do_not_answer_are_listed_too() -> None:
+def test_masters_that_do_not_respond_are_listed_too() -> None:
     async def story() -> None:
         async with FakeMaster("m1") as one, FakeMaster("m2", leads=False) as two:
             async with FakeMaster("m3", leads=False) as three:

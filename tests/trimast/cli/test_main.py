@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.trimast.cli.command import ROOT, Ended, trimast
+from tests.trimast.cli.command import ROOT, CommandResult, trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
 from tests.trimast.jobs.fake_jobs import a_job, an_instance, details
 from trimast.local.cluster_file import plan_cluster, save
 
 
-def ended(*arguments: str, **variables: str) -> Ended:
-    results: list[Ended] = []
+def run_command(*arguments: str, **variables: str) -> CommandResult:
+    results: list[CommandResult] = []
 
     async def story() -> None:
         results.append(await trimast(*arguments, **variables))
@@ -59,13 +59,13 @@ class _Master(BaseHTTPRequestHandler):
         documents = {"/v1/jobs": {"items": [job], "next": None}, "/v1/jobs/web": shown}
         documents["/health"] = {"id": "m1"}
         documents["/jobs/web/files"] = {"fence": 1, "path": "stdout"}
-        self._answer(documents.get(self.path.partition("?")[0]))
+        self._respond(documents.get(self.path.partition("?")[0]))
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
-        self._answer({"name": "web", "is_changed": True, "warnings": [], "jobs": [a_job()]})
+        self._respond({"name": "web", "is_changed": True, "warnings": [], "jobs": [a_job()]})
 
-    def _answer(self, document: object) -> None:
+    def _respond(self, document: object) -> None:
         """None: a file without content."""
         body = b"" if document is None else json.dumps(document).encode()
         self.send_response(200)
@@ -117,7 +117,7 @@ def test_short_commands_import_little(command: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("group", [[], ["tls"]], ids=["trimast", "trimast tls"])
 def test_a_group_without_a_command_prints_its_help(group: list[str]) -> None:
-    assert ended(*group) == ended(*group, "--help")
+    assert run_command(*group) == run_command(*group, "--help")
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ def test_a_group_without_a_command_prints_its_help(group: list[str]) -> None:
     ids=" ".join,
 )
 def test_wrong_usage_is_one_line_and_exit_code_2(arguments: list[str], told: str) -> None:
-    result = ended(*arguments)
+    result = run_command(*arguments)
     assert result.code == 2
     assert told in result.err
     assert len(result.err.splitlines()) == 1
@@ -153,7 +153,7 @@ def test_wrong_usage_is_one_line_and_exit_code_2(arguments: list[str], told: str
 def test_a_directory_without_a_cluster_is_named(command: str, tmp_path: Path) -> None:
     name, *more = command.split(" -- ")
     tail = ["--", *more] if more else []
-    result = ended(*name.split(), "--dir", str(tmp_path), *tail)
+    result = run_command(*name.split(), "--dir", str(tmp_path), *tail)
     assert result.code == 2
     assert f"there is no cluster in {tmp_path}; start one: trimast up" in result.err
 
@@ -184,7 +184,7 @@ def test_masters_can_be_set_in_the_environment() -> None:
 
 @pytest.mark.parametrize("process", ["master", "agent"])
 def test_flags_of_masters_and_agents_are_checked_by_them(process: str) -> None:
-    result = ended(process, "run", "--help")
+    result = run_command(process, "run", "--help")
     assert result.code == 0
     assert "--ready-file" in result.out
 
@@ -192,7 +192,7 @@ def test_flags_of_masters_and_agents_are_checked_by_them(process: str) -> None:
 def test_a_directory_that_cannot_be_created_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     where = ("--dir", str(tmp_path / "file" / "x"), "--address", "127.0.0.1")
-    result = ended("init", *where, HOME=str(tmp_path))
+    result = run_command("init", *where, HOME=str(tmp_path))
     assert result.code == 1
     assert result.err.startswith("trimast: [Errno 20] Not a directory:")
     assert [path.name for path in tmp_path.iterdir()] == ["file"], "nobody has its identity"

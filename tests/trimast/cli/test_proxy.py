@@ -1,4 +1,4 @@
-"""The proxy sends no request to every master if they may end because of it, and hides no loss."""
+"""The proxy does not send every master a request that may crash them, and it hides no loss."""
 
 import asyncio
 import socket
@@ -16,7 +16,7 @@ from trimast.net.http_server import HttpServer, new_application
 
 
 @pytest.mark.parametrize(("method", "left"), [("POST", 2), ("PUT", 2), ("GET", 0)])
-def test_a_request_without_an_answer_is_repeated_only_if_it_reads(method: str, left: int) -> None:
+def test_a_request_without_a_response_is_repeated_only_if_it_reads(method: str, left: int) -> None:
     async def main() -> None:
         masters: dict[int, asyncio.Server] = {}
 
@@ -37,10 +37,10 @@ def test_a_request_without_an_answer_is_repeated_only_if_it_reads(method: str, l
         try:
             async with (
                 aiohttp.ClientSession() as session,
-                session.request(method, f"http://{server.address}/jobs/web") as answer,
+                session.request(method, f"http://{server.address}/jobs/web") as response,
             ):
-                assert answer.status == 502
-                assert "it is unknown whether the request was applied" in await answer.text()
+                assert response.status == 502
+                assert "it is unknown whether the request was applied" in await response.text()
         finally:
             await server.stop()
             await forwarding.close()
@@ -60,7 +60,7 @@ def test_a_frozen_master_is_passed_over_and_a_slow_one_is_not(
     async def main() -> None:
         asked: asyncio.Queue[None] = asyncio.Queue()
 
-        async def answer_late(request: web.Request) -> web.Response:
+        async def respond_late(request: web.Request) -> web.Response:
             if request.path == "/health":
                 asked.put_nowait(None)
             else:
@@ -69,7 +69,7 @@ def test_a_frozen_master_is_passed_over_and_a_slow_one_is_not(
             return web.Response(text="late")
 
         slow, front = new_application(), new_application()
-        slow.router.add_route("*", "/{path:.*}", answer_late)
+        slow.router.add_route("*", "/{path:.*}", respond_late)
         master = HttpServer(slow, host="127.0.0.1", port=0)
         await master.start()
         with socket.create_server(("127.0.0.1", 0)) as frozen:
@@ -80,9 +80,9 @@ def test_a_frozen_master_is_passed_over_and_a_slow_one_is_not(
             await server.start()
             try:
                 async with aiohttp.ClientSession(f"http://{server.address}") as session:
-                    answers = [await session.post("/jobs") for _ in range(2)]
-                    assert [each.status for each in answers] == [502, 200]
-                    assert "is not responding, so it is unknown" in await answers[0].text()
+                    responses = [await session.post("/jobs") for _ in range(2)]
+                    assert [each.status for each in responses] == [502, 200]
+                    assert "is not responding, so it is unknown" in await responses[0].text()
             finally:
                 await server.stop()
                 await forwarding.close()
@@ -127,7 +127,7 @@ def test_a_client_notices_that_its_stream_broke() -> None:
 
 def test_masters_that_were_replaced_are_known(monkeypatch: pytest.MonkeyPatch) -> None:
     gone = {"state": "unreachable", "grpc": "a:1", "http": ""}
-    answers = [
+    responses = [
         [gone, {"state": "leading", "grpc": "b:1", "http": "b:2"}],
         [{"state": "unreachable", "grpc": "b:1", "http": "b:3"}],
     ]
@@ -135,9 +135,9 @@ def test_masters_that_were_replaced_are_known(monkeypatch: pytest.MonkeyPatch) -
 
     def master_rows(masters: Masters) -> list[dict[str, str]]:
         asked.append(masters.addresses)
-        if not answers:
+        if not responses:
             raise EOFError
-        return answers.pop(0)
+        return responses.pop(0)
 
     monkeypatch.setattr(subject, "REFRESH_INTERVAL_S", 0)
     monkeypatch.setattr(subject, "master_rows", master_rows)

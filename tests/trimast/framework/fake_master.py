@@ -108,8 +108,8 @@ class FakeStream:
 class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
     """
     Attributes:
-        leads: its answer to `GetLeader`, and whether it accepts subscriptions.
-        peers: further masters in its answers.
+        leads: its response to `GetLeader`, and whether it accepts subscriptions.
+        peers: further masters in its responses.
         torn_down: frameworks for which `Cluster.Teardown` was called.
         is_full: refuse the next subscription, like a master that has reached its limit.
         ends_with: error for each subscription, after which another epoch begins.
@@ -215,17 +215,17 @@ def _filter(rows: list[dict[str, Any]], **wanted: str | None) -> list[dict[str, 
 
 
 class FakeCluster(cluster_pb2_grpc.ClusterServicer):
-    """Answers with the rows of a test.
+    """A cluster service that responds with the rows of a test.
 
     Attributes:
-        answers_to_lose: of teardowns that are carried out.
+        responses_to_lose: number of teardowns that are carried out without a response.
     """
 
     def __init__(self, master: FakeMaster) -> None:
         self.is_short_of_space: bool | None = None
         self._master = master
         self.backup: list[cluster_pb2.BackupReply] = []
-        self.answers_to_lose = 0
+        self.responses_to_lose = 0
 
     async def GetLeader(  # noqa: N802
         self, _request: cluster_pb2.GetLeaderRequest, _context: Any
@@ -258,12 +258,12 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
         if request.framework_id == "unknown":
             await context.abort(grpc.StatusCode.NOT_FOUND, "framework 'unknown' is not known")
         self._master.torn_down.append(request.framework_id)
-        await self._lose_answer(context)
+        await self._lose_response(context)
         return cluster_pb2.TeardownReply()
 
-    async def _lose_answer(self, context: Any) -> None:
-        if self.answers_to_lose:
-            self.answers_to_lose -= 1
+    async def _lose_response(self, context: Any) -> None:
+        if self.responses_to_lose:
+            self.responses_to_lose -= 1
             await context.abort(grpc.StatusCode.UNAVAILABLE, "Socket closed")
 
     async def Backup(  # noqa: N802
@@ -291,7 +291,7 @@ def an_update(
     reason: StatusReason | None = None,
     exit_code: int | None = None,
 ) -> StatusUpdate:
-    """With a uuid, a committed report; without, an answer to a reconciliation."""
+    """Return a committed report if there is a uuid, or else a reconciliation response."""
     return StatusUpdate(
         framework_id=FRAMEWORK,
         task_id=TaskId(task),

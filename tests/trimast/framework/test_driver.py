@@ -53,7 +53,7 @@ def test_a_repeated_update_is_reported_once_and_acknowledged_again() -> None:
     run(story())
 
 
-def test_calls_of_one_turn_are_sent_together_and_in_order() -> None:
+def test_calls_of_one_iteration_are_sent_together_and_in_order() -> None:
     async def story() -> None:
         async with FakeMaster() as master, driver_of(Recorder(), master) as driver:
             stream = await subscribe(master)
@@ -99,7 +99,7 @@ def test_with_explicit_acknowledgements_the_driver_sends_none() -> None:
     run(story())
 
 
-def test_a_refusal_ends_the_driver_with_the_reason_of_the_master() -> None:
+def test_a_refusal_stops_the_driver_with_the_reason_of_the_master() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             scheduler = Recorder()
@@ -113,7 +113,7 @@ def test_a_refusal_ends_the_driver_with_the_reason_of_the_master() -> None:
     run(story())
 
 
-def test_without_a_leader_the_driver_ends_after_its_timeout() -> None:
+def test_without_a_leader_the_driver_stops_after_its_timeout() -> None:
     async def story() -> None:
         async with FakeMaster(leads=False) as master:
             settings = DriverSettings(leader_timeout_ms=50)
@@ -124,7 +124,7 @@ def test_without_a_leader_the_driver_ends_after_its_timeout() -> None:
     run(story())
 
 
-def test_an_exception_in_a_callback_ends_the_driver() -> None:
+def test_an_exception_in_a_callback_stops_the_driver() -> None:
     def fail(_driver: SchedulerDriver, _update: StatusUpdate) -> None:
         raise LookupError("mine")
 
@@ -172,7 +172,7 @@ def test_a_framework_that_stops_for_a_failover_is_not_torn_down() -> None:
     run(story())
 
 
-def test_a_task_that_a_master_refuses_ends() -> None:
+def test_a_task_that_a_master_refuses_terminates() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             scheduler = Recorder()

@@ -74,8 +74,8 @@ def test_after_a_failover_open_tasks_are_reconciled_until_each_is_answered() -> 
                 stream.update(an_update("t2", TaskState.FAILED))
                 await scheduler.hears("t2 failed")
         assert [task.task_id.value for task in first.reconcile.tasks] == ["t1", "t2"]
-        # If the question named the agent, the answer for an uncommitted launch would be GONE, as if
-        # the task might have run.
+        # If the request named the agent, the response for an uncommitted launch would be GONE,
+        # as if the task might have run.
         assert not any(task.HasField("agent_id") for task in first.reconcile.tasks)
         assert [task.task_id.value for task in second.reconcile.tasks] == ["t2"]
         assert driver.open_tasks == ("t1",)
@@ -110,7 +110,7 @@ def test_after_a_failover_only_changed_states_are_requested() -> None:
     run(story())
 
 
-def test_a_task_launched_again_under_its_id_is_not_ended_by_a_late_answer() -> None:
+def test_a_task_launched_again_under_its_id_is_not_terminated_by_a_late_response() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             scheduler = Recorder()
@@ -133,7 +133,7 @@ def test_a_task_launched_again_under_its_id_is_not_ended_by_a_late_answer() -> N
     run(story())
 
 
-def test_a_kill_is_repeated_at_the_next_leader_until_the_task_has_ended() -> None:
+def test_a_kill_is_repeated_at_the_next_leader_until_the_task_has_finished() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             scheduler = Recorder()
@@ -195,16 +195,16 @@ def test_a_frozen_leader_is_left_when_another_one_leads() -> None:
     run(story())
 
 
-def test_a_silent_leader_is_left() -> None:
+def test_an_unresponsive_leader_is_left() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             scheduler = Recorder()
             async with driver_of(scheduler, master):
-                silent = await master.stream()
-                silent.subscribed(heartbeat_s=0.01)
+                unresponsive = await master.stream()
+                unresponsive.subscribed(heartbeat_s=0.01)
                 again = await subscribe(master)
                 await scheduler.hears("resubscribed")
-                assert silent.closed.is_set() or again is not silent
+                assert unresponsive.closed.is_set() or again is not unresponsive
 
     run(story())
 

@@ -123,7 +123,7 @@ def test_an_executor_without_an_agent_reports_the_missing_environment() -> None:
         ExecutorDriver(Recorder(), {})
 
 
-def test_an_agent_that_ends_at_each_call_is_left_alone() -> None:
+def test_an_agent_that_crashes_at_each_call_is_left_alone() -> None:
     async def main() -> None:
         asked = 0
 

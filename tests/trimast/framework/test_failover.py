@@ -12,7 +12,7 @@ from trimast.net.leader_finder import LeaderAddress, LeaderFinder
 from trimast.process.clock import monotonic_ms
 
 SOON = DriverSettings(leader_missing_ms=500)
-"""Long enough for the answer of a master on a busy machine."""
+"""The timeout is long enough for the response of a master on a busy machine."""
 
 
 def test_a_long_search_is_reported_once_and_goes_on() -> None:
@@ -58,7 +58,7 @@ def test_a_framework_logs_why_it_has_no_leader_unless_it_handles_that_itself(
 ENDED = grpc.StatusCode.UNAVAILABLE, "Socket closed"
 
 
-def test_leaders_that_end_at_once_end_the_framework_after_some() -> None:
+def test_a_framework_gives_up_after_several_leaders_crash_at_once() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             master.ends_with = ENDED

@@ -1,4 +1,4 @@
-"""Each operation ends once for its scheduler."""
+"""Each operation finishes once for its scheduler."""
 
 from msgspec.structs import replace
 
@@ -9,7 +9,7 @@ from trimast.model.operation import OperationState, OperationUpdate
 
 FRAMEWORK, AGENT, OPERATION = FrameworkId("f"), AgentId("a"), OperationId("op-1")
 FINISHED = OperationUpdate(FRAMEWORK, OPERATION, AGENT, OperationState.FINISHED, uuid=b"u" * 16)
-ANSWER = replace(FINISHED, uuid=b"")
+RESPONSE = replace(FINISHED, uuid=b"")
 RESERVE = tracked(reserve("db", cpus=1), OPERATION)
 
 
@@ -22,24 +22,24 @@ def with_one_begun() -> KnownOperations:
 def test_an_operation_is_open_until_its_terminal_state() -> None:
     known = with_one_begun()
     assert list(known.open_ids) == [OPERATION]
-    assert known.take(replace(ANSWER, state=OperationState.PENDING))
+    assert known.take(replace(RESPONSE, state=OperationState.PENDING))
     assert list(known.open_ids) == [OPERATION]
     assert known.take(FINISHED)
     assert list(known.open_ids) == []
 
 
-def test_repeated_updates_and_answers_are_recognised() -> None:
+def test_repeated_updates_and_responses_are_recognised() -> None:
     known = with_one_begun()
-    assert [known.take(each) for each in (FINISHED, FINISHED, ANSWER)] == [True, False, False]
+    assert [known.take(each) for each in (FINISHED, FINISHED, RESPONSE)] == [True, False, False]
 
 
-def test_an_answer_that_was_requested_is_reported() -> None:
+def test_a_response_that_was_requested_is_reported() -> None:
     known = KnownOperations(remembered_max=2)
-    assert not known.take(ANSWER)
+    assert not known.take(RESPONSE)
     known.record_query([OPERATION])
-    assert known.take(ANSWER)
+    assert known.take(RESPONSE)
     known.record_query_for_all()
-    assert known.take(ANSWER)
+    assert known.take(RESPONSE)
 
 
 def test_the_memory_is_limited() -> None:

@@ -29,7 +29,7 @@ def a_launch(*task_ids: TaskId) -> Launch:
 
 
 @pytest.mark.parametrize("end", sorted(TERMINAL_STATES | {TaskState.UNKNOWN}))
-def test_each_task_ends_once(end: TaskState) -> None:
+def test_each_task_finishes_once(end: TaskState) -> None:
     tasks = launched(T1)
     assert tasks.take(an_update(T1, end, uuid(1)), 1) is Verdict.DELIVER
     for again in TERMINAL_STATES:
@@ -46,7 +46,7 @@ def test_a_task_reported_as_lost_may_run_again() -> None:
     assert tasks.open_ids == (T1,)
 
 
-def test_an_answer_without_a_change_is_not_reported() -> None:
+def test_a_response_without_a_change_is_not_reported() -> None:
     tasks = launched(T1)
     tasks.take(an_update(T1, TaskState.RUNNING, uuid(1)), 1)
     tasks.begin_reconciliation()
@@ -55,7 +55,7 @@ def test_an_answer_without_a_change_is_not_reported() -> None:
     assert tasks.unanswered() == []
 
 
-def test_a_requested_answer_is_always_reported() -> None:
+def test_a_requested_response_is_always_reported() -> None:
     tasks = launched(T1)
     tasks.take(an_update(T1, TaskState.FINISHED, uuid(1)), 1)
     tasks.record_query([T1, T2])
@@ -65,7 +65,7 @@ def test_a_requested_answer_is_always_reported() -> None:
     assert tasks.take(an_update(T1, TaskState.GONE), 2) is Verdict.KNOWN
 
 
-def test_a_kill_is_repeated_until_the_task_has_ended() -> None:
+def test_a_kill_is_repeated_until_the_task_has_finished() -> None:
     tasks = launched(T1)
     tasks.kill(T1, 500)
     assert tasks.kills == {T1: 500}

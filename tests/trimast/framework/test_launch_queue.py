@@ -69,7 +69,7 @@ def test_a_launch_waits_for_the_next_leader() -> None:
             assert launched_by(call) == ["t1"], "before the driver asks for it"
             assert call.accept.operations[0].id.value == "op-1"
             assert (await stream.next_of_all()).type == Call.RECONCILE_OPERATIONS
-            stream.update(an_update("t1", TaskState.UNKNOWN))  # Answered before the launch.
+            stream.update(an_update("t1", TaskState.UNKNOWN))  # This precedes the launch.
             stream.update(an_update("t1", TaskState.RUNNING, uuid(1)))
             await scheduler.hears("t1 running")
         assert "t1 unknown" not in scheduler.told
@@ -80,13 +80,13 @@ def test_a_launch_waits_for_the_next_leader() -> None:
 def test_without_a_leader_a_launch_is_dropped_after_a_while() -> None:
     operations, tasks = list[OperationUpdate](), list[StatusUpdate]()
 
-    class Hearing(Recorder):
+    class OperationRecorder(Recorder):
         def operation_update(self, driver: SchedulerDriver, update: OperationUpdate) -> None:
             operations.append(update)
 
     async def story() -> None:
         async with FakeMaster() as master:
-            scheduler, settings = Hearing(), replace(QUICK, launch_wait_ms=50)
+            scheduler, settings = OperationRecorder(), replace(QUICK, launch_wait_ms=50)
             scheduler.on_update = lambda _driver, update: tasks.append(update)
             async with SchedulerDriver(scheduler, "f", master.address, settings=settings) as driver:
                 stream = await offered(scheduler, master)
@@ -111,12 +111,15 @@ def test_without_a_leader_a_launch_is_dropped_after_a_while() -> None:
 def test_without_a_leader_an_operation_without_a_task_is_dropped_at_once() -> None:
     heard: asyncio.Queue[OperationUpdate] = asyncio.Queue()
 
-    class Hearing(Recorder):
+    class OperationRecorder(Recorder):
         def operation_update(self, driver: SchedulerDriver, update: OperationUpdate) -> None:
             heard.put_nowait(update)
 
     async def story() -> None:
-        async with FakeMaster() as master, driver_of(scheduler := Hearing(), master) as driver:
+        async with (
+            FakeMaster() as master,
+            driver_of(scheduler := OperationRecorder(), master) as driver,
+        ):
             await lose_leader(scheduler, master, await offered(scheduler, master))
             driver.launch(scheduler.offered[0], [], operations=[RESERVE])
             assert (await heard.get()).state is OperationState.DROPPED

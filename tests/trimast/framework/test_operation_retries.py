@@ -23,7 +23,7 @@ UNKNOWN_OTHER = OperationUpdate(FRAMEWORK, OperationId("other"), AGENT, Operatio
 UNKNOWN = OperationUpdate(FRAMEWORK, OPERATION, AGENT, OperationState.UNKNOWN)
 
 
-class Reserving(Scheduler):
+class ReservingScheduler(Scheduler):
     """Reserves resources of every offer, and records updates about that."""
 
     def __init__(self) -> None:
@@ -63,7 +63,7 @@ async def begun(master: FakeMaster) -> FakeStream:
 
 def test_a_repeated_update_is_reported_once_and_acknowledged_again() -> None:
     async def story() -> None:
-        scheduler = Reserving()
+        scheduler = ReservingScheduler()
         async with FakeMaster() as master, a_driver(scheduler, master):
             stream = await begun(master)
             for _ in range(2):
@@ -80,7 +80,7 @@ def test_a_repeated_update_is_reported_once_and_acknowledged_again() -> None:
 
 def test_with_explicit_acknowledgements_the_driver_sends_none() -> None:
     async def story() -> None:
-        scheduler = Reserving()
+        scheduler = ReservingScheduler()
         async with (
             FakeMaster() as master,
             SchedulerDriver(scheduler, "f", master.address, acknowledge=False) as driver,
@@ -91,7 +91,7 @@ def test_with_explicit_acknowledgements_the_driver_sends_none() -> None:
             tell(stream, FINISHED)
             update = await scheduler.hears()
             tell(stream, FINISHED)
-            tell(stream, UNKNOWN_OTHER)  # The scheduler has requested this answer.
+            tell(stream, UNKNOWN_OTHER)  # The scheduler has requested this response.
             await scheduler.hears()
             driver.revive()
             driver.acknowledge_operation(update)
@@ -105,7 +105,7 @@ def test_with_explicit_acknowledgements_the_driver_sends_none() -> None:
 
 def test_operations_that_may_be_lost_are_reconciled_after_a_failover() -> None:
     async def story() -> None:
-        scheduler = Reserving()
+        scheduler = ReservingScheduler()
         async with FakeMaster() as master, a_driver(scheduler, master):
             (await begun(master)).end()
             stream = await master.stream()
@@ -121,7 +121,7 @@ def test_operations_that_may_be_lost_are_reconciled_after_a_failover() -> None:
 
 def test_operations_can_be_reconciled_at_any_time() -> None:
     async def story() -> None:
-        scheduler = Reserving()
+        scheduler = ReservingScheduler()
         async with (
             FakeMaster() as master,
             SchedulerDriver(scheduler, "f", master.address) as driver,

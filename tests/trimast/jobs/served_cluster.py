@@ -114,7 +114,7 @@ class ServedCluster:
         return sandbox
 
     def finish(self, task_id: str, state: TaskState = TaskState.FINISHED, **files: str) -> Path:
-        """Let a task write its id to stdout, and these files, and end."""
+        """Let a task write its id to stdout, write these files, and exit."""
         sandbox = self.write(task_id, **{"stdout": f"{task_id}\n", **files})
         self.core.end(task_id, state=state)
         return sandbox

@@ -25,7 +25,7 @@ from trimast.jobs.description import BadDescription, check_description
         ),
     ],
 )
-def test_a_fault_names_the_field(fields: dict[str, Any], told: str) -> None:
+def test_an_error_names_the_field(fields: dict[str, Any], told: str) -> None:
     with pytest.raises(BadDescription) as refused:
         check_description(fields)
     assert str(refused.value).startswith(told)

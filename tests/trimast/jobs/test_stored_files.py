@@ -68,7 +68,7 @@ def finish(
     *,
     is_kept: bool = False,
 ) -> None:
-    """Let a task write its id, upload it, and end. Its sandbox is then deleted, unless kept."""
+    """Let a task write its id, upload it, and exit. Its sandbox is then deleted, unless kept."""
     agent_id = served.agent_of(task_id)
     sandbox = served.write(task_id, stdout=f"{task_id}\n", a=task_id, scratch="x")
     [plan] = [each.results for each in served.core.started if each.task.task_id == task_id]

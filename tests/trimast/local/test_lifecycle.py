@@ -101,7 +101,7 @@ def test_what_an_agent_has_left_is_released_if_it_does_not_stop_in_time(tmp_path
     assert not interrupted.exists()
 
 
-def test_only_running_processes_are_killed_and_only_ended_ones_are_started(tmp_path: Path) -> None:
+def test_only_running_processes_are_killed_and_only_exited_ones_are_started(tmp_path: Path) -> None:
     with pytest.raises(WrongState, match="there is no cluster"):
         cluster_in(tmp_path)
     cluster = a_cluster(tmp_path, runs=True)

@@ -60,7 +60,7 @@ def test_another_process_with_the_same_pid_is_not_signalled(server: ProcessIdent
     assert not is_alive(former)
 
 
-def test_a_stopped_process_can_be_ended(server: ProcessIdentity) -> None:
+def test_a_stopped_process_can_be_terminated(server: ProcessIdentity) -> None:
     send(server, signal.SIGSTOP)
     stop([server], 5)
     assert not is_alive(server)
@@ -92,7 +92,7 @@ def test_tasks_are_found_by_their_sandbox(tmp_path: Path) -> None:
         task.kill()
 
 
-def test_the_keeper_of_a_launcher_ends_with_it(tmp_path: Path) -> None:
+def test_the_keeper_of_a_launcher_exits_with_it(tmp_path: Path) -> None:
     directory = tmp_path / "a1" / "launcher"
     keeper = start_detached(KEEPER_MODULE, [str(directory), "60"], tmp_path / "log")
     while not list(launchers_under(tmp_path)):

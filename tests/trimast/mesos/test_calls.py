@@ -30,7 +30,7 @@ def test_a_client_that_accepts_neither_type_is_refused() -> None:
     assert refusal.value.as_response().status == 406
 
 
-def test_the_answer_to_a_wrong_method_names_the_right_one() -> None:
+def test_the_response_to_a_wrong_method_names_the_right_one() -> None:
     assert Refusal(405, "no", "POST").as_response().headers["Allow"] == "POST"
 
 

@@ -37,12 +37,12 @@ def test_other_work_runs_between_the_rows_of_a_listing() -> None:
             return number
 
         request = make_mocked_request("GET", "/rows")
-        answer = await listing_response(
+        response = await listing_response(
             request, giving_way(), "rows", lambda: json_pieces(map(row, range(ROWS)))
         )
-        assert isinstance(answer, web.Response)
-        assert answer.body == str(list(range(ROWS))).replace(" ", "").encode()
-        return answer.status, happened
+        assert isinstance(response, web.Response)
+        assert response.body == str(list(range(ROWS))).replace(" ", "").encode()
+        return response.status, happened
 
     assert asyncio.run(story()) == (200, ["row", "other"] * ROWS)
 
@@ -56,9 +56,9 @@ def test_a_page_has_aliases_and_its_errors_are_plain_text(path: str) -> None:
     async def get_text(query: str) -> tuple[int, str, str | None]:
         async with (
             showing(lambda app: add_endpoint(app, AGENT, "/page", _page)) as get,
-            get(path + query) as answer,
+            get(path + query) as response,
         ):
-            return answer.status, await answer.text(), answer.headers.get("X-More")
+            return response.status, await response.text(), response.headers.get("X-More")
 
     assert asyncio.run(get_text("")) == (200, '{"a":["\\u2028"]}', "yes")
     assert asyncio.run(get_text("?jsonp=f")) == (200, 'f({"a":["\\u2028"]});', "yes")
@@ -69,7 +69,7 @@ def test_a_page_has_aliases_and_its_errors_are_plain_text(path: str) -> None:
 LARGE = b"[" + b" " * COMPRESSED_FROM_BYTES + b"]"
 
 
-def answer(path: str, body: bytes, **headers: str) -> tuple[bytes, dict[str, str]]:
+def response_to(path: str, body: bytes, **headers: str) -> tuple[bytes, dict[str, str]]:
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     response = asyncio.run(text_response(make_mocked_request("GET", path, named), body))
     assert isinstance(response, web.Response)
@@ -78,34 +78,34 @@ def answer(path: str, body: bytes, **headers: str) -> tuple[bytes, dict[str, str
 
 
 def test_json_has_its_content_type_without_a_charset() -> None:
-    assert answer("/state", b"{}") == (b"{}", {"Content-Type": "application/json"})
+    assert response_to("/state", b"{}") == (b"{}", {"Content-Type": "application/json"})
 
 
 def test_jsonp_calls_a_function() -> None:
-    body, headers = answer("/state?jsonp=jQuery.cb_1", b"{}")
+    body, headers = response_to("/state?jsonp=jQuery.cb_1", b"{}")
     assert (body, headers["Content-Type"]) == (b"jQuery.cb_1({});", "text/javascript")
     for name in ("alert(1)//", "", "a b", "x" * 200):
         with pytest.raises(Refusal, match="jsonp"):
-            answer(f"/state?jsonp={name}", b"{}")
+            response_to(f"/state?jsonp={name}", b"{}")
 
 
 @pytest.mark.parametrize("accept", ["gzip", "deflate, GZIP;q=0.5, br"])
 def test_large_responses_are_compressed_on_request(accept: str) -> None:
-    body, headers = answer("/state", LARGE, Accept_Encoding=accept)
+    body, headers = response_to("/state", LARGE, Accept_Encoding=accept)
     assert headers["Content-Encoding"] == "gzip"
     assert gzip.decompress(body) == LARGE
     huge = LARGE * 50
-    assert gzip.decompress(answer("/state", huge, Accept_Encoding=accept)[0]) == huge
+    assert gzip.decompress(response_to("/state", huge, Accept_Encoding=accept)[0]) == huge
 
 
 @pytest.mark.parametrize("accept", ["", "identity", "gzip;q=0", "br, deflate"])
 def test_responses_are_compressed_only_on_request(accept: str) -> None:
-    body, headers = answer("/state", LARGE, Accept_Encoding=accept)
+    body, headers = response_to("/state", LARGE, Accept_Encoding=accept)
     assert (body, "Content-Encoding" in headers) == (LARGE, False)
 
 
 def test_small_responses_are_not_compressed() -> None:
-    body, headers = answer("/state", b"{}", Accept_Encoding="gzip")
+    body, headers = response_to("/state", b"{}", Accept_Encoding="gzip")
     assert (body, "Content-Encoding" in headers) == (b"{}", False)
 
 

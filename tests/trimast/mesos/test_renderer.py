@@ -32,7 +32,7 @@ def test_other_work_runs_between_slices() -> None:
     assert asyncio.run(story()) == [f"{who} {n}" for n in range(3) for who in ("piece", "other")]
 
 
-def test_fast_pieces_are_rendered_in_one_turn() -> None:
+def test_fast_pieces_are_rendered_in_one_iteration() -> None:
     async def story() -> list[str]:
         happened: list[str] = []
         asyncio.get_running_loop().call_soon(happened.append, "other")

@@ -12,16 +12,16 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.net.grpc_server import new_grpc_server, start_grpc_server
 
 
-class Answering(cluster_pb2_grpc.ClusterServicer):
+class FakeClusterService(cluster_pb2_grpc.ClusterServicer):
     """
     Attributes:
-        reply: its answer; may be changed at any time.
+        reply: its response; may be changed at any time.
         asked: number of requests.
         refuses: reason for refusing all clients; "" to serve them.
         serves_from: clients are served from this request on.
-        is_silent: do not answer any more.
+        is_unresponsive: do not respond any more.
         needs_s: do not answer requests that allow less time than this, as if overloaded.
-        cut_off: agents that reported that they cannot reach the leader; "" for requests without
+        partitioned: agents that reported that they cannot reach the leader; "" for requests without
             that.
     """
 
@@ -30,9 +30,9 @@ class Answering(cluster_pb2_grpc.ClusterServicer):
         self.asked = 0
         self.refuses = ""
         self.serves_from = 0
-        self.is_silent = False
+        self.is_unresponsive = False
         self.needs_s = 0.0
-        self.cut_off: set[str] = set()
+        self.partitioned: set[str] = set()
         self.address = ""
 
     async def GetLeader(  # noqa: N802 (named in the .proto)
@@ -43,8 +43,8 @@ class Answering(cluster_pb2_grpc.ClusterServicer):
         self.asked += 1
         if self.asked == self.serves_from:
             self.refuses = ""
-        self.cut_off.add(request.partitioned_agent)
-        if self.is_silent or (self.needs_s and context.time_remaining() < self.needs_s):
+        self.partitioned.add(request.partitioned_agent)
+        if self.is_unresponsive or (self.needs_s and context.time_remaining() < self.needs_s):
             await asyncio.Event().wait()
         if self.refuses:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, self.refuses)
@@ -52,8 +52,8 @@ class Answering(cluster_pb2_grpc.ClusterServicer):
 
 
 @asynccontextmanager
-async def master(port: int = 0, **says: Any) -> AsyncIterator[Answering]:
-    answering = Answering(cluster_pb2.GetLeaderReply(**says))  # type: ignore[abstract]
+async def master(port: int = 0, **says: Any) -> AsyncIterator[FakeClusterService]:
+    answering = FakeClusterService(cluster_pb2.GetLeaderReply(**says))  # type: ignore[abstract]
     server = new_grpc_server()
     cluster_pb2_grpc.add_ClusterServicer_to_server(answering, server)
     bound = await start_grpc_server(server, host="127.0.0.1", port=port)

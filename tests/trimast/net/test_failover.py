@@ -1,4 +1,4 @@
-"""Clients change to the next leader, but not with a request that may have ended two of them."""
+"""Clients change to the next leader, but not with a request that may have crashed two of them."""
 
 import asyncio
 from collections.abc import Iterator
@@ -38,7 +38,7 @@ def test_a_heartbeat_is_overdue_a_little_after_its_interval() -> None:
     run_in_virtual_time(story())
 
 
-def test_a_client_leaves_a_silent_leader_only_for_one_of_a_later_epoch() -> None:
+def test_a_client_leaves_an_unresponsive_leader_only_for_one_of_a_later_epoch() -> None:
     async def story() -> None:
         async with master(master_id="m1", leading=True, epoch=3) as fake:
             finder = LeaderFinder([fake.address], random=Random(1))
@@ -71,17 +71,17 @@ FAILED = error(
 REFUSED = error(grpc.StatusCode.ABORTED, "m2 is not connected")
 
 
-def answering(*answers: "str | Exception") -> tuple[Request[Any], list[str]]:
-    """A request with these answers, one after the other, and a list that grows with each."""
-    left: Iterator[str | Exception] = iter(answers)
+def request_with(*responses: "str | Exception") -> tuple[Request[Any], list[str]]:
+    """Return a request that has these responses in order, and a list that grows with each call."""
+    left: Iterator[str | Exception] = iter(responses)
     sent: list[str] = []
 
     async def ask(_channel: grpc.aio.Channel) -> str:
-        answer = next(left)
-        sent.append(str(answer))
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
+        response = next(left)
+        sent.append(str(response))
+        if isinstance(response, Exception):
+            raise response
+        return response
 
     return ask, sent
 
@@ -100,31 +100,31 @@ def ordered(order: Request[str]) -> str:
 
 @pytest.mark.parametrize("answer", [FAILED, REFUSED])
 def test_an_answered_request_is_never_repeated(answer: grpc.aio.AioRpcError) -> None:
-    order, sent = answering(answer)
+    order, sent = request_with(answer)
     with pytest.raises(grpc.aio.AioRpcError, match=str(answer.details())):
         ordered(order)
     assert len(sent) == 1
 
 
 def test_a_request_that_was_not_handled_is_sent_to_the_leader() -> None:
-    order, _ = answering(FOLLOWER, FOLLOWER, FOLLOWER, "done")
+    order, _ = request_with(FOLLOWER, FOLLOWER, FOLLOWER, "done")
     assert ordered(order) == "done"
 
 
 @pytest.mark.parametrize("lost", [CLOSED, DEPOSED, CUT])
-def test_a_request_without_an_answer_is_repeated_once(lost: grpc.aio.AioRpcError) -> None:
-    order, _ = answering(lost, "done")
+def test_a_request_without_a_response_is_repeated_once(lost: grpc.aio.AioRpcError) -> None:
+    order, _ = request_with(lost, "done")
     assert ordered(order) == "done"
 
 
-def test_a_request_that_ended_two_leaders_is_not_sent_to_a_third() -> None:
-    order, sent = answering(CLOSED, DEPOSED)
+def test_a_request_that_crashed_two_leaders_is_not_sent_to_a_third() -> None:
+    order, sent = request_with(CLOSED, DEPOSED)
     with pytest.raises(LeadersFailed, match="it is unknown whether it was carried out"):
         ordered(order)
     assert len(sent) == 2
 
 
-def test_a_request_ends_at_its_timeout() -> None:
+def test_a_request_times_out() -> None:
     async def story() -> None:
         async with master(master_id="m1", leading=True) as fake:
             finder = LeaderFinder([fake.address], random=Random(1))

@@ -35,15 +35,15 @@ def test_a_channel_reconnects_soon_after_its_server_is_back() -> None:
 class FakeCall:
     """Returns a batch every `every_s`, then ends or hangs."""
 
-    def __init__(self, total: int, *, every_s: float, falls_silent: bool = False) -> None:
+    def __init__(self, total: int, *, every_s: float, hangs: bool = False) -> None:
         self._replies = list(range(total))
         self._every_s = every_s
-        self._falls_silent = falls_silent
+        self._hangs = hangs
         self.is_cancelled = False
 
     async def read(self) -> object:
         await asyncio.sleep(self._every_s)
-        if not self._replies and self._falls_silent:
+        if not self._replies and self._hangs:
             await asyncio.get_running_loop().create_future()
         return self._replies.pop(0) if self._replies else grpc.aio.EOF
 
@@ -65,7 +65,7 @@ def test_a_long_listing_has_no_time_limit_while_batches_arrive() -> None:
 
 def test_a_listing_without_new_batches_times_out() -> None:
     async def story() -> None:
-        call = FakeCall(2, every_s=1, falls_silent=True)
+        call = FakeCall(2, every_s=1, hangs=True)
         reading = read(call)
         assert [await anext(reading), await anext(reading)] == [0, 1]
         with pytest.raises(grpc.aio.AioRpcError) as ended:

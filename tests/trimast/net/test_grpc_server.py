@@ -12,15 +12,15 @@ from trimast.net.grpc_server import MESSAGE_BYTES_MAX, new_grpc_server, start_gr
 
 
 class _Quiet(cluster_pb2_grpc.ClusterServicer):
-    """Answers a watcher only when the test allows it."""
+    """A service that responds to a watcher only when the test allows it."""
 
     def __init__(self) -> None:
-        self.may_answer = asyncio.Event()
+        self.may_respond = asyncio.Event()
 
     async def WatchLeader(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.WatchLeaderRequest, context: object
     ) -> cluster_pb2.WatchLeaderReply:
-        await self.may_answer.wait()
+        await self.may_respond.wait()
         return cluster_pb2.WatchLeaderReply(epoch=7)
 
 
@@ -114,7 +114,7 @@ def test_a_connection_with_an_open_stream_is_not_idle() -> None:
             # Three idle connections time out meanwhile.
             for _ in range(3):
                 await _read_until_closed(port, PREFACE)
-            quiet.may_answer.set()
+            quiet.may_respond.set()
             assert (await watching).epoch == 7
         await server.stop(None)
 

@@ -52,8 +52,8 @@ async def until_held(budget: BodyBudget, wanted_bytes: int) -> None:
 
 async def post(server: HttpServer, data: bytes) -> tuple[int, str]:
     url = f"http://{server.address}/swallow"
-    async with aiohttp.ClientSession() as session, session.post(url, data=data) as answer:
-        return answer.status, await answer.text()
+    async with aiohttp.ClientSession() as session, session.post(url, data=data) as response:
+        return response.status, await response.text()
 
 
 def test_beyond_the_budget_the_body_without_progress_for_longest_is_refused() -> None:

@@ -45,10 +45,10 @@ async def serving(body_bytes_max: int = 1000) -> AsyncIterator[HttpServer]:
 async def ask(server: HttpServer, method: str, path: str, data: bytes = b"") -> tuple[int, str]:
     async with (
         aiohttp.ClientSession() as session,
-        session.request(method, f"http://{server.address}{path}", data=data) as answer,
+        session.request(method, f"http://{server.address}{path}", data=data) as response,
     ):
-        assert answer.headers["X-Content-Type-Options"] == "nosniff"
-        return answer.status, await answer.text()
+        assert response.headers["X-Content-Type-Options"] == "nosniff"
+        return response.status, await response.text()
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_a_body_that_is_too_large_is_refused() -> None:
     "garbage",
     [b"\r\n\r\n", b"\x00\xff\xfe\r\n\r\n", b"GET\r\n\r\n", b"GET /%zz HTTP/1.1\r\n\r\n"],
 )
-def test_garbage_does_not_end_the_server(garbage: bytes) -> None:
+def test_garbage_does_not_crash_the_server(garbage: bytes) -> None:
     async def main() -> None:
         async with serving() as server:
             reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
@@ -100,11 +100,11 @@ def test_a_compressed_body_is_refused() -> None:
         async with serving() as server, aiohttp.ClientSession() as session:
             url = f"http://{server.address}/swallow"
             headers = {"Content-Encoding": "gzip"}
-            async with session.post(url, data=b"no gzip", headers=headers) as answer:
-                assert answer.status == 415
+            async with session.post(url, data=b"no gzip", headers=headers) as response:
+                assert response.status == 415
             headers = {"Content-Encoding": "identity"}
-            async with session.post(url, data=b"four", headers=headers) as answer:
-                assert (answer.status, await answer.text()) == (200, "4")
+            async with session.post(url, data=b"four", headers=headers) as response:
+                assert (response.status, await response.text()) == (200, "4")
 
     asyncio.run(main())
 
@@ -183,7 +183,7 @@ class Server:
         return web.Response(text="hello")
 
 
-async def answers(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+async def responds(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
     """False if the connection was closed."""
     try:
         writer.write(REQUEST)
@@ -194,19 +194,19 @@ async def answers(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
     return head.startswith(b"HTTP/1.1 200")
 
 
-def test_beyond_the_limit_silent_connections_are_closed_first() -> None:
+def test_beyond_the_limit_idle_connections_are_closed_first() -> None:
     async def story() -> None:
         async with Server(ConnectionGuard(connections_max=3)) as server:
             useful = await server.connect()
-            assert await answers(*useful)
-            silent = [await server.connect() for _ in range(5)]
+            assert await responds(*useful)
+            idle = [await server.connect() for _ in range(5)]
             late = await server.connect()
-            assert await answers(*late)
-            assert await answers(*useful)
-            for reader, _ in silent[:4]:
+            assert await responds(*late)
+            assert await responds(*useful)
+            for reader, _ in idle[:4]:
                 assert await asyncio.wait_for(reader.read(), 5) == b""
             assert len(server.guard) <= 3
-            for _, writer in [useful, late, *silent]:
+            for _, writer in [useful, late, *idle]:
                 writer.close()
 
     asyncio.run(story())
@@ -217,12 +217,12 @@ def test_idle_connections_do_not_lock_out_others() -> None:
         async with Server(ConnectionGuard(connections_max=3)) as server:
             held = [await server.connect() for _ in range(3)]
             for connection in held:
-                assert await answers(*connection)
-            assert await answers(*held[0])
+                assert await responds(*connection)
+            assert await responds(*held[0])
             late = await server.connect()
-            assert await answers(*late)
+            assert await responds(*late)
             assert await asyncio.wait_for(held[1][0].read(), 5) == b""
-            assert await answers(*held[0])
+            assert await responds(*held[0])
             for _, writer in [late, *held]:
                 writer.close()
 
@@ -237,7 +237,7 @@ def test_connections_without_a_request_are_closed() -> None:
             assert await asyncio.wait_for(reader.read(), 5) == b""
             writer.close()
             reader, writer = await server.connect()
-            assert await answers(reader, writer)
+            assert await responds(reader, writer)
             server.guard.mark_active(server.guard)  # type: ignore[arg-type] # Not known: no harm.
             writer.close()
 
@@ -248,7 +248,7 @@ def test_closed_connections_are_not_counted() -> None:
     async def story() -> None:
         async with Server(ConnectionGuard()) as server:
             reader, writer = await server.connect()
-            assert await answers(reader, writer)
+            assert await responds(reader, writer)
             assert len(server.guard) == 1
             writer.close()
             await writer.wait_closed()

@@ -112,16 +112,16 @@ def test_a_leader_elected_later_is_found_soon() -> None:
     asyncio.run(main())
 
 
-def test_a_master_that_does_not_answer_is_not_waited_for() -> None:
+def test_a_master_that_does_not_respond_is_not_waited_for() -> None:
     async def main() -> None:
-        with socket.create_server(("127.0.0.1", 0)) as silent:
-            port = silent.getsockname()[1]
+        with socket.create_server(("127.0.0.1", 0)) as unresponsive:
+            port = unresponsive.getsockname()[1]
             await find_beside(f"127.0.0.1:{port}")
 
-    async def find_beside(silent: str) -> None:
+    async def find_beside(unresponsive: str) -> None:
         async with (
             master(master_id="m-1", leading=True, epoch=1) as first,
-            finder(silent, first.address) as finding,
+            finder(unresponsive, first.address) as finding,
         ):
             began_ms = monotonic_ms()
             await finding.find(5)
@@ -130,7 +130,7 @@ def test_a_master_that_does_not_answer_is_not_waited_for() -> None:
     asyncio.run(main())
 
 
-def test_a_frozen_master_does_not_hold_up_the_questions_to_the_others() -> None:
+def test_a_frozen_master_does_not_hold_up_the_queries_to_the_others() -> None:
     async def main() -> None:
         with socket.create_server(("127.0.0.1", 0)) as frozen:
             async with (
@@ -148,7 +148,7 @@ def test_a_frozen_master_does_not_hold_up_the_questions_to_the_others() -> None:
     asyncio.run(main())
 
 
-def test_an_agent_tells_masters_that_the_leader_they_name_does_not_answer_it(
+def test_an_agent_tells_masters_that_the_leader_they_name_does_not_respond_to_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def told_by(agent: str, after_ms: int) -> set[str]:
@@ -160,7 +160,7 @@ def test_an_agent_tells_masters_that_the_leader_they_name_does_not_answer_it(
             finding.agent = agent
             with pytest.raises(NoLeader):
                 await finding.find(1.0)
-            return follower.cut_off
+            return follower.partitioned
 
     async def main() -> None:
         assert await told_by("a-1", after_ms=100) == {"", "a-1"}
@@ -188,10 +188,10 @@ def test_the_error_after_a_timeout_quotes_each_master() -> None:
     asyncio.run(main())
 
 
-def test_a_master_without_time_to_answer_is_quoted_with_its_last_answer() -> None:
+def test_a_master_without_time_to_respond_is_quoted_with_its_last_response() -> None:
     async def main() -> None:
         async with master(master_id="m-1", term=3) as slow, finder(slow.address) as finding:
-            for slow.is_silent, timeout_s in ((False, 1.0), (True, 0.1)):
+            for slow.is_unresponsive, timeout_s in ((False, 1.0), (True, 0.1)):
                 with pytest.raises(NoLeader, match=r"is m-1 and knows no leader \(term 3\)"):
                     await finding.find(timeout_s)
 
@@ -225,7 +225,7 @@ def test_a_client_gives_more_and_more_time_to_a_leader_that_the_followers_name(
             finder(follower.address, overloaded.address) as finding,
         ):
             overloaded.needs_s = 4.0
-            # For the finder, each question to the follower takes five seconds.
+            # For the finder, each query to the follower takes five seconds.
             monkeypatch.setattr(leader_finder, "monotonic_ms", lambda: 5000 * follower.asked)
             assert (await finding.find(100)).master_id == "m-1"
 

@@ -23,17 +23,17 @@ def _connecting_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "CONNECT_WITHIN_S", 0.0)
 
 
-Answer = Callable[["grpc.aio.ServicerContext[Any, Any]"], Awaitable[int]]
+Responder = Callable[["grpc.aio.ServicerContext[Any, Any]"], Awaitable[int]]
 
 
-class Telling(cluster_pb2_grpc.ClusterServicer):
+class WatchedMaster(cluster_pb2_grpc.ClusterServicer):
     """
     Attributes:
         asked: epochs in the requests.
     """
 
-    def __init__(self, answer: Answer) -> None:
-        self._answer = answer
+    def __init__(self, respond: Responder) -> None:
+        self._respond = respond
         self.asked: list[int] = []
         self.address = ""
 
@@ -43,12 +43,12 @@ class Telling(cluster_pb2_grpc.ClusterServicer):
         context: "grpc.aio.ServicerContext[Any, Any]",
     ) -> cluster_pb2.WatchLeaderReply:
         self.asked.append(request.epoch)
-        return cluster_pb2.WatchLeaderReply(epoch=await self._answer(context))
+        return cluster_pb2.WatchLeaderReply(epoch=await self._respond(context))
 
 
 @asynccontextmanager
-async def telling(answer: Answer) -> AsyncIterator[Telling]:
-    master = Telling(answer)  # type: ignore[abstract]
+async def serve_master(respond: Responder) -> AsyncIterator[WatchedMaster]:
+    master = WatchedMaster(respond)  # type: ignore[abstract]
     server = new_grpc_server()
     cluster_pb2_grpc.add_ClusterServicer_to_server(master, server)
     master.address = f"127.0.0.1:{await start_grpc_server(server, host='127.0.0.1', port=0)}"
@@ -63,7 +63,7 @@ async def refuse(context: "grpc.aio.ServicerContext[Any, Any]") -> int:
     raise AssertionError
 
 
-async def hear(leader: Telling, *others: Telling, within_s: float = 10.0) -> None:
+async def hear(leader: WatchedMaster, *others: WatchedMaster, within_s: float = 10.0) -> None:
     finder = LeaderFinder([each.address for each in (leader, *others)], random=Random(1))
     try:
         async with asyncio.timeout(within_s):
@@ -74,15 +74,15 @@ async def hear(leader: Telling, *others: Telling, within_s: float = 10.0) -> Non
         await finder.close()
 
 
-def test_the_watch_ends_when_another_master_reports_a_later_epoch() -> None:
+def test_the_watch_returns_when_another_master_reports_a_later_epoch() -> None:
     async def story() -> None:
         begun = asyncio.Event()
 
-        async def answer(context: object) -> int:
+        async def respond(context: object) -> int:
             await begun.wait()
             return 4
 
-        async with telling(refuse) as leader, telling(answer) as other:
+        async with serve_master(refuse) as leader, serve_master(respond) as other:
             hearing = asyncio.create_task(hear(leader, other))
             while not other.asked:  # noqa: ASYNC110 - the fake only notes it
                 await asyncio.sleep(0.002)
@@ -96,14 +96,14 @@ def test_the_watch_ends_when_another_master_reports_a_later_epoch() -> None:
 
 def test_connected_masters_are_preferred() -> None:
     async def story() -> None:
-        async def answer(context: object) -> int:
+        async def respond(context: object) -> int:
             return 4
 
         async with (
-            telling(refuse) as leader,
-            telling(answer) as connected,
-            telling(answer) as other,
-            telling(answer) as another,
+            serve_master(refuse) as leader,
+            serve_master(respond) as connected,
+            serve_master(respond) as other,
+            serve_master(respond) as another,
         ):
             masters = [leader, other, connected, another]
             finder = LeaderFinder([each.address for each in masters], random=Random(1))
@@ -120,13 +120,13 @@ def test_connected_masters_are_preferred() -> None:
 
 def test_if_a_master_does_not_know_another_one_is_asked() -> None:
     async def story() -> None:
-        async def answer(context: object) -> int:
+        async def respond(context: object) -> int:
             return 4
 
         async with (
-            telling(refuse) as leader,
-            telling(refuse) as old_release,
-            telling(answer) as other,
+            serve_master(refuse) as leader,
+            serve_master(refuse) as old_release,
+            serve_master(respond) as other,
         ):
             await hear(leader, old_release, other)
             assert other.asked == [3]
@@ -134,9 +134,9 @@ def test_if_a_master_does_not_know_another_one_is_asked() -> None:
     asyncio.run(story())
 
 
-def test_if_no_master_knows_the_questions_become_less_frequent() -> None:
+def test_if_no_master_knows_the_queries_become_less_frequent() -> None:
     async def story() -> None:
-        async with telling(refuse) as leader, telling(refuse) as other:
+        async with serve_master(refuse) as leader, serve_master(refuse) as other:
             try:
                 await hear(leader, other, within_s=1.0)
             except TimeoutError:

@@ -19,10 +19,10 @@ def test_prometheus_can_parse_the_metrics() -> None:
         await server.start()
         async with (
             aiohttp.ClientSession() as session,
-            session.get(f"http://{server.address}/metrics") as answer,
+            session.get(f"http://{server.address}/metrics") as response,
         ):
             await session.get(f"http://{server.address}/typo")
-            content_type, text = answer.headers["Content-Type"], await answer.text()
+            content_type, text = response.headers["Content-Type"], await response.text()
         await server.stop()
         assert content_type == "text/plain; version=0.0.4; charset=utf-8"
         found = {

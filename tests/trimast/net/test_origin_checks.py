@@ -30,12 +30,12 @@ def refusal_of(path: str, headers: dict[str, str], method: str = "GET") -> str |
 
     guard = CrossSiteGuard(HostNames("10.0.0.1"), ["http://old.example:5050"])
     request = make_mocked_request(method, path, {**HERE, **headers})
-    answer = asyncio.run(guard.middleware(request, handler))
-    assert isinstance(answer, web.Response)
-    if answer.text is None:
+    response = asyncio.run(guard.middleware(request, handler))
+    assert isinstance(response, web.Response)
+    if response.text is None:
         return None
-    assert answer.status == 403
-    return str(json.loads(answer.text)["error"])
+    assert response.status == 403
+    return str(json.loads(response.text)["error"])
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The end of one direction ends the other."""
+"""Closing one direction closes the other."""
 
 import asyncio
 
@@ -27,7 +27,7 @@ def test_the_other_direction_is_cancelled() -> None:
     assert ended == ["cancelled"]
 
 
-def test_both_directions_end_with_their_caller() -> None:
+def test_both_directions_close_with_their_caller() -> None:
     ended: list[str] = []
 
     async def main() -> None:

@@ -34,7 +34,7 @@ def tell(story: Story, *, pending_max: int = 9) -> None:
 
 
 async def ask(number: int, message: bytes) -> bytes:
-    """The whole answer."""
+    """Send a message and return the whole response."""
     reader, writer = await asyncio.open_connection("127.0.0.1", number)
     writer.write(message)
     try:
@@ -54,7 +54,7 @@ def test_only_tls_is_served() -> None:
     tell(story)
 
 
-def test_silent_clients_do_not_keep_others_out() -> None:
+def test_idle_clients_do_not_keep_others_out() -> None:
     async def story(_port: TlsListener, number: int, _served: list[bool]) -> None:
         first, *others = [await asyncio.open_connection("127.0.0.1", number) for _ in range(3)]
         assert await first[0].read() == b"", "the oldest makes room"

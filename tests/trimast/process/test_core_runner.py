@@ -15,7 +15,7 @@ class Diary:
 
     deadline_ms: int | None = None
     entries: list[tuple[str, int]] = field(default_factory=list)
-    answers: dict[str, str] = field(default_factory=dict)
+    responses: dict[str, str] = field(default_factory=dict)
     runner: CoreRunner[str, tuple[str, int]] | None = None
 
     def handle(self, event: str, now_ms: int) -> list[tuple[str, int]]:
@@ -27,9 +27,9 @@ class Diary:
         return self.deadline_ms
 
     def write(self, entry: tuple[str, int]) -> None:
-        if entry[0] in self.answers:
+        if entry[0] in self.responses:
             assert self.runner is not None
-            self.runner.submit(self.answers[entry[0]])
+            self.runner.submit(self.responses[entry[0]])
         self.entries.append(entry)
 
 
@@ -54,7 +54,7 @@ def test_a_distant_deadline_is_met() -> None:
 
 
 def test_an_event_of_an_effect_waits_until_all_effects_are_performed() -> None:
-    diary = Diary(answers={"first": "second"})
+    diary = Diary(responses={"first": "second"})
 
     async def story() -> None:
         runner_for(diary).submit("first")

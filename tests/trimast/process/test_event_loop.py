@@ -1,4 +1,4 @@
-"""Concurrent work is spread over several turns of the event loop."""
+"""Concurrent work is spread over several iterations of the event loop."""
 
 import asyncio
 import itertools
@@ -21,58 +21,60 @@ from trimast.process.event_loop import (
 )
 
 
-class ATurnCounter:
-    """Counts turns of the event loop."""
+class IterationCounter:
+    """A counter of event loop iterations."""
 
     def __init__(self) -> None:
-        self.turn = 0
+        self.iteration = 0
         self._next()
 
     def _next(self) -> None:
-        self.turn += 1
+        self.iteration += 1
         self._handle = asyncio.get_running_loop().call_soon(self._next)
 
     def stop(self) -> None:
         self._handle.cancel()
 
 
-async def in_which_turns(turns: Throttle, count: int) -> list[tuple[int, int]]:
-    """The workers in the order of their work, each with the turn of the event loop."""
-    counter = ATurnCounter()
+async def record_iterations(throttle: Throttle, count: int) -> list[tuple[int, int]]:
+    """Return the workers in the order of their work, each with its event loop iteration."""
+    counter = IterationCounter()
     worked: list[tuple[int, int]] = []
 
     async def work(number: int) -> None:
-        await turns.acquire()
-        worked.append((number, counter.turn))
+        await throttle.acquire()
+        worked.append((number, counter.iteration))
 
     await asyncio.gather(*(work(number) for number in range(count)))
     counter.stop()
     return worked
 
 
-def test_work_beyond_the_length_of_a_turn_waits_for_the_next_one() -> None:
+def test_work_beyond_the_length_of_an_iteration_waits_for_the_next_one() -> None:
     async def main() -> None:
-        worked = await in_which_turns(Throttle(slice_s=0.0), 20)
+        worked = await record_iterations(Throttle(slice_s=0.0), 20)
         assert [number for number, _ in worked] == list(range(20))
-        together = [len(list(group)) for _, group in itertools.groupby(turn for _, turn in worked)]
+        together = [
+            len(list(group)) for _, group in itertools.groupby(iteration for _, iteration in worked)
+        ]
         assert max(together) <= 4
         assert len(together) >= 5
 
     asyncio.run(main())
 
 
-def test_little_work_is_done_in_one_turn() -> None:
+def test_little_work_is_done_in_one_iteration() -> None:
     async def main() -> None:
-        worked = await in_which_turns(Throttle(slice_s=60.0), 20)
-        assert {turn for _, turn in worked} == {worked[0][1]}
+        worked = await record_iterations(Throttle(slice_s=60.0), 20)
+        assert {iteration for _, iteration in worked} == {worked[0][1]}
 
     asyncio.run(main())
 
 
 def test_a_cancelled_waiter_does_not_block_others() -> None:
     async def main() -> None:
-        turns = Throttle(slice_s=0.0)
-        first, second = (asyncio.create_task(turns.acquire()) for _ in range(2))
+        throttle = Throttle(slice_s=0.0)
+        first, second = (asyncio.create_task(throttle.acquire()) for _ in range(2))
         await asyncio.sleep(0)
         first.cancel()
         async with asyncio.timeout(5):

@@ -1,4 +1,4 @@
-"""Fatal errors end the process, others do not. Each case runs in a separate process."""
+"""Fatal errors terminate the process, others do not. Each case runs in a separate process."""
 
 import subprocess
 import sys
@@ -31,7 +31,7 @@ def test_a_fatal_error_is_logged_and_nothing_runs_after_it() -> None:
     assert "disk_failed path=/x" in said
 
 
-def test_a_process_without_memory_still_reports_why_it_ends() -> None:
+def test_a_process_without_memory_still_reports_why_it_exits() -> None:
     code, said = run(
         """
 import trimast.process.fatal
@@ -46,14 +46,14 @@ abort_process("log_failed")
     assert "out of memory" in said
 
 
-def test_an_exception_in_a_core_ends_the_process() -> None:
+def test_an_exception_in_a_core_terminates_the_process() -> None:
     program = "try:\n    fail(KeyError(1))\nexcept KeyError as error:\n"
     code, said = run(program + "    abort_after_failure('event', error)")
     assert (code, "core_failed what=str" in said) == (FATAL_EXIT_CODE, True)
     assert "Traceback" in said
 
 
-def test_a_failed_assert_in_a_callback_ends_the_process() -> None:
+def test_a_failed_assert_in_a_callback_terminates_the_process() -> None:
     code, said = run(
         """
 async def main():
@@ -81,7 +81,7 @@ asyncio.run(main())
     assert (code, "callback_failed" in said) == (0, True)
 
 
-def test_a_failed_background_task_ends_the_process() -> None:
+def test_a_failed_background_task_terminates_the_process() -> None:
     code, said = run(
         """
 async def work():
@@ -95,7 +95,7 @@ asyncio.run(main())
     assert (code, "task_failed" in said) == (FATAL_EXIT_CODE, True)
 
 
-def test_a_cancelled_background_task_does_not_end_the_process() -> None:
+def test_a_cancelled_background_task_does_not_terminate_the_process() -> None:
     code, _ = run(
         """
 async def main():

@@ -24,7 +24,7 @@ for number in range(200):
 
 
 @pytest.mark.parametrize(("program", "files"), [(SERVER, 3), (LAUNCHER, 2)])
-def test_a_log_keeps_its_end(tmp_path: Path, program: str, files: int) -> None:
+def test_a_log_keeps_its_newest_lines(tmp_path: Path, program: str, files: int) -> None:
     path = tmp_path / "log"
     environment = child_environment({**os.environ, LOG_FILE_VARIABLE: str(path)})
     with path.open("ab") as log:

@@ -30,7 +30,7 @@ def test_a_program_leads_a_session_and_has_the_files_and_variables_it_was_given(
     assert os.waitpid(pid, 0)[1] == 0
 
 
-def test_a_program_can_be_ended_by_a_signal_that_we_ignore() -> None:
+def test_a_program_can_be_terminated_by_a_signal_that_we_ignore() -> None:
     before = signal.signal(signal.SIGTERM, signal.SIG_IGN)
     try:
         pid = spawn_session("/bin/sleep", ["sleep", "60"], {}, default_signals=[signal.SIGTERM])

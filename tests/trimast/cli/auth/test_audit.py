@@ -28,7 +28,7 @@ def test_unchanged_logs_are_good() -> None:
     )
 
 
-def test_changes_differences_and_silence_are_bad() -> None:
+def test_changed_logs_different_logs_and_missing_responses_are_bad() -> None:
     changed = {"m1": reply(1, 9, b"d", "line 3: it has no digest"), "m2": None}
     assert verdict(changed, None, {}).bad == (
         "m1: CHANGED: line 3: it has no digest",
@@ -39,9 +39,9 @@ def test_changes_differences_and_silence_are_bad() -> None:
     assert different == "DIFFERENT entries from log index 1 to 9: m2, m3 | m1"
 
 
-def test_agents_are_named_if_they_are_changed_or_silent() -> None:
-    answers = AgentReplies({"S1": (3, ()), "S2": (4, ("line 3",)), "S4": (5, ())}, {"S3": "gone"})
-    assert verdict_of_agents(answers) == Verdict(
+def test_agents_are_named_if_they_are_changed_or_unresponsive() -> None:
+    responses = AgentReplies({"S1": (3, ()), "S2": (4, ("line 3",)), "S4": (5, ())}, {"S3": "gone"})
+    assert verdict_of_agents(responses) == Verdict(
         ("agents: 2 complete and unchanged, 8 entries",),
         ("agent S2: CHANGED: line 3", "agent S3: NOT CHECKED: gone"),
     )

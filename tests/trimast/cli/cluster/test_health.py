@@ -1,4 +1,4 @@
-"""`trimast health` against a server that answers as masters do."""
+"""`trimast health` is tested against a server that responds as masters do."""
 
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 
 from trimast.cli.cluster.health import health
 
-ANSWERS = {
+RESPONSES = {
     "/ready": (503, b'{"error": "this master knows no leader"}'),
     "/health": (200, b"{}"),
     "/odd": (500, b"[]"),
@@ -21,7 +21,7 @@ STARTING = cycle(["/ready", "/health"])
 
 class _Master(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        code, text = ANSWERS[next(STARTING) if self.path == "/starting" else self.path]
+        code, text = RESPONSES[next(STARTING) if self.path == "/starting" else self.path]
         self.send_response(code)
         self.end_headers()
         self.wfile.write(text)
@@ -52,7 +52,7 @@ def test_it_can_wait_until_the_server_is_ready(ask: Callable[..., Result]) -> No
     assert "knows no leader" in ask("", "--wait", "0.01").stderr
 
 
-def test_a_server_that_does_not_answer_is_not_ready() -> None:
+def test_a_server_that_does_not_respond_is_not_ready() -> None:
     result = CliRunner().invoke(health, ["127.0.0.1:1"])
     assert result.exit_code == 1
     assert "no response from http://127.0.0.1:1/ready" in result.stderr

@@ -108,7 +108,7 @@ def test_a_change_is_repeated_after_a_failover() -> None:
     run(story())
 
 
-def test_a_change_that_ended_two_leaders_is_not_sent_to_a_third() -> None:
+def test_a_change_that_crashed_two_leaders_is_not_sent_to_a_third() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             members = Members(master)

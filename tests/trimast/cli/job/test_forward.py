@@ -1,4 +1,4 @@
-"""A local port leads to the instances of a service that can answer at the moment."""
+"""A local port leads to the instances of a service that can currently respond."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -17,13 +17,13 @@ from trimast.net.errors import NoLeader
 
 @asynccontextmanager
 async def instance(name: str) -> AsyncIterator[str]:
-    """Answers with its name once the client has sent all. Yields its address."""
+    """Yield the address of a server that responds with its name once the client has sent EOF."""
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(name.encode() + b" " + await reader.read())
         writer.close()
 
-    server = await asyncio.start_server(answer, LOOPBACK, 0)
+    server = await asyncio.start_server(respond, LOOPBACK, 0)
     yield f"{LOOPBACK}:{server.sockets[0].getsockname()[1]}"
     server.close()
 
@@ -32,8 +32,11 @@ Story = Callable[[Any, Callable[[], Awaitable[str]], Any], Awaitable[None]]
 
 
 def told(story: Story, capsys: pytest.CaptureFixture[str]) -> None:
-    """The story gets what the masters know of the service, a function that sends `hello` to the
-    port, and the client, whose `fault` is raised instead of an answer."""
+    """Run a story.
+
+    The story gets what the masters know of the service, a function that sends `hello` to the port,
+    and the client, which raises its `fault` instead of returning a response.
+    """
 
     async def tell() -> None:
         shown = details(a_job())
@@ -113,7 +116,7 @@ def test_a_service_without_ports_cannot_be_reached() -> None:
         asyncio.run(ServicePort(client, "worker").serve(0))
 
 
-def test_a_job_that_has_ended_cannot_be_reached() -> None:
+def test_a_job_that_has_finished_cannot_be_reached() -> None:
     def show(_name: str) -> Any:
         return details(a_job(state="done"))
 

@@ -111,7 +111,7 @@ def test_the_offers_of_a_framework_are_explained() -> None:
     run(story())
 
 
-def test_a_kill_and_a_teardown_whose_answers_are_lost_are_not_repeated() -> None:
+def test_a_kill_and_a_teardown_whose_responses_are_lost_are_not_repeated() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             to = ("--master", master.address)

@@ -58,9 +58,9 @@ def test_every_state_survives_encoding_and_decoding(state: OperationState) -> No
     assert operation_update_from_proto(operation_update_to_proto(update), FRAMEWORK) == update
 
 
-def test_an_answer_has_no_uuid_and_may_have_no_agent() -> None:
-    answer = OperationUpdate(FRAMEWORK, OperationId("o"), AgentId(""), OperationState.UNKNOWN)
-    message = operation_update_to_proto(answer)
+def test_a_response_has_no_uuid_and_may_have_no_agent() -> None:
+    response = OperationUpdate(FRAMEWORK, OperationId("o"), AgentId(""), OperationState.UNKNOWN)
+    message = operation_update_to_proto(response)
     assert not message.HasField("uuid")
     assert not message.HasField("agent_id")
-    assert operation_update_from_proto(message, FRAMEWORK) == answer
+    assert operation_update_from_proto(message, FRAMEWORK) == response

@@ -137,7 +137,7 @@ def test_a_role_without_a_reservation_is_ignored() -> None:
     assert kind_from_proto(message) == Kind("cpus")
 
 
-def faulty(**changes: str) -> mesos_pb2.Resource:
+def invalid_volume(**changes: str) -> mesos_pb2.Resource:
     message = message_of(VOLUME)
     for name, what in changes.items():
         match name:
@@ -153,9 +153,9 @@ def faulty(**changes: str) -> mesos_pb2.Resource:
 @pytest.mark.parametrize(
     ("message", "fault"),
     [
-        (faulty(role="web"), "different roles"),
-        (faulty(name="disk(db)"), "a name must not contain"),
-        (faulty(host_path="/etc"), "Expecting 'disk.volume.host_path' to be unset"),
+        (invalid_volume(role="web"), "different roles"),
+        (invalid_volume(name="disk(db)"), "a name must not contain"),
+        (invalid_volume(host_path="/etc"), "Expecting 'disk.volume.host_path' to be unset"),
     ],
 )
 def test_invalid_reservations_are_refused_with_the_reason(

@@ -67,15 +67,15 @@ def test_addresses_are_where_mesos_clients_expect_them() -> None:
     assert told.network_infos[0].ip_addresses[0].ip_address == "10.0.0.1"
 
 
-def test_a_master_s_answer_has_no_uuid_and_no_executor() -> None:
-    answer = StatusUpdate(
+def test_a_master_s_response_has_no_uuid_and_no_executor() -> None:
+    response = StatusUpdate(
         FRAMEWORK, TaskId("t1"), AgentId(""), TaskState.UNKNOWN, StatusSource.MASTER, 5
     )
-    message = status_to_proto(answer)
+    message = status_to_proto(response)
     assert not message.HasField("uuid")
     assert not message.HasField("executor_id")
     assert not message.HasField("agent_id")
-    assert status_from_proto(message, FRAMEWORK) == answer
+    assert status_from_proto(message, FRAMEWORK) == response
 
 
 def test_an_invalid_exit_code_is_refused() -> None:

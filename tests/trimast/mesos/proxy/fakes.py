@@ -13,7 +13,7 @@ class FakeStream:
     """
     Attributes:
         received: calls, in their order.
-        loses: the leader dies when it has this call, before its answer.
+        loses: the leader dies when it has this call, before its response.
         refuses: calls of this type.
     """
 

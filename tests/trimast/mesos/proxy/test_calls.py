@@ -1,4 +1,4 @@
-"""Calls reach the next leader once, also if the last one was lost with its answer."""
+"""Calls reach the next leader once, even if the last leader was lost before it responded."""
 
 import asyncio
 

@@ -79,9 +79,9 @@ def test_calls_and_messages_of_a_driver_reach_the_leader(monkeypatch: pytest.Mon
             assert list(call.subscribe.suppressed_roles) == ["idle"]
             writer.write(sent(CALL, b"\xff") + sent(CALL, subscribe(), sender="nobody"))
             for status in (202, 202, 202, 202, 400, 400):
-                answer = await reader.readuntil(b"\r\n\r\n")
-                assert answer.startswith(b"HTTP/1.1 %d" % status), answer
-                length = answer.lower().partition(b"content-length: ")[2].partition(b"\r")[0]
+                response = await reader.readuntil(b"\r\n\r\n")
+                assert response.startswith(b"HTTP/1.1 %d" % status), response
+                length = response.lower().partition(b"content-length: ")[2].partition(b"\r")[0]
                 await reader.readexactly(int(length))
         finally:
             writer.close()

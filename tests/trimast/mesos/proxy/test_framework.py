@@ -1,4 +1,4 @@
-"""A framework keeps its id and its driver over failovers, and ends with them."""
+"""A framework keeps its id and its driver over failovers, and terminates with them."""
 
 import asyncio
 
@@ -101,7 +101,7 @@ def test_the_next_leader_gets_what_the_last_one_has_accepted() -> None:
     asyncio.run(story())
 
 
-def test_a_framework_ends_with_its_driver() -> None:
+def test_a_framework_terminates_with_its_driver() -> None:
     async def story() -> None:
         cluster = Cluster()
         cluster.driver.is_gone = True

@@ -1,4 +1,4 @@
-"""Subscriptions find a master that answers, and tell a lost leader from a refusal."""
+"""Subscriptions find a master that responds, and tell a lost leader from a refusal."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -24,13 +24,13 @@ SUBSCRIBE, KILL = Call(type=Call.SUBSCRIBE), Call(type=Call.KILL)
 
 
 async def with_a_leader(
-    answer: web.Response, story: Callable[[LeaderStream], Awaitable[None]]
+    response: web.Response, story: Callable[[LeaderStream], Awaitable[None]]
 ) -> None:
-    """It sends one event, ends the stream, and gives this answer to all other calls."""
+    """Run a master that sends one event, closes the stream, and gives other calls this response."""
 
     async def lead(request: web.Request) -> web.StreamResponse:
         if STREAM_ID in request.headers:
-            return answer
+            return response
         return web.Response(
             body=to_record(subscribed().SerializeToString()), headers={STREAM_ID: "s"}
         )
@@ -76,7 +76,7 @@ def test_a_new_leader_that_does_not_know_the_stream_is_no_refusal(
     asyncio.run(with_a_leader(web.Response(status=status, text=text), story))
 
 
-def test_no_master_answers() -> None:
+def test_no_master_responds() -> None:
     async def story() -> None:
         async with aiohttp.ClientSession() as session:
             with pytest.raises(StreamLost, match=r"127\.0\.0\.1:1: "):

@@ -1,4 +1,4 @@
-"""Clients of the v1 API keep their stream, and get the answers of the leader."""
+"""Clients of the v1 API keep their stream, and get the responses of the leader."""
 
 import asyncio
 import json
@@ -52,12 +52,12 @@ def test_a_stream_outlives_its_leader(monkeypatch: pytest.MonkeyPatch) -> None:
                 record, _ = await stream.content.readchunk()
                 assert json.loads(record.partition(b"\n")[2])["type"] == "SUBSCRIBED"
                 own = {"Mesos-Stream-Id": stream.headers[STREAM_ID]}
-                async with post(session, server, {"type": "KILL"}, **own) as answer:
-                    assert answer.status == 202
+                async with post(session, server, {"type": "KILL"}, **own) as response:
+                    assert response.status == 202
                 assert [(await each.received.get()).type for each in streams] == [Call.KILL] * 2
                 assert given == [{"Authorization": "Basic eA=="}] * 2
-                async with post(session, server, {}, **{STREAM_ID: "another"}) as answer:
-                    assert await answer.text() == "forwarded"
+                async with post(session, server, {}, **{STREAM_ID: "another"}) as response:
+                    assert await response.text() == "forwarded"
         finally:
             await server.stop()
 
@@ -67,7 +67,7 @@ def test_a_stream_outlives_its_leader(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("error", "status"), [(CallRefused(401, "who are you?"), 401), (StreamLost("none leads"), 503)]
 )
-def test_a_refusal_is_the_answer(
+def test_a_refusal_is_the_response(
     monkeypatch: pytest.MonkeyPatch, error: Exception, status: int
 ) -> None:
     async def story() -> None:
@@ -82,9 +82,9 @@ def test_a_refusal_is_the_answer(
         try:
             async with (
                 aiohttp.ClientSession() as session,
-                post(session, server, SUBSCRIBE) as answer,
+                post(session, server, SUBSCRIBE) as response,
             ):
-                assert (answer.status, await answer.text()) == (status, str(error))
+                assert (response.status, await response.text()) == (status, str(error))
         finally:
             await server.stop()
 

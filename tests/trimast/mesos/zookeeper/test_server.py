@@ -145,7 +145,7 @@ FIRST, SECOND = nodes_for(1, b"one"), nodes_for(2, b"two")
 LEADER, NEXT = f"{GROUP}/json.info_0000000001", f"{GROUP}/json.info_0000000002"
 
 
-def answer(session: Session, sent: bytes) -> tuple[int, RequestReader]:
+def response_to(session: Session, sent: bytes) -> tuple[int, RequestReader]:
     """The error, and the rest of the reply."""
     [reply] = session.respond(sent, FIRST)
     reading = RequestReader(reply)
@@ -155,12 +155,12 @@ def answer(session: Session, sent: bytes) -> tuple[int, RequestReader]:
 
 def test_a_client_finds_the_leader() -> None:
     session = Session()
-    error, reply = answer(session, read(Request.GET_CHILDREN, GROUP))
+    error, reply = response_to(session, read(Request.GET_CHILDREN, GROUP))
     assert (error, reply.texts()) == (Error.NONE, ["json.info_0000000001"])
-    error, reply = answer(session, read(Request.GET_DATA, LEADER))
+    error, reply = response_to(session, read(Request.GET_DATA, LEADER))
     assert (error, reply.buffer()) == (Error.NONE, b"one")
-    assert answer(session, read(Request.EXISTS, GROUP))[0] == Error.NONE
-    assert answer(session, read(Request.EXISTS, NEXT))[0] == Error.NO_NODE
+    assert response_to(session, read(Request.EXISTS, GROUP))[0] == Error.NONE
+    assert response_to(session, read(Request.EXISTS, NEXT))[0] == Error.NO_NODE
 
 
 @pytest.mark.parametrize(
@@ -174,14 +174,14 @@ def test_a_client_finds_the_leader() -> None:
     ],
 )
 def test_only_reading_is_possible(kind: int, error: Error) -> None:
-    assert answer(Session(), request(kind))[0] == error
+    assert response_to(Session(), request(kind))[0] == error
 
 
 def test_a_watch_reports_the_next_leader_once() -> None:
     session = Session()
-    answer(session, read(Request.GET_CHILDREN_2, GROUP, watch=True))
-    answer(session, read(Request.GET_DATA, LEADER, watch=True))
-    answer(session, read(Request.EXISTS, NEXT, watch=True))
+    response_to(session, read(Request.GET_CHILDREN_2, GROUP, watch=True))
+    response_to(session, read(Request.GET_DATA, LEADER, watch=True))
+    response_to(session, read(Request.EXISTS, NEXT, watch=True))
     assert session.changed(FIRST, SECOND) == [
         wire.event(Event.DELETED, LEADER),
         wire.event(Event.CREATED, NEXT),
@@ -192,8 +192,8 @@ def test_a_watch_reports_the_next_leader_once() -> None:
 
 def test_nothing_is_reported_to_clients_that_do_not_watch() -> None:
     session = Session()
-    answer(session, read(Request.GET_CHILDREN, GROUP))
-    answer(session, read(Request.GET_DATA, NEXT, watch=True))  # There is none, so no watch.
+    response_to(session, read(Request.GET_CHILDREN, GROUP))
+    response_to(session, read(Request.GET_DATA, NEXT, watch=True))  # There is none, so no watch.
     assert session.changed(FIRST, SECOND) == []
 
 
@@ -217,9 +217,9 @@ def test_a_client_that_has_missed_nothing_keeps_its_watches() -> None:
 def test_watches_are_limited() -> None:
     session = Session()
     for number in range(WATCHES_MAX):
-        answer(session, read(Request.EXISTS, f"/{number}", watch=True))
+        response_to(session, read(Request.EXISTS, f"/{number}", watch=True))
     with pytest.raises(BadRequest, match="more than 100 watches"):
-        answer(session, read(Request.EXISTS, "/more", watch=True))
+        response_to(session, read(Request.EXISTS, "/more", watch=True))
 
 
 @pytest.mark.parametrize(
