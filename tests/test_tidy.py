@@ -254,12 +254,12 @@ def test_no_imports_run_in_a_circle() -> None:
 
 def test_every_directory_of_code_says_what_it_holds() -> None:
     directories = {path.parent for path in sources()}
-    silent = [
+    undocumented = [
         name_of(directory)
         for directory in directories
         if not (directory / "__init__.py").read_text(encoding="utf-8").startswith('"""')
     ]
-    assert silent == []
+    assert undocumented == []
 
 
 def test_no_directory_has_too_many_files_to_survey() -> None:

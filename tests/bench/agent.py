@@ -3,10 +3,10 @@
 python -m tests.bench.agent [--one-by-one 200] [--sleeping 500] [--idle-seconds 20] [--json]
 
 Runs three masters and two agents on one machine. First it launches tasks one after the other and
-measures the time until the framework receives RUNNING: right after the previous task has ended, and
-after a pause, when caches are cold and cores sleep. Then each agent runs many sleeping tasks, and
-the memory of agents and launchers is measured, and the CPU time of agents and masters while nothing
-happens.
+measures the time until the framework receives RUNNING: right after the previous task has exited,
+and after a pause, when caches are cold and cores sleep. Then each agent runs many sleeping tasks,
+and the benchmark measures the memory of agents and launchers, and the CPU time of idle agents and
+masters.
 """
 
 import argparse
@@ -39,13 +39,13 @@ from trimast.model.task_lifecycle import TaskState
 AGENTS: Final = 2
 RESTS_S: Final = (0.0, 0.1)
 AT_ONCE_MAX: Final = 100
-"""Tasks in one ACCEPT, which the leader handles in one turn of its loop."""
+"""The maximum number of tasks in one ACCEPT, which the leader handles in one loop iteration."""
 RESOURCES: Final = "cpus:64;mem:65536;disk:1024"
 _CPUS: Final = 0.01
 
 
 class OneByOne(Scheduler):
-    """Launches the next task when the last one has ended and its offer is old enough."""
+    """Launches the next task when the last one has finished and its offer is old enough."""
 
     def __init__(self, count: int, rest_s: float = 0.0) -> None:
         self._left = count
@@ -81,7 +81,7 @@ class OneByOne(Scheduler):
                 driver.stop()
 
 
-class Sleeping(Scheduler):
+class SleepScheduler(Scheduler):
     """
     Args:
         count: tasks on each agent.
@@ -141,7 +141,7 @@ class AtRest:
 
 
 @dataclass(frozen=True, slots=True)
-class ToRunning:
+class LaunchLatency:
     after_rest_ms: float
     p50_ms: float
     p99_ms: float
@@ -149,7 +149,7 @@ class ToRunning:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    to_running: list[ToRunning]
+    to_running: list[LaunchLatency]
     at_rest: list[AtRest]
 
 
@@ -159,7 +159,7 @@ async def bench(one_by_one: int, sleeping: int, idle_s: float) -> Found:
         cluster = await bring_up(directory, masters=3, agents=AGENTS, resources=RESOURCES)
         to_running = [await _to_running(cluster, one_by_one, rest_s) for rest_s in RESTS_S]
         at_rest = await _at_rest(cluster, 0, idle_s)
-        sleepers = Sleeping(sleeping, AGENTS)
+        sleepers = SleepScheduler(sleeping, AGENTS)
         driver = SchedulerDriver(sleepers, "sleeping", cluster.master_addresses)
         running = asyncio.create_task(driver.run())
         await sleepers.all_run.wait()
@@ -172,12 +172,12 @@ async def bench(one_by_one: int, sleeping: int, idle_s: float) -> Found:
         shutil.rmtree(directory, ignore_errors=True)
 
 
-async def _to_running(cluster: ClusterFile, count: int, rest_s: float) -> ToRunning:
+async def _to_running(cluster: ClusterFile, count: int, rest_s: float) -> LaunchLatency:
     latencies = OneByOne(count, rest_s)
     await SchedulerDriver(latencies, "one-by-one", cluster.master_addresses).run()
     ordered = sorted(latencies.to_running_s)
     p99_s = ordered[len(ordered) * 99 // 100]
-    return ToRunning(rest_s * 1000, statistics.median(ordered) * 1000, p99_s * 1000)
+    return LaunchLatency(rest_s * 1000, statistics.median(ordered) * 1000, p99_s * 1000)
 
 
 async def _at_rest(cluster: ClusterFile, tasks: int, seconds: float) -> list[AtRest]:

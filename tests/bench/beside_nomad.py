@@ -34,7 +34,7 @@ class Cluster(Protocol):
         """Returns the name of the job once it is accepted."""
 
     async def wait(self, name: str, count: int) -> None:
-        """Until all tasks of the job have ended."""
+        """Wait until all tasks of the job have finished."""
 
     async def kill_leader(self) -> int:
         """Returns the wall clock at the kill, in ns."""

@@ -3,7 +3,7 @@
 python -m tests.bench.commands [--against BUILD] [--times 10] [--json]
 
 Without certificates, then with them. `--against` names another build, by its commit or directory:
-its commands are called in turns with these, on the same masters and with the same Python.
+its commands are called alternately with these, on the same masters and with the same Python.
 """
 
 import argparse

@@ -78,10 +78,10 @@ class Nomad:
             await asyncio.sleep(POLL_S)
 
     async def wait(self, name: str, count: int) -> None:
-        """Until all tasks of the job have ended."""
+        """Wait until all tasks of the job have finished."""
         while True:
-            answer = await self._ask(f"job/{name}/summary")
-            if answer and answer["Summary"]["all"]["Complete"] == count:
+            response = await self._ask(f"job/{name}/summary")
+            if response and response["Summary"]["all"]["Complete"] == count:
                 return
             await asyncio.sleep(POLL_S)
 
@@ -114,14 +114,14 @@ class Nomad:
         )
 
     async def _ask(self, path: str, body: Any = None) -> Any:
-        """The answer of the first server that gives one, or None."""
+        """Return the response of the first server that responds, or None."""
         for ports in self._servers:
             url = f"http://{HOST}:{ports.http}/v1/{path}"
             method = "GET" if body is None else "POST"
             try:
-                async with self._session.request(method, url, json=body) as answer:
-                    if answer.ok:
-                        return await answer.json()
+                async with self._session.request(method, url, json=body) as response:
+                    if response.ok:
+                        return await response.json()
             except aiohttp.ClientError:
                 continue
         return None

@@ -1,9 +1,9 @@
-"""Measures how many tasks a second one agent can start and end.
+"""Measures how many tasks a second one agent can start and finish.
 
 python -m tests.bench.one_agent [--count 5000] [--rounds 3] [--against BUILD] [--json]
 
 The agent is a real process. Its master and its launcher are simulated: the launcher reports each
-task as ended at once, so that neither programs nor other parts of a cluster limit the agent.
+task as exited at once, so that neither programs nor other parts of a cluster limit the agent.
 """
 
 import argparse
@@ -60,7 +60,7 @@ def _order(number: int) -> agent_link_pb2.RunTask:
 
 
 class Feeder(FakeMaster):
-    """Sends new tasks as others end."""
+    """A master that sends new tasks as others finish."""
 
     def __init__(self) -> None:
         super().__init__()

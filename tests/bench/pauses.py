@@ -140,8 +140,8 @@ class Watched:
         )
 
     def _see(self, master_id: str, memory: str) -> _Seen:
-        with urllib.request.urlopen(self._urls[master_id], timeout=60) as answer:
-            text = answer.read().decode()
+        with urllib.request.urlopen(self._urls[master_id], timeout=60) as response:
+            text = response.read().decode()
         status = Path(f"/proc/{self._pids[master_id]}/status").read_text()
         found = re.search(rf"^{memory}:\s+(\d+) kB$", status, re.M)
         leading, snapshots = _LEADING.search(text), _SNAPSHOTS.search(text)

@@ -59,13 +59,13 @@ def rss_mib(pid: int) -> float:
 
 def isolation_of(cluster: ClusterFile) -> str:
     """The kind of isolation on the first agent."""
-    with urllib.request.urlopen(f"http://{cluster.agents[0].http}/state", timeout=5) as answer:
-        return str(json.load(answer)["isolation"]["kind"])
+    with urllib.request.urlopen(f"http://{cluster.agents[0].http}/state", timeout=5) as response:
+        return str(json.load(response)["isolation"]["kind"])
 
 
 def _of_threads_s(pid: int) -> Iterator[float]:
     for thread in Path(f"/proc/{pid}/task").iterdir():
-        with suppress(OSError):  # The process has just ended.
+        with suppress(OSError):  # The process has just exited.
             yield int((thread / "schedstat").read_text().split()[0]) / 1e9
 
 
@@ -82,7 +82,7 @@ def _masters(cluster: ClusterFile) -> tuple[list[int], list[int]]:
     for master in cluster.masters:
         if master.process is None:
             continue
-        with urllib.request.urlopen(f"http://{master.http}/metrics", timeout=5) as answer:
-            leads = b"\ntrimast_master_leading 1" in answer.read()
+        with urllib.request.urlopen(f"http://{master.http}/metrics", timeout=5) as response:
+            leads = b"\ntrimast_master_leading 1" in response.read()
         (leader if leads else followers).append(master.process.pid)
     return leader, followers

@@ -1,4 +1,4 @@
-"""`python -m tests.bench.simulated_launcher`: a launcher whose tasks end at once.
+"""`python -m tests.bench.simulated_launcher`: a launcher whose tasks exit at once.
 
 It accepts one agent at the listening socket that it has as stdin.
 """

@@ -74,7 +74,7 @@ class AsFastAsOffered(Scheduler):
                 driver.decline(offer)
 
     def status_update(self, driver: SchedulerDriver, update: StatusUpdate) -> None:
-        # Launches that were lost with their leader count as ended: no master knows them.
+        # Launches that were lost with their leader count as finished: no master knows them.
         if update.state.is_terminal or update.state in NEVER_RAN:
             self.ends[update.state.value] += 1
             self._running -= 1

@@ -3,7 +3,7 @@ that does not.
 
 python -m tests.bench.user_check [--seconds 2] [--rounds 5] [--json]
 
-Both masters run at the same time and are called in turns. The figure is the CPU time of each
+Both masters run at the same time and are called alternately. The figure is the CPU time of each
 master.
 """
 

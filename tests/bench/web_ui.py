@@ -3,8 +3,8 @@
 python -m tests.bench.web_ui [--count 100000] [--rounds 4]
 
 First, Chromium opens the pages of two finished jobs, of 400 and of `--count` instances. Then a job
-of short tasks runs, by turns with twenty open pages and with none. These pages are replays of the
-requests and WebSockets of a real one, since twenty browsers would compete for the cores.
+of short tasks runs, alternately with twenty open pages and with none. These pages are replays of
+the requests and WebSockets of a real one, since twenty browsers would compete for the cores.
 """
 
 import argparse

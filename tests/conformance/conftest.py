@@ -8,7 +8,7 @@ import pytest
 
 from tests.conformance.scenarios import Served, leader_and_follower
 from tests.conformance.strict_client import Client
-from tests.integration.conftest import RESOURCES, end_cluster, start_cluster
+from tests.integration.conftest import RESOURCES, start_cluster, stop_cluster
 from tests.wheel import run_from
 from trimast.local.lifecycle import bring_up
 
@@ -28,7 +28,7 @@ def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     cluster = asyncio.run(bring_up(directory, masters=1, agents=1, resources=RESOURCES))
     [master] = cluster.masters
     yield Served(cluster, master.http, master.http)
-    end_cluster(directory)
+    stop_cluster(directory)
 
 
 @pytest.fixture(scope="package")
@@ -42,4 +42,4 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
             return await leader_and_follower(client, cluster)
 
     yield Served(cluster, *asyncio.run(find()))
-    end_cluster(directory)
+    stop_cluster(directory)

@@ -17,12 +17,12 @@ _NUMBERS = {
 _WITH_EMPTY_LISTS = {"GetTasks", "GetExecutors", "GetFrameworks", "GetAgents"}
 
 
-def faults_of(value: Any, message: type[Message]) -> Iterator[str]:
+def find_errors(value: Any, message: type[Message]) -> Iterator[str]:
     """Yields every unknown or missing field."""
-    return _faults_of(value, message.DESCRIPTOR, "")
+    return _find_errors(value, message.DESCRIPTOR, "")
 
 
-def _faults_of(value: Any, descriptor: Any, path: str) -> Iterator[str]:
+def _find_errors(value: Any, descriptor: Any, path: str) -> Iterator[str]:
     where = path or descriptor.name
     if not isinstance(value, dict):
         yield f"{where} is no object"
@@ -37,25 +37,25 @@ def _faults_of(value: Any, descriptor: Any, path: str) -> Iterator[str]:
         elif field.is_repeated and not _is_map(field):
             may_be_empty = descriptor.name in _WITH_EMPTY_LISTS
             if value[field.name] != [] or not may_be_empty:
-                yield from _faults_of_list(value[field.name], field, f"{where}.{field.name}")
+                yield from _find_list_errors(value[field.name], field, f"{where}.{field.name}")
         else:
-            yield from _faults_of_one(value[field.name], field, f"{where}.{field.name}")
+            yield from _find_value_errors(value[field.name], field, f"{where}.{field.name}")
 
 
-def _faults_of_list(value: Any, field: FieldDescriptor, path: str) -> Iterator[str]:
+def _find_list_errors(value: Any, field: FieldDescriptor, path: str) -> Iterator[str]:
     if not isinstance(value, list) or not value:
         yield f"{path} is no list with something in it"
         return
     for number, one in enumerate(value):
-        yield from _faults_of_one(one, field, f"{path}[{number}]")
+        yield from _find_value_errors(one, field, f"{path}[{number}]")
 
 
-def _faults_of_one(value: Any, field: FieldDescriptor, path: str) -> Iterator[str]:
+def _find_value_errors(value: Any, field: FieldDescriptor, path: str) -> Iterator[str]:
     if _is_map(field):
         if not isinstance(value, dict):
             yield f"{path} is no object"
     elif field.message_type is not None:
-        yield from _faults_of(value, field.message_type, path)
+        yield from _find_errors(value, field.message_type, path)
     elif field.enum_type is not None:
         if value not in field.enum_type.values_by_name:
             yield f"{path} is {value!r}, which is no name of a {field.enum_type.name}"

@@ -15,7 +15,7 @@ from tests.conformance.scenarios import Served
 GROWTH_BYTES_MAX = 16 * 1024 * 1024
 NEIGHBOUR_WAITS_S_P90 = 1.0
 NEIGHBOUR_WAITS_S_MAX = 5.0
-ANSWER_WITHIN_S = 15.0
+RESPONSE_TIMEOUT_S = 15.0
 
 
 @dataclass(slots=True)
@@ -66,7 +66,7 @@ def unharmed(served: Served) -> Iterator[None]:
 
 def connect(address: str) -> socket.socket:
     host, _, port = address.rpartition(":")
-    return socket.create_connection((host, int(port)), timeout=ANSWER_WITHIN_S)
+    return socket.create_connection((host, int(port)), timeout=RESPONSE_TIMEOUT_S)
 
 
 def ask(address: str, request: bytes) -> tuple[int, bytes]:
@@ -76,19 +76,19 @@ def ask(address: str, request: bytes) -> tuple[int, bytes]:
 
 
 def exchange(connection: socket.socket, request: bytes) -> tuple[int, bytes]:
-    answer = b""
+    response = b""
     with contextlib.suppress(ConnectionError):
         connection.sendall(request)
-    # It may have answered before it closed the connection.
+    # The server may have responded before it closed the connection.
     with contextlib.suppress(ConnectionError):
-        while b"\r\n\r\n" not in answer:
+        while b"\r\n\r\n" not in response:
             data = connection.recv(65_536)
             if not data:
                 break
-            answer += data
-    if not answer.startswith(b"HTTP/1.1 "):
-        return 0, answer
-    return int(answer.split(b" ", 2)[1]), answer
+            response += data
+    if not response.startswith(b"HTTP/1.1 "):
+        return 0, response
+    return int(response.split(b" ", 2)[1]), response
 
 
 def post(path: str, body: bytes, *headers: str, kind: str = "application/json") -> bytes:

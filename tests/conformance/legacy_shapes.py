@@ -15,7 +15,7 @@ def shape(must: str, may: str = "", **parts: Shape) -> Shape:
     return Shape(frozenset(must.split()), frozenset(may.split()), parts)
 
 
-def faults_of(value: Any, expected: Shape, path: str = "") -> Iterator[str]:
+def find_errors(value: Any, expected: Shape, path: str = "") -> Iterator[str]:
     if not isinstance(value, dict):
         yield f"{path} is no object"
         return
@@ -25,7 +25,7 @@ def faults_of(value: Any, expected: Shape, path: str = "") -> Iterator[str]:
         yield f"{path} has {name}, which is not known"
     for name, part in expected.parts.items():
         for number, one in enumerate(value.get(name, [])):
-            yield from faults_of(one, part, f"{path}.{name}[{number}]")
+            yield from find_errors(one, part, f"{path}.{name}[{number}]")
 
 
 STATUS = shape("state timestamp", "labels container_status healthy")

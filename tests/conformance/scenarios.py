@@ -8,7 +8,14 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
-from tests.conformance.strict_client import JSON, Answer, Client, Connection, StreamEnded, as_json
+from tests.conformance.strict_client import (
+    JSON,
+    Client,
+    Connection,
+    Response,
+    StreamClosed,
+    as_json,
+)
 from trimast.local.cluster_file import ClusterFile
 
 SCHEDULER = "/api/v1/scheduler"
@@ -44,8 +51,8 @@ class Served:
 async def leader_and_follower(client: Client, cluster: ClusterFile) -> tuple[str, str]:
     for master in cluster.masters:
         connection = await client.open(master.http)
-        answer = await connection.ask("/redirect", method="GET")
-        leader = answer.headers["Location"].removeprefix("//")
+        response = await connection.ask("/redirect", method="GET")
+        leader = response.headers["Location"].removeprefix("//")
         if leader != master.http:
             return leader, master.http
     raise AssertionError("all lead")
@@ -60,7 +67,7 @@ class Framework:
     framework_id: str
     calls: Connection
 
-    async def call(self, kind: str, **body: object) -> Answer:
+    async def call(self, kind: str, **body: object) -> Response:
         message = {"framework_id": {"value": self.framework_id}, "type": kind, **body}
         return await self.calls.ask(
             SCHEDULER, as_json(message), Content_Type=JSON, Mesos_Stream_Id=self.stream_id
@@ -78,7 +85,7 @@ class Framework:
     async def end(self) -> None:
         """Tear the framework down, and wait until that is committed."""
         assert (await self.call("TEARDOWN")).status == 202
-        with contextlib.suppress(StreamEnded):
+        with contextlib.suppress(StreamClosed):
             await self.stream.event("one that is never said")
 
     async def next_status(self) -> dict[str, Any]:

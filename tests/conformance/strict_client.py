@@ -10,14 +10,14 @@ from typing import Any, Self
 from google.protobuf.message import Message
 
 from protos.mesos.v1.scheduler import scheduler_pb2
-from tests.conformance.exact_json import faults_of
+from tests.conformance.exact_json import find_errors
 
-ANSWER_WITHIN_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 JSON = "application/json"
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Response:
     """
     Attributes:
         headers: with their original names.
@@ -28,7 +28,7 @@ class Answer:
     body: bytes
 
 
-class StreamEnded(Exception):
+class StreamClosed(Exception):
     """The stream ended regularly."""
 
 
@@ -42,17 +42,17 @@ class Connection:
 
     async def ask(
         self, path: str, body: bytes = b"", *, method: str = "POST", **headers: str
-    ) -> Answer:
+    ) -> Response:
         """Send a request and read the response. `_` in header names stands for `-`."""
         status, given = await self.begin(path, body, method=method, **headers)
         # Only streams may omit the length.
         assert "Transfer-Encoding" not in given, given
         length = int(given["Content-Length"])
-        async with asyncio.timeout(ANSWER_WITHIN_S):
-            answer = Answer(status, given, await self._reader.readexactly(length))
+        async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+            response = Response(status, given, await self._reader.readexactly(length))
         # Empty responses have no content type.
-        assert ("Content-Type" in given) == bool(answer.body), given
-        return answer
+        assert ("Content-Type" in given) == bool(response.body), given
+        return response
 
     async def begin(
         self, path: str, body: bytes = b"", *, method: str = "POST", **headers: str
@@ -69,7 +69,7 @@ class Connection:
         self._writer.write(data)
 
     async def head(self) -> tuple[int, Mapping[str, str]]:
-        async with asyncio.timeout(ANSWER_WITHIN_S):
+        async with asyncio.timeout(RESPONSE_TIMEOUT_S):
             head = (await self._reader.readuntil(b"\r\n\r\n")).decode("ascii")
         first, *rest = head.strip().split("\r\n")
         named = dict(line.split(": ", 1) for line in rest)
@@ -79,15 +79,15 @@ class Connection:
         """One chunk of a chunked body.
 
         Raises:
-            StreamEnded: the regular end of the body.
+            StreamClosed: the regular end of the body.
             IncompleteReadError: the connection was closed before the end.
         """
-        async with asyncio.timeout(ANSWER_WITHIN_S):
+        async with asyncio.timeout(RESPONSE_TIMEOUT_S):
             size = int(await self._reader.readuntil(b"\r\n"), 16)
             data = await self._reader.readexactly(size + 2)
         assert data.endswith(b"\r\n")
         if size == 0:
-            raise StreamEnded
+            raise StreamClosed
         return data[:-2]
 
     async def record(self) -> bytes:
@@ -104,7 +104,7 @@ class Connection:
         assert record.isascii()
         assert b"\n" not in record
         event: dict[str, Any] = json.loads(record)
-        assert list(faults_of(event, message)) == []
+        assert list(find_errors(event, message)) == []
         return event
 
     async def event(

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.scenarios import FRAMEWORK, OPERATOR, SCHEDULER
-from tests.conformance.strict_client import JSON, Answer, Client, as_json
+from tests.conformance.strict_client import JSON, Client, Response, as_json
 from tests.integration.conftest import RESOURCES
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in
@@ -40,7 +40,7 @@ ALICE = by("alice", "s3cret")
 BOB = by("bob", "other")
 
 
-async def ask(cluster: ClusterFile, path: str, call: object, **headers: str) -> Answer:
+async def ask(cluster: ClusterFile, path: str, call: object, **headers: str) -> Response:
     async with Client() as client:
         connection = await client.open(cluster.masters[0].http)
         return await connection.ask(path, as_json(call), Content_Type=JSON, **headers)
@@ -53,18 +53,18 @@ def test_unauthenticated_clients_are_refused_first(guarded: ClusterFile) -> None
         ("/slaves", "readwrite"),
     ):
         for header in ({}, {"Authorization": by("alice", "wrong")}):
-            answer = asyncio.run(ask(guarded, path, "no call", **header))
-            assert (answer.status, answer.body) == (401, b"")
-            asked = answer.headers["WWW-Authenticate"]
+            response = asyncio.run(ask(guarded, path, "no call", **header))
+            assert (response.status, response.body) == (401, b"")
+            asked = response.headers["WWW-Authenticate"]
             assert asked == f'Basic realm="mesos-master-{realm}"'
     assert asyncio.run(ask(guarded, "/version", {})).status == 200
 
 
 def test_authenticated_clients_are_answered(guarded: ClusterFile) -> None:
-    answer = asyncio.run(ask(guarded, OPERATOR, {"type": "GET_HEALTH"}, Authorization=ALICE))
-    assert json.loads(answer.body)["get_health"] == {"healthy": True}
-    answer = asyncio.run(ask(guarded, "/flags", {}, Authorization=BOB))
-    assert b"s3cret" not in answer.body
+    response = asyncio.run(ask(guarded, OPERATOR, {"type": "GET_HEALTH"}, Authorization=ALICE))
+    assert json.loads(response.body)["get_health"] == {"healthy": True}
+    response = asyncio.run(ask(guarded, "/flags", {}, Authorization=BOB))
+    assert b"s3cret" not in response.body
 
 
 def test_only_its_own_principal_can_use_a_framework(guarded: ClusterFile) -> None:

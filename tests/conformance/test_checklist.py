@@ -23,7 +23,7 @@ from tests.conformance.scenarios import (
     leader_and_follower,
     subscribe,
 )
-from tests.conformance.strict_client import JSON, Client, StreamEnded, as_json
+from tests.conformance.strict_client import JSON, Client, StreamClosed, as_json
 from tests.integration.conftest import StartCluster
 from trimast.local.lifecycle import kill_member
 
@@ -31,9 +31,9 @@ PARTITION_AWARE = {"capabilities": [{"type": "PARTITION_AWARE"}]}
 
 
 async def page(client: Client, address: str, path: str) -> Any:
-    answer = await (await client.open(address)).ask(path, method="GET")
-    assert answer.status == 200
-    return json.loads(answer.body)
+    response = await (await client.open(address)).ask(path, method="GET")
+    assert response.status == 200
+    return json.loads(response.body)
 
 
 async def running(framework: Framework, command: str = "sleep 60") -> dict[str, Any]:
@@ -94,12 +94,12 @@ def test_04_responses_have_content_type_and_length(served: Served) -> None:
         # `ask` asserts the length and the content type.
         connection = await client.open(served.leader)
         for path in ("/version", "/state", "/slaves", "/tasks", "/flags", "/metrics/snapshot"):
-            answer = await connection.ask(path, method="GET")
-            assert answer.headers["Content-Type"] == JSON, path
+            response = await connection.ask(path, method="GET")
+            assert response.headers["Content-Type"] == JSON, path
         health = as_json({"type": "GET_HEALTH"})
         for kind in (JSON, "application/x-protobuf"):
-            answer = await connection.ask(OPERATOR, health, Content_Type=JSON, Accept=kind)
-            assert answer.headers["Content-Type"] == kind
+            response = await connection.ask(OPERATOR, health, Content_Type=JSON, Accept=kind)
+            assert response.headers["Content-Type"] == kind
         framework = await subscribe(client, served.leader)
         done = await framework.call("REVIVE")
         assert (done.status, done.headers["Content-Length"]) == (202, "0")
@@ -114,12 +114,12 @@ def test_05_redirects_have_no_scheme_and_lead_to_the_leader(served: Served) -> N
         for master in served.cluster.masters:
             connection = await client.open(master.http)
             for path in (OPERATOR, "/state"):
-                answer = await connection.ask(path, b"{}", Content_Type=JSON)
+                response = await connection.ask(path, b"{}", Content_Type=JSON)
                 if master.http == served.leader:
-                    assert answer.status != 307
+                    assert response.status != 307
                 else:
-                    assert answer.headers["Location"] == f"//{served.leader}/master{path}"
-                    assert answer.body == b""
+                    assert response.headers["Location"] == f"//{served.leader}/master{path}"
+                    assert response.body == b""
             redirect = await connection.ask("/redirect", method="GET")
             assert redirect.headers["Location"] == f"//{served.leader}"
 
@@ -131,18 +131,18 @@ def test_06_paths_have_aliases(served: Served) -> None:
         connection = await client.open(served.leader)
         bad = "Expecting 'type' to be present"
         for path in (SCHEDULER, f"{SCHEDULER}/", f"{SCHEDULER}/more", f"/master{SCHEDULER}"):
-            answer = await connection.ask(path, b"{}", Content_Type=JSON)
-            assert answer.body.decode() == f"Failed to validate scheduler::Call: {bad}"
+            response = await connection.ask(path, b"{}", Content_Type=JSON)
+            assert response.body.decode() == f"Failed to validate scheduler::Call: {bad}"
         for path in (OPERATOR, f"{OPERATOR}/", f"{OPERATOR}/operator", f"/master{OPERATOR}/"):
-            answer = await connection.ask(path, b"{}", Content_Type=JSON)
-            assert answer.body.decode() == f"Failed to validate master::Call: {bad}"
+            response = await connection.ask(path, b"{}", Content_Type=JSON)
+            assert response.body.decode() == f"Failed to validate master::Call: {bad}"
         for path in ("/health", "/master/health", "/health/", "/state.json", "/slaves/x"):
             assert (await connection.ask(path)).status == 200, path
         [agent] = served.cluster.agents
         connection = await client.open(agent.http)
         for path in ("/api/v1/executor", "/slave(1)/api/v1/executor"):
-            answer = await connection.ask(path, b"{}", Content_Type=JSON)
-            assert answer.status == 400
+            response = await connection.ask(path, b"{}", Content_Type=JSON)
+            assert response.status == 400
 
     served.run(story)
 
@@ -155,7 +155,7 @@ def test_07_stream_ids_are_uuids_and_only_the_newest_counts(served: Served) -> N
         assert second.stream_id != first.stream_id
         error = await first.stream.event("ERROR")
         assert error["error"]["message"] == "Framework failed over"
-        with pytest.raises(StreamEnded):
+        with pytest.raises(StreamClosed):
             await first.stream.record()
         refused = await first.call("REVIVE")
         assert (refused.status, b"didn't match" in refused.body) == (400, True)
@@ -175,7 +175,7 @@ def test_08_an_unknown_framework_id_is_accepted_and_a_removed_one_refused(served
         framework = await subscribe(client, served.leader, id={"value": own})
         assert framework.framework_id == own
         await framework.call("TEARDOWN")
-        with pytest.raises(StreamEnded):
+        with pytest.raises(StreamClosed):
             await framework.stream.event("one that is never said")
         again = await client.open(served.leader)
         info = {**FRAMEWORK, "id": {"value": own}}
@@ -188,7 +188,7 @@ def test_08_an_unknown_framework_id_is_accepted_and_a_removed_one_refused(served
         assert (status, "Mesos-Stream-Id" in given) == (200, True)
         error = await again.event("ERROR")
         assert error["error"]["message"] == "Framework has been removed"
-        with pytest.raises(StreamEnded):
+        with pytest.raises(StreamClosed):
             await again.record()
 
     served.run(story)
@@ -250,13 +250,13 @@ def test_11_calls_are_answered_with_202_and_no_body(served: Served) -> None:
             ("RECONCILE", {"tasks": []}),
             ("KILL", {"task_id": {"value": "nobody's"}}),
         ):
-            answer = await framework.call(kind, **{kind.lower(): body})
-            assert (answer.status, answer.body) == (202, b""), kind
+            response = await framework.call(kind, **{kind.lower(): body})
+            assert (response.status, response.body) == (202, b""), kind
         await framework.stream.close()
         async with asyncio.timeout(10):
-            while (answer := await framework.call("REVIVE")).status == 202:
+            while (response := await framework.call("REVIVE")).status == 202:
                 pass  # Until the closed connection is detected.
-        assert (answer.status, answer.body) == (403, b"Framework is not subscribed")
+        assert (response.status, response.body) == (403, b"Framework is not subscribed")
         again = await subscribe(client, served.leader, id={"value": framework.framework_id})
         await again.call("TEARDOWN")
 
@@ -329,7 +329,7 @@ def test_15_streams_end_with_the_leadership(start_cluster: StartCluster, how: st
             kinds = (scheduler_pb2.Event, master_pb2.Event)
             for stream, kind in zip((framework.stream, watcher), kinds, strict=True):
                 async with asyncio.timeout(5):
-                    with pytest.raises((StreamEnded, OSError, EOFError)):
+                    with pytest.raises((StreamClosed, OSError, EOFError)):
                         await stream.event("one that is never said", kind)
 
     asyncio.run(story())
@@ -339,8 +339,8 @@ async def _another_leads(client: Client, others: list[str]) -> None:
     async with asyncio.timeout(20):
         while True:
             for address in others:
-                answer = await (await client.open(address)).ask("/redirect", method="GET")
-                if answer.headers.get("Location", "").removeprefix("//") in others:
+                response = await (await client.open(address)).ask("/redirect", method="GET")
+                if response.headers.get("Location", "").removeprefix("//") in others:
                     return
             await asyncio.sleep(0.1)
 
@@ -350,10 +350,10 @@ def test_16_calls_may_be_chunked(served: Served) -> None:
         connection = await client.open(served.leader)
         body = as_json({"type": "GET_HEALTH"})
         chunks = b"".join(b"1\r\n%c\r\n" % byte for byte in body) + b"0\r\n\r\n"
-        answer = await connection.ask(
+        response = await connection.ask(
             OPERATOR, chunks, Content_Type=JSON, Transfer_Encoding="chunked"
         )
-        assert (answer.status, json.loads(answer.body)["type"]) == (200, "GET_HEALTH")
+        assert (response.status, json.loads(response.body)["type"]) == (200, "GET_HEALTH")
 
     served.run(story)
 

@@ -20,16 +20,16 @@ from tests.conformance.scenarios import (
     subscribe,
     with_running_task,
 )
-from tests.conformance.strict_client import JSON, Client, StreamEnded, as_json
+from tests.conformance.strict_client import JSON, Client, StreamClosed, as_json
 from tests.integration.conftest import StartCluster
 from tests.integration.test_jobs import trimast
 from trimast.local.lifecycle import kill_member
 
 
 async def page(client: Client, address: str, path: str) -> Any:
-    answer = await (await client.open(address)).ask(path, method="GET")
-    assert answer.status == 200, answer
-    return json.loads(answer.body)
+    response = await (await client.open(address)).ask(path, method="GET")
+    assert response.status == 200, response
+    return json.loads(response.body)
 
 
 async def subscribe_through(client: Client, address: str, **info: object) -> Framework:
@@ -153,7 +153,7 @@ def test_a_client_with_one_address_survives_a_failover(start_cluster: StartClust
             await run_task(framework)
             [killed] = [master.id for master in cluster.masters if master.http == leader]
             await asyncio.to_thread(kill_member, cluster, killed)
-            with pytest.raises((StreamEnded, asyncio.IncompleteReadError, ConnectionError)):
+            with pytest.raises((StreamClosed, asyncio.IncompleteReadError, ConnectionError)):
                 await framework.stream.event("an event that never comes")
             known = {"id": {"value": framework.framework_id}}
             again = await subscribe_through(client, only_address, **known)

@@ -20,7 +20,7 @@ from tests.conformance.scenarios import (
     a_task,
     subscribe,
 )
-from tests.conformance.strict_client import JSON, Client, StreamEnded, as_json
+from tests.conformance.strict_client import JSON, Client, StreamClosed, as_json
 from tests.integration.task_ports import TASK_PORTS
 
 AWARE = {"capabilities": [{"type": "PARTITION_AWARE"}]}
@@ -126,7 +126,7 @@ def test_25_ids_that_could_be_paths_are_refused(lone: Served, task_id: str) -> N
             status_code, _ = await stream.begin(SCHEDULER, as_json(call), Content_Type=JSON)
             assert status_code == 200
             assert "framework id" in (await stream.event("ERROR"))["error"]["message"]
-            with pytest.raises(StreamEnded):
+            with pytest.raises(StreamClosed):
                 await stream.record()
 
     lone.run(story)
@@ -188,16 +188,16 @@ def test_27_tasks_of_other_frameworks_are_not_affected(lone: Served) -> None:
             ("MESSAGE", {**executor, "data": "eA=="}),
             ("SHUTDOWN", executor),
         ):
-            answer = await stranger.call(kind, **{kind.lower(): body})
-            assert answer.status == 202
+            response = await stranger.call(kind, **{kind.lower(): body})
+            assert response.status == 202
         told = (await stranger.stream.event("UPDATE"))["update"]["status"]
         assert (told["state"], told["task_id"]) == ("TASK_GONE", own["task_id"])
         # Forged, with the attacker's own stream.
         forged = {"framework_id": {"value": owner.framework_id}, "type": "KILL", "kill": ids}
-        answer = await stranger.calls.ask(
+        response = await stranger.calls.ask(
             SCHEDULER, as_json(forged), Content_Type=JSON, Mesos_Stream_Id=stranger.stream_id
         )
-        assert answer.status == 400
+        assert response.status == 400
         acknowledged = {key: own[key] for key in ("agent_id", "task_id", "uuid")}
         await owner.call("ACKNOWLEDGE", acknowledge=acknowledged)
         assert (await owner.status_of("TASK_RUNNING"))["task_id"] == own["task_id"]
@@ -212,17 +212,17 @@ def test_27_tasks_of_other_frameworks_are_not_affected(lone: Served) -> None:
 
 async def say(framework: Framework, call: scheduler_pb2.Call) -> tuple[int, bytes]:
     call.framework_id.value = framework.framework_id
-    answer = await framework.calls.ask(
+    response = await framework.calls.ask(
         SCHEDULER,
         call.SerializeToString(),
         Content_Type=PROTOBUF,
         Mesos_Stream_Id=framework.stream_id,
     )
-    return answer.status, answer.body
+    return response.status, response.body
 
 
 def test_28_too_many_items_are_refused(lone: Served) -> None:
-    async def story(client: Client, answers: int) -> None:
+    async def story(client: Client, responses: int) -> None:
         framework = await subscribe(client, lone.leader, **AWARE)
         accept = scheduler_pb2.Call(type=scheduler_pb2.Call.ACCEPT)
         launch = accept.accept.operations.add(type="LAUNCH").launch
@@ -237,8 +237,8 @@ def test_28_too_many_items_are_refused(lone: Served) -> None:
             reconcile.reconcile.tasks.add().task_id.value = "x"
         status, text = await say(framework, reconcile)
         assert (status, b"at most 50000" in text) == (400, True)
-        del reconcile.reconcile.tasks[answers:]
-        told = asyncio.create_task(_answers(framework, answers))
+        del reconcile.reconcile.tasks[responses:]
+        told = asyncio.create_task(_read_responses(framework, responses))
         assert (await say(framework, reconcile))[0] == 202
         await told
         message = scheduler_pb2.Call(type=scheduler_pb2.Call.MESSAGE)
@@ -247,12 +247,12 @@ def test_28_too_many_items_are_refused(lone: Served) -> None:
         assert (await say(framework, message))[0] == 413
         await framework.call("TEARDOWN")
 
-    lone.run(partial(story, answers=100))  # Allocates what one call may take.
+    lone.run(partial(story, responses=100))  # Allocates what one call may take.
     with unharmed(lone):
-        lone.run(partial(story, answers=20_000))
+        lone.run(partial(story, responses=20_000))
 
 
-async def _answers(framework: Framework, count: int) -> None:
+async def _read_responses(framework: Framework, count: int) -> None:
     for _ in range(count):
         await framework.stream.event("UPDATE")
 
@@ -280,7 +280,7 @@ def test_29_invalid_frameworks_are_refused(lone: Served, info: dict[str, object]
         status, _ = await stream.begin(SCHEDULER, as_json(call), Content_Type=JSON)
         assert status == 200
         assert (await stream.event("ERROR"))["error"]["message"]
-        with pytest.raises(StreamEnded):
+        with pytest.raises(StreamClosed):
             await stream.record()
 
     lone.run(story)

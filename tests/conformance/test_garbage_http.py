@@ -117,7 +117,7 @@ def test_06_ten_thousand_pipelined_requests_are_answered(lone: Served) -> None:
     with unharmed(lone), connect(lone.leader) as connection:
         connection.setblocking(False)
         waiting = memoryview(request * 10_000)
-        answers = tail = b""
+        responses = tail = b""
         count = 0
         end_s = time.monotonic() + 100  # On a busy machine.
         while count < 10_000 and time.monotonic() < end_s:
@@ -128,9 +128,9 @@ def test_06_ten_thousand_pipelined_requests_are_answered(lone: Served) -> None:
                 waiting = waiting[connection.send(waiting) :]
             if not readable:
                 continue
-            answers = tail + connection.recv(262_144)
-            count += answers.count(b"HTTP/1.1 200")
-            tail = answers[-11:] if not answers.endswith(b"HTTP/1.1 200") else b""
+            responses = tail + connection.recv(262_144)
+            count += responses.count(b"HTTP/1.1 200")
+            tail = responses[-11:] if not responses.endswith(b"HTTP/1.1 200") else b""
     assert count == 10_000
 
 
@@ -162,9 +162,9 @@ def test_07_compressed_bodies_are_refused(lone: Served, name: str) -> None:
 @pytest.mark.parametrize("path", [OPERATOR, SCHEDULER])
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE", "TRACE", "OPTIONS", "PATCH"])
 def test_08_other_methods_than_post_are_refused(lone: Served, path: str, method: str) -> None:
-    status, answer = ask(lone.leader, f"{method} {path} HTTP/1.1\r\n".encode() + HOST + b"\r\n")
+    status, response = ask(lone.leader, f"{method} {path} HTTP/1.1\r\n".encode() + HOST + b"\r\n")
     assert status == 405
-    assert b"Allow: POST" in answer
+    assert b"Allow: POST" in response
 
 
 def test_08_unknown_methods_are_refused(lone: Served) -> None:
@@ -227,6 +227,6 @@ def test_36_invalid_query_parameters_are_ignored(lone: Served) -> None:
         assert ask(lone.leader, request)[0] == 200
     for query in ("task_id=%3Ciframe%3E", "framework_id=%ff%fe", "task_id=" + "x" * 5_000):
         request = f"GET /tasks?{query} HTTP/1.1\r\n".encode() + HOST + b"\r\n"
-        status, answer = ask(lone.leader, request)
+        status, response = ask(lone.leader, request)
         assert status == 200
-        assert b"<iframe>" not in answer
+        assert b"<iframe>" not in response

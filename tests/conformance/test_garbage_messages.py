@@ -87,9 +87,9 @@ def test_13_too_many_keys_and_values_are_refused(lone: Served) -> None:
     objects = b",".join([b'{"a":{"b":[]}}'] * 250_000)
     with unharmed(lone):
         for body in (b"{%b}" % keys, b'{"type":[%b]}' % objects):
-            status, answer = ask(lone.leader, post(OPERATOR, body))
+            status, response = ask(lone.leader, post(OPERATOR, body))
             assert status == 400
-            assert b"more than 100000 values" in answer
+            assert b"more than 100000 values" in response
         few = b",".join(b'"%d":0' % number for number in range(50_000))
         assert ask(lone.leader, post(OPERATOR, b'{"type":"GET_HEALTH",%b}' % few))[0] == 200
 

@@ -31,7 +31,7 @@ class Wire:
         text = "\r\n".join([*lines, "", ""]).replace("{length}", str(len(body)))
         self._connection.sendall(text.encode() + body)
 
-    def answer(self) -> tuple[int, dict[str, str]]:
+    def read_response(self) -> tuple[int, dict[str, str]]:
         head = self._until(b"\r\n\r\n").decode("ascii")
         first, *lines = head.strip().split("\r\n")
         return int(first.split(" ")[1]), dict(line.split(": ", 1) for line in lines)
@@ -143,7 +143,7 @@ def test_a_json_subscription_is_answered_at_once(
 ) -> None:
     with wire_to(served.leader) as wire:
         wire.send(head.replace("{host}", served.leader), json.dumps(body).encode())
-        status, headers = wire.answer()
+        status, headers = wire.read_response()
         assert (status, headers["Content-Type"]) == (200, "application/json")
         assert headers["Transfer-Encoding"] == "chunked"
         assert not {"Content-Length", "Content-Encoding"} & set(headers)
@@ -157,7 +157,7 @@ def test_libmesos_subscribes_with_protobuf_below_master(served: Served) -> None:
     call.subscribe.framework_info.name = "n"
     with wire_to(served.leader) as wire:
         wire.send(MESOS_CPP.replace("{host}", served.leader), call.SerializeToString())
-        status, headers = wire.answer()
+        status, headers = wire.read_response()
         assert (status, headers["Content-Type"]) == (200, "application/x-protobuf")
         assert scheduler_pb2.Event.FromString(wire.record()).HasField("subscribed")
 
@@ -166,7 +166,7 @@ def test_libmesos_subscribes_with_protobuf_below_master(served: Served) -> None:
 def test_a_follower_forwards_events_one_in_each_chunk(served: Served, head: str) -> None:
     with wire_to(served.follower) as wire:
         wire.send(head.replace("{host}", served.follower), json.dumps(SUBSCRIBE).encode())
-        status, headers = wire.answer()
+        status, headers = wire.read_response()
         assert (status, headers["Transfer-Encoding"]) == (200, "chunked")
         assert json.loads(wire.record())["type"] == "SUBSCRIBED"
         assert json.loads(wire.record()) == {"type": "HEARTBEAT"}
@@ -185,14 +185,14 @@ NPM_CALL = """
 def test_the_npm_client_sends_chunked_calls_and_expects_202(served: Served) -> None:
     with wire_to(served.leader) as stream, wire_to(served.leader) as calls:
         stream.send(WITHOUT_ACCEPT.replace("{host}", served.leader), json.dumps(SUBSCRIBE).encode())
-        _, headers = stream.answer()
+        _, headers = stream.read_response()
         framework_id = json.loads(stream.record())["subscribed"]["framework_id"]
         for kind in ("SUPPRESS", "REVIVE"):
             body = json.dumps({"framework_id": framework_id, "type": kind}).encode()
             head = NPM_CALL.replace("{stream_id}", headers["Mesos-Stream-Id"])
             chunked = b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body)
             calls.send(head.replace("{host}", served.leader), chunked)
-            status, answered = calls.answer()
+            status, answered = calls.read_response()
             assert (status, answered["Content-Length"]) == (202, "0")
 
 
@@ -213,7 +213,7 @@ def test_mesos_go_expects_one_object_of_the_declared_length(served: Served, kind
         body = json.dumps({"type": kind}).encode()
         head = GO_OPERATOR.replace("Accept-Encoding: gzip", "")
         wire.send(head.strip().replace("{host}", served.leader), body)
-        status, headers = wire.answer()
+        status, headers = wire.read_response()
         assert (status, headers["Content-Type"]) == (200, "application/json")
         assert json.loads(wire.body(headers))["type"] == kind
 
@@ -245,7 +245,7 @@ def test_legacy_pages_are_served_to_existing_clients(
     with wire_to(served.leader) as wire:
         head = PAGE.replace("{method}", method).replace("{path}", path)
         wire.send(head.replace("{host}", served.leader), b"")
-        status, headers = wire.answer()
+        status, headers = wire.read_response()
         assert (status, headers["Content-Type"]) == (200, "application/json")
         assert key in json.loads(wire.body(headers))
 
@@ -255,5 +255,5 @@ def test_the_rxjava_client_looks_up_the_leader_first(served: Served) -> None:
         with wire_to(address) as wire:
             head = PAGE.replace("{method}", "GET").replace("{path}", "/redirect")
             wire.send(head.replace("{host}", address), b"")
-            status, headers = wire.answer()
+            status, headers = wire.read_response()
             assert (status, headers["Location"]) == (307, f"//{served.leader}")

@@ -5,7 +5,7 @@ import json
 from typing import Any
 
 from tests.conformance.outages import LEADER_WITHIN_S
-from tests.conformance.strict_client import Answer, Client
+from tests.conformance.strict_client import Client, Response
 from tests.integration.conftest import StartCluster
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import kill_member
@@ -17,7 +17,7 @@ WINDOW = {"machine_ids": [MACHINE], "unavailability": {"start": {"nanoseconds": 
 def test_agents_on_a_machine_that_is_down_take_no_tasks(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=1)
 
-    async def ask(path: str, body: object = None) -> Answer:
+    async def ask(path: str, body: object = None) -> Response:
         leader = await leader_of(cluster, LEADER_WITHIN_S)
         async with Client() as client:
             connection = await client.open(leader.http)

@@ -18,7 +18,7 @@ from tests.conformance.scenarios import (
     subscribe,
     with_running_task,
 )
-from tests.conformance.strict_client import JSON, Answer, Client, as_json
+from tests.conformance.strict_client import JSON, Client, Response, as_json
 from tests.integration.conftest import StartCluster
 from tests.integration.task_ports import TASK_PORTS
 from trimast.local.lifecycle import kill_member
@@ -37,16 +37,16 @@ OF_THE_LEADER = ("state", "state-summary", "slaves", "frameworks", "tasks", "rol
 OF_EVERY_MASTER = ("flags", "version", "metrics/snapshot", "health", "system/stats")
 
 
-async def get(client: Client, address: str, path: str, **headers: str) -> Answer:
+async def get(client: Client, address: str, path: str, **headers: str) -> Response:
     return await (await client.open(address)).ask(path, b"", method="GET", **headers)
 
 
 async def document(client: Client, address: str, path: str) -> Any:
-    answer = await get(client, address, path)
-    assert answer.status == 200, answer
-    assert answer.headers["Content-Type"] == JSON
-    assert answer.body.isascii()
-    return json.loads(answer.body)
+    response = await get(client, address, path)
+    assert response.status == 200, response
+    assert response.headers["Content-Type"] == JSON
+    assert response.body.isascii()
+    return json.loads(response.body)
 
 
 @pytest.mark.parametrize("page", SHAPES)
@@ -55,7 +55,7 @@ def test_pages_have_all_required_and_no_unknown_fields(served: Served, page: str
         labels = {"labels": [{"key": "k", "value": "v"}]}
         framework, task = await with_running_task(client, served.leader, labels=labels)
         found = await document(client, served.leader, f"/{page}")
-        assert list(legacy_shapes.faults_of(found, SHAPES[page], page)) == []
+        assert list(legacy_shapes.find_errors(found, SHAPES[page], page)) == []
         if page == "tasks":
             [shown] = [t for t in found["tasks"] if t["id"] == task["name"]]
             assert (shown["state"], shown["executor_id"]) == ("TASK_RUNNING", "")
@@ -130,18 +130,18 @@ def test_pages_have_aliases_and_accept_every_method(served: Served, page: str) -
             f"/{page}/some-id",
         ):
             for method in ("GET", "POST"):
-                answer = await connection.ask(path, method=method)
-                assert answer.status == 200, path
-                assert json.loads(answer.body).keys() == plain.keys()
+                response = await connection.ask(path, method=method)
+                assert response.status == 200, path
+                assert json.loads(response.body).keys() == plain.keys()
 
     served.run(story)
 
 
 def test_large_pages_are_compressed_on_request(served: Served) -> None:
     async def story(client: Client) -> None:
-        answer = await get(client, served.leader, "/state", Accept_Encoding="gzip, deflate")
-        assert answer.headers["Content-Encoding"] == "gzip"
-        assert json.loads(gzip.decompress(answer.body))["version"] == "1.11.0"
+        response = await get(client, served.leader, "/state", Accept_Encoding="gzip, deflate")
+        assert response.headers["Content-Encoding"] == "gzip"
+        assert json.loads(gzip.decompress(response.body))["version"] == "1.11.0"
         small = await get(client, served.leader, "/version", Accept_Encoding="gzip")
         assert "Content-Encoding" not in small.headers
         plain = await get(client, served.leader, "/state")
@@ -152,8 +152,8 @@ def test_large_pages_are_compressed_on_request(served: Served) -> None:
 
 def test_jsonp_is_refused_without_a_setting(served: Served) -> None:
     async def story(client: Client) -> None:
-        answer = await get(client, served.leader, "/version?jsonp=show")
-        assert (answer.status, b"jsonp_origins" in answer.body) == (403, True)
+        response = await get(client, served.leader, "/version?jsonp=show")
+        assert (response.status, b"jsonp_origins" in response.body) == (403, True)
 
     served.run(story)
 
@@ -162,9 +162,9 @@ def test_followers_redirect_all_but_their_own_pages(served: Served) -> None:
     async def story(client: Client) -> None:
         connection = await client.open(served.follower)
         for page in OF_THE_LEADER:
-            answer = await connection.ask(f"/{page}?limit=1", method="GET")
-            assert (answer.status, answer.body) == (307, b"")
-            assert answer.headers["Location"] == f"//{served.leader}/master/{page}?limit=1"
+            response = await connection.ask(f"/{page}?limit=1", method="GET")
+            assert (response.status, response.body) == (307, b"")
+            assert response.headers["Location"] == f"//{served.leader}/master/{page}?limit=1"
         for page in OF_EVERY_MASTER:
             assert (await connection.ask(f"/{page}", method="GET")).status == 200
         snapshot = await document(client, served.follower, "/metrics/snapshot")
@@ -177,9 +177,9 @@ def test_redirect_names_the_leader_and_nothing_else(served: Served) -> None:
     async def story(client: Client) -> None:
         for address in (served.leader, served.follower):
             for path in ("/redirect", "/master/redirect", "/master/redirect/"):
-                answer = await get(client, address, path)
-                assert (answer.status, answer.body) == (307, b"")
-                assert answer.headers["Location"] == f"//{served.leader}"
+                response = await get(client, address, path)
+                assert (response.status, response.body) == (307, b"")
+                assert response.headers["Location"] == f"//{served.leader}"
             assert (await get(client, address, "/redirect/x")).status == 404
 
     served.run(story)
@@ -212,8 +212,8 @@ def test_an_operator_tears_a_framework_down_with_a_form(served: Served) -> None:
 
         async def post(body: bytes) -> tuple[int, bytes]:
             form = "application/x-www-form-urlencoded"
-            answer = await connection.ask("/master/teardown", body, Content_Type=form)
-            return answer.status, answer.body
+            response = await connection.ask("/master/teardown", body, Content_Type=form)
+            return response.status, response.body
 
         assert (await connection.ask("/teardown", method="GET")).headers["Allow"] == "POST"
         assert (await post(b""))[0] == 400
@@ -245,8 +245,8 @@ def test_an_operator_reserves_and_unreserves_with_a_form(served: Served) -> None
             listed = "volumes" if "volumes" in path else "resources"
             fields = {"slaveId": agent["id"], listed: json.dumps(resources)}
             form = "application/x-www-form-urlencoded"
-            answer = await connection.ask(path, urlencode(fields).encode(), Content_Type=form)
-            return answer.status, answer.body
+            response = await connection.ask(path, urlencode(fields).encode(), Content_Type=form)
+            return response.status, response.body
 
         def disk(mib: float, volume: object = None) -> list[dict[str, object]]:
             row: dict[str, object] = {"name": "disk", "type": "SCALAR", "scalar": {"value": mib}}
@@ -276,13 +276,13 @@ def test_masters_have_no_files(served: Served) -> None:
     async def story(client: Client) -> None:
         connection = await client.open(served.leader)
         for path in WITHOUT_FILES:
-            answer = await connection.ask(path + "?path=/master/log", method="GET")
-            assert (answer.status, answer.body.decode()) == (404, NO_FILES)
+            response = await connection.ask(path + "?path=/master/log", method="GET")
+            assert (response.status, response.body.decode()) == (404, NO_FILES)
 
     served.run(story)
 
 
-def test_without_a_leader_the_answer_is_503(start_cluster: StartCluster) -> None:
+def test_without_a_leader_the_response_is_503(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=0)
 
     async def story() -> None:
@@ -296,11 +296,11 @@ def test_without_a_leader_the_answer_is_503(start_cluster: StartCluster) -> None
                 while (await connection.ask("/redirect", method="GET")).status == 307:
                     pass  # Until the follower has noticed that there is no leader.
             for path in ("/redirect", "/state", "/master/slaves", "/teardown"):
-                answer = await connection.ask(path, method="GET")
-                assert (answer.status, answer.body) == (503, b"No leader elected"), path
+                response = await connection.ask(path, method="GET")
+                assert (response.status, response.body) == (503, b"No leader elected"), path
             for path in ("/api/v1", "/api/v1/scheduler"):
-                answer = await connection.ask(path, b"{}", Content_Type=JSON)
-                assert (answer.status, answer.body) == (503, b"No leader elected"), path
+                response = await connection.ask(path, b"{}", Content_Type=JSON)
+                assert (response.status, response.body) == (503, b"No leader elected"), path
             for page in OF_EVERY_MASTER:
                 assert (await connection.ask(f"/{page}", method="GET")).status == 200
 

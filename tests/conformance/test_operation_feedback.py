@@ -5,8 +5,8 @@ import base64
 import getpass
 
 from tests.conformance.scenarios import Served
-from tests.conformance.strict_client import JSON, Answer, Client, as_json
-from tests.conformance.test_scheduler_api import PATH, answered, told
+from tests.conformance.strict_client import JSON, Client, Response, as_json
+from tests.conformance.test_scheduler_api import PATH, first_response, told
 from tests.integration.conftest import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import kill_member, start_one
@@ -38,7 +38,7 @@ def test_an_operation_with_an_id_is_reported_until_it_is_acknowledged(
             framework_id = (await stream.event("SUBSCRIBED"))["subscribed"]["framework_id"]
             calls = await client.open(leader)
 
-            async def call(kind: str, wants: str = JSON, **body: object) -> Answer:
+            async def call(kind: str, wants: str = JSON, **body: object) -> Response:
                 message = {"framework_id": framework_id, "type": kind, **body}
                 stream_id = given["Mesos-Stream-Id"]
                 headers = {"Content_Type": JSON, "Accept": wants, "Mesos_Stream_Id": stream_id}
@@ -84,9 +84,9 @@ def test_an_operation_with_an_id_is_reported_until_it_is_acknowledged(
             assert (await call("RECONCILE_OPERATIONS", reconcile_operations=asked)).status == 202
             for state in ("OPERATION_FINISHED", "OPERATION_UNKNOWN"):
                 event = await stream.event("UPDATE_OPERATION_STATUS")
-                answer = event["update_operation_status"]["status"]
-                assert answer["state"] == state
-                assert "uuid" not in answer
+                response = event["update_operation_status"]["status"]
+                assert response["state"] == state
+                assert "uuid" not in response
             unacceptable = await call(
                 "RECONCILE_OPERATIONS", "text/plain", reconcile_operations=asked
             )
@@ -154,7 +154,7 @@ def test_57_an_unacknowledged_status_outlives_the_agent_and_the_leader(
             "subscribe": {"framework_info": info},
         }
         others = [master.http for master in cluster.masters if master.http != leader]
-        now = await answered(client, others, as_json(again))
+        now = await first_response(client, others, as_json(again))
         assert await now.event("UPDATE_OPERATION_STATUS") == first
         offers = (await now.event("OFFERS"))["offers"]["offers"][0]["resources"]
         reserved = [each["scalar"]["value"] for each in offers if each.get("reservations")]

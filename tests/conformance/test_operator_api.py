@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from protos.mesos.v1.master import master_pb2
-from tests.conformance.exact_json import faults_of
+from tests.conformance.exact_json import find_errors
 from tests.conformance.scenarios import (
     OPERATOR,
     PROTOBUF,
@@ -15,9 +15,8 @@ from tests.conformance.scenarios import (
     subscribe,
     with_running_task,
 )
-from tests.conformance.strict_client import JSON, Answer, Client, Connection, as_json
+from tests.conformance.strict_client import JSON, Client, Connection, Response, as_json
 
-Response = master_pb2.Response
 ANSWERED = (
     "GET_HEALTH",
     "GET_FLAGS",
@@ -41,19 +40,19 @@ NOT_BUILT: dict[str, dict[str, object]] = {
 }
 
 
-async def ask(client: Client, address: str, call: object, **headers: str) -> Answer:
+async def ask(client: Client, address: str, call: object, **headers: str) -> Response:
     connection = await client.open(address)
     return await connection.ask(OPERATOR, as_json(call), Content_Type=JSON, **headers)
 
 
-async def answer(client: Client, address: str, kind: str) -> dict[str, Any]:
+async def checked_response(client: Client, address: str, kind: str) -> dict[str, Any]:
     """The response, checked against its message type."""
     given = await ask(client, address, {"type": kind})
     assert given.status == 200, given
     assert given.headers["Content-Type"] == JSON
     assert given.body.isascii()
     response: dict[str, Any] = json.loads(given.body)
-    assert list(faults_of(response, Response)) == []
+    assert list(find_errors(response, master_pb2.Response)) == []
     assert response["type"] == kind
     found: dict[str, Any] = response[kind.lower()]
     return found
@@ -77,7 +76,7 @@ async def watch(client: Client, address: str) -> tuple[Connection, dict[str, Any
 def test_queries_are_answered_in_json_and_protobuf(served: Served, kind: str) -> None:
     async def story(client: Client) -> None:
         framework, _ = await with_running_task(client, served.leader)
-        in_json = await answer(client, served.leader, kind)
+        in_json = await checked_response(client, served.leader, kind)
         call = master_pb2.Call(type=master_pb2.Call.Type.Value(kind))
         connection = await client.open(served.leader)
         given = await connection.ask(
@@ -87,8 +86,8 @@ def test_queries_are_answered_in_json_and_protobuf(served: Served, kind: str) ->
             Accept=PROTOBUF,
         )
         assert (given.status, given.headers["Content-Type"]) == (200, PROTOBUF)
-        response = Response.FromString(given.body)
-        assert Response.Type.Name(response.type) == kind
+        response = master_pb2.Response.FromString(given.body)
+        assert master_pb2.Response.Type.Name(response.type) == kind
         assert {field.name for field, _ in response.ListFields()} == {"type", kind.lower()}
         assert in_json or kind == "GET_EXECUTORS"
         await framework.call("TEARDOWN")
@@ -99,7 +98,7 @@ def test_queries_are_answered_in_json_and_protobuf(served: Served, kind: str) ->
 def test_the_state_has_agents_frameworks_and_tasks(served: Served) -> None:
     async def story(client: Client) -> None:
         framework, task = await with_running_task(client, served.leader)
-        state = await answer(client, served.leader, "GET_STATE")
+        state = await checked_response(client, served.leader, "GET_STATE")
         [agent] = state["get_agents"]["agents"]
         assert (agent["active"], agent["deactivated"]) == (True, False)
         assert agent["pid"].startswith("slave(1)@")
@@ -187,7 +186,7 @@ def test_a_framework_is_torn_down(served: Served) -> None:
 
 def test_an_operator_reserves_for_a_role(served: Served) -> None:
     async def story(client: Client) -> None:
-        [agent] = (await answer(client, served.leader, "GET_AGENTS"))["agents"]
+        [agent] = (await checked_response(client, served.leader, "GET_AGENTS"))["agents"]
         cpus = {"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.0}}
         reserved = {**cpus, "reservations": [{"type": "DYNAMIC", "role": "web"}]}
         body = {"agent_id": agent["agent_info"]["id"], "resources": [reserved]}

@@ -9,7 +9,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.scenarios import Served
-from tests.conformance.strict_client import Answer, Client, Connection
+from tests.conformance.strict_client import Client, Connection, Response
 
 PATH = "/api/v1/scheduler"
 PROTOBUF = "application/x-protobuf"
@@ -62,13 +62,13 @@ class Framework:
 
     async def say(
         self, kind: "Call.Type.ValueType", fill: Callable[[scheduler_pb2.Call], None]
-    ) -> Answer:
+    ) -> Response:
         call = Call(type=kind)
         call.framework_id.value = self.framework_id
         fill(call)
         return await self.say_bytes(call.SerializeToString())
 
-    async def say_bytes(self, data: bytes) -> Answer:
+    async def say_bytes(self, data: bytes) -> Response:
         return await self._calls.ask(
             PATH, data, Content_Type=PROTOBUF, Mesos_Stream_Id=self._stream_id
         )
@@ -137,11 +137,11 @@ def test_invalid_utf_8_is_refused(lone: Served) -> None:
         call = Call(type=Call.ACCEPT)
         call.framework_id.value = framework.framework_id
         launching(offer, "spoil", "true")(call)
-        answer = await framework.say_bytes(
+        response = await framework.say_bytes(
             call.SerializeToString().replace(b"spoil", b"sp\xff\xfel")
         )
-        assert answer.status == 400
-        assert b"accept.operations.launch.task_infos.name' is not valid UTF-8" in answer.body
+        assert response.status == 400
+        assert b"accept.operations.launch.task_infos.name' is not valid UTF-8" in response.body
         # It had no effect: the offer is still open.
         assert (await framework.say(Call.ACCEPT, launching(offer, "good", "true"))).status == 202
         assert (await framework.event(Event.UPDATE)).update.status.task_id.value == "good"

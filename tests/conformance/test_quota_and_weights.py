@@ -1,4 +1,4 @@
-"""`/quota` and `/weights`, with status codes and answers of Mesos 1.11.0."""
+"""`/quota` and `/weights` have the status codes and responses of Mesos 1.11.0."""
 
 import json
 from typing import Any
@@ -15,8 +15,8 @@ def test_quota_can_be_set_and_removed(served: Served) -> None:
 
         async def ask(method: str, path: str, body: object = None) -> tuple[int, bytes]:
             data = b"" if body is None else as_json(body)
-            answer = await connection.ask(path, data, method=method)
-            return answer.status, answer.body
+            response = await connection.ask(path, data, method=method)
+            return response.status, response.body
 
         quota = {"role": "old/api", "guarantee": [ONE]}
         assert await ask("POST", "/quota", quota) == (200, b"")
@@ -34,8 +34,8 @@ def test_quota_can_be_set_and_removed(served: Served) -> None:
         assert await ask("DELETE", "/master/quota/old/api") == (200, b"")
         assert (await ask("DELETE", "/quota/old/api"))[0] == 400
         assert await ask("GET", "/quota") == (200, b"{}")
-        answer = await connection.ask("/quota", method="PUT")
-        assert (answer.status, answer.headers["Allow"]) == (405, "GET, POST, DELETE")
+        response = await connection.ask("/quota", method="PUT")
+        assert (response.status, response.headers["Allow"]) == (405, "GET, POST, DELETE")
 
     served.run(story)
 
@@ -50,8 +50,8 @@ def test_weights_can_be_changed(served: Served) -> None:
         assert await put([{"role": "a", "weight": 2.5}, {"role": "b", "weight": 0}]) == 400
         assert await put({"role": "a", "weight": 2.5}) == 400
         assert await put([{"role": "a", "weight": 2.5}]) == 200
-        answer = await connection.ask("/weights", method="GET")
-        assert json.loads(answer.body) == [{"role": "a", "weight": 2.5}]
+        response = await connection.ask("/weights", method="GET")
+        assert json.loads(response.body) == [{"role": "a", "weight": 2.5}]
         assert await put([{"role": "a", "weight": 1}]) == 200
         assert (await connection.ask("/master/weights", method="GET")).body == b"[]"
         assert (await connection.ask("/weights", method="POST")).status == 405

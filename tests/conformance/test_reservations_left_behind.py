@@ -1,4 +1,4 @@
-"""`trimast revoke --cancel` ends what a client has reserved, over the operator API."""
+"""`trimast revoke --cancel` releases the reservations of a user, over the operator API."""
 
 from protos.mesos.v1.master import master_pb2
 from tests.conformance.scenarios import OPERATOR, PROTOBUF, Served
@@ -17,9 +17,9 @@ async def leave_reservations(client: Client, leader: str, principal: str) -> str
 
     async def ask(call: _Call) -> bytes:
         body = call.SerializeToString()
-        answer = await connection.ask(OPERATOR, body, Content_Type=PROTOBUF, Accept=PROTOBUF)
-        assert answer.status in {200, 202}, answer
-        return answer.body
+        response = await connection.ask(OPERATOR, body, Content_Type=PROTOBUF, Accept=PROTOBUF)
+        assert response.status in {200, 202}, response
+        return response.body
 
     agents = master_pb2.Response.FromString(await ask(_Call(type=_Call.GET_AGENTS))).get_agents
     agent_id = agents.agents[0].agent_info.id
@@ -36,7 +36,7 @@ async def leave_reservations(client: Client, leader: str, principal: str) -> str
     return agent_id.value
 
 
-def test_reservations_of_a_client_are_ended_and_volumes_only_on_request(served: Served) -> None:
+def test_reservations_of_a_client_are_released_and_volumes_only_on_request(served: Served) -> None:
     async def story(client: Client) -> None:
         leader = HttpPeer(served.leader)
         agent_id = await leave_reservations(client, served.leader, "c2")

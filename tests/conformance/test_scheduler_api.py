@@ -11,7 +11,14 @@ import pytest
 
 from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.scenarios import Served, a_task, leader_and_follower, subscribe
-from tests.conformance.strict_client import JSON, Answer, Client, Connection, StreamEnded, as_json
+from tests.conformance.strict_client import (
+    JSON,
+    Client,
+    Connection,
+    Response,
+    StreamClosed,
+    as_json,
+)
 from tests.integration.conftest import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import kill_member
@@ -83,7 +90,7 @@ def test_a_task_runs_and_its_updates_arrive(served: Served) -> None:
         stream, stream_id, framework_id = await subscribed(client, served.leader)
         calls = await client.open(served.leader)
 
-        async def call(kind: str, **body: object) -> Answer:
+        async def call(kind: str, **body: object) -> Response:
             message = {"framework_id": {"value": framework_id}, "type": kind, **body}
             return await calls.ask(
                 PATH, as_json(message), Content_Type=JSON, Mesos_Stream_Id=stream_id
@@ -109,7 +116,7 @@ def test_a_task_runs_and_its_updates_arrive(served: Served) -> None:
             assert (await call("ACKNOWLEDGE", acknowledge=acknowledged)).status == 202
         assert states == ["TASK_STARTING", "TASK_RUNNING", "TASK_FINISHED"]
         assert (await call("TEARDOWN")).status == 202
-        with pytest.raises(StreamEnded):
+        with pytest.raises(StreamClosed):
             await stream.event("one that is never said")
         gone = await call("REVIVE")
         assert (gone.status, gone.body) == (400, b"Framework cannot be found")
@@ -124,8 +131,8 @@ def test_errors_have_the_text_of_mesos(served: Served) -> None:
         revive = as_json({"framework_id": {"value": framework_id}, "type": "REVIVE"})
 
         async def ask(body: bytes, **headers: str) -> tuple[int, str]:
-            answer = await calls.ask(PATH, body, **headers)
-            return answer.status, answer.body.decode()
+            response = await calls.ask(PATH, body, **headers)
+            return response.status, response.body.decode()
 
         assert (await calls.ask(PATH, method="GET")).status == 405
         assert (await calls.ask(PATH, method="GET")).headers["Allow"] == "POST"
@@ -178,9 +185,9 @@ def test_a_follower_forwards_subscriptions(served: Served) -> None:
         refused = await calls.ask(PATH, b"{}", Content_Type=JSON)
         assert (refused.status, b"Expecting 'type'" in refused.body) == (400, True)
         for path in ("/version", "/master/version"):
-            answer = await calls.ask(path, method="GET")
-            assert answer.status == 200
-            assert b'"version":"1.11.0"' in answer.body
+            response = await calls.ask(path, method="GET")
+            assert response.status == 200
+            assert b'"version":"1.11.0"' in response.body
 
     served.run(story)
 
@@ -202,7 +209,7 @@ def test_protobuf_is_supported(served: Served) -> None:
     served.run(story)
 
 
-async def answered(client: Client, addresses: Sequence[str], call: bytes) -> Connection:
+async def first_response(client: Client, addresses: Sequence[str], call: bytes) -> Connection:
     """The response of the first master that does not redirect."""
     async with asyncio.timeout(30):
         for address in itertools.cycle(addresses):
@@ -228,7 +235,7 @@ def test_a_framework_keeps_its_id_after_a_failover(start_cluster: StartCluster) 
             "subscribe": {"framework_info": info},
         }
         others = [m.http for m in cluster.masters if m.http != leader]
-        now = await answered(client, others, as_json(again))
+        now = await first_response(client, others, as_json(again))
         event = await now.event("SUBSCRIBED")
         assert event["subscribed"]["framework_id"]["value"] == framework_id
 
@@ -252,7 +259,7 @@ def test_an_accepted_launch_survives_the_leader(start_cluster: StartCluster) -> 
             "subscribe": {"framework_info": info},
         }
         others = [m.http for m in cluster.masters if m.http != leader]
-        now = await answered(client, others, as_json(again))
+        now = await first_response(client, others, as_json(again))
         while True:
             event = await now.event("UPDATE")
             status = event["update"]["status"]
@@ -273,8 +280,8 @@ def test_calls_without_effect_are_answered(served: Served) -> None:
             ("DECLINE_INVERSE_OFFERS", {"inverse_offer_ids": none}),
             ("DECLINE", {"offer_ids": none}),
         ):
-            answer = await framework.call(kind, **{kind.lower(): body})
-            assert (answer.status, answer.body) == (202, b""), kind
+            response = await framework.call(kind, **{kind.lower(): body})
+            assert (response.status, response.body) == (202, b""), kind
         await framework.call("TEARDOWN")
 
     served.run(story)
@@ -287,8 +294,8 @@ def test_a_framework_can_update_itself(served: Served) -> None:
 
         async def update(**changes: object) -> tuple[int, str]:
             body = {"framework_info": {**info, **changes}}
-            answer = await framework.call("UPDATE_FRAMEWORK", update_framework=body)
-            return answer.status, answer.body.decode()
+            response = await framework.call("UPDATE_FRAMEWORK", update_framework=body)
+            return response.status, response.body.decode()
 
         assert await update() == (200, "")
         page = await (await client.open(served.leader)).ask("/frameworks", method="GET")

@@ -1,4 +1,4 @@
-"""Local clusters whose masters answer ZooKeeper clients, on ports that the system picks."""
+"""Local clusters whose masters serve ZooKeeper clients, on ports that the system picks."""
 
 import re
 from pathlib import Path

@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from tests.integration.conftest import end_cluster
+from tests.integration.conftest import stop_cluster
 from trimast.jobs import submit
 from trimast.local.lifecycle import bring_up
 
@@ -61,7 +61,7 @@ def run(directory: Path, examples: str, *, has_work: bool) -> int:
         ]
         return subprocess.run(command, cwd=directory, check=False).returncode
     finally:
-        end_cluster(directory / "cluster")
+        stop_cluster(directory / "cluster")
 
 
 def main(examples: str = "30") -> int:

@@ -1,4 +1,4 @@
-"""Fuzzes one target: `python -m tests.fuzz.one TARGET SECONDS`. Atheris ends the process."""
+"""Fuzzes one target: `python -m tests.fuzz.one TARGET SECONDS`. Atheris terminates the process."""
 
 import sys
 import tempfile

@@ -161,12 +161,12 @@ def zookeeper_request(data: bytes) -> None:
 
 def dns_query(data: bytes) -> None:
     answering = QueryHandler(AddressReader(RegistryState(), FakeAppliedLog()), HostAddresses())
-    answer = None
+    response = None
     try:
         answering.answer(data, is_tcp=False).send(None)
     except StopIteration as done:  # It waits only for other servers, and for large services.
-        answer = done.value
-    assert answer is None or from_wire(answer).id == int.from_bytes(data[:2])
+        response = done.value
+    assert response is None or from_wire(response).id == int.from_bytes(data[:2])
 
 
 TARGETS: Final[Mapping[str, Target]] = {

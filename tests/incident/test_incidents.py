@@ -343,7 +343,7 @@ def test_all_masters_and_their_disks_are_destroyed(site: Site) -> None:
     site.laptop.run(hold.command("cancel", NAME="once"))
     site.laptop.run(hold.command("hold release"))
     wait_until(lambda: not any(map(runs_newer_task, site.agents)), "the newer task is killed")
-    site.alerts.allow("TrimastTasksLost")  # Those of the backup that have ended since.
+    site.alerts.allow("TrimastTasksLost")  # Tasks of the backup have finished since.
     site.settle(repeats_max=repeats_max)
     assert (site.network.shared / "once").read_text() == "ran\n" * 2
 

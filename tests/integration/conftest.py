@@ -40,7 +40,7 @@ def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
 
     yield start
     if (directory / "cluster.json").exists():
-        end_cluster(directory)
+        stop_cluster(directory)
 
 
 @pytest.fixture(scope="package")
@@ -49,7 +49,7 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
     directory = tmp_path_factory.mktemp("shared") / "cluster"
     set_dns_port(directory, 0)
     yield asyncio.run(bring_up(directory, masters=1, agents=1, resources=RESOURCES))
-    end_cluster(directory)
+    stop_cluster(directory)
 
 
 def set_dns_port(directory: Path, port: int) -> None:
@@ -58,7 +58,7 @@ def set_dns_port(directory: Path, port: int) -> None:
     (directory / SETTINGS_NAME).write_text(f"[master]\ndns_port = {port}\n")
 
 
-def end_cluster(directory: Path) -> None:
+def stop_cluster(directory: Path) -> None:
     bring_down(directory, grace_s=5)
     assert cluster_in(directory).alive == ()
 

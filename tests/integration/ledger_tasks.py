@@ -1,4 +1,4 @@
-"""A framework that keeps launching short tasks, which record their own start and end."""
+"""A framework that keeps launching short tasks, which record their own start and exit."""
 
 import asyncio
 from collections.abc import Sequence
@@ -64,7 +64,7 @@ class Writer(Scheduler):
         return {name for name, run in self.runs.items() if run.end is None}
 
     async def until_over(self) -> None:
-        """Wait until every task has ended."""
+        """Wait until every task has finished."""
         while self.going:
             self._changed.clear()
             await self._changed.wait()

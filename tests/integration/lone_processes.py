@@ -1,4 +1,4 @@
-"""Starts a single master or agent with its own settings, and ends it after the test."""
+"""Starts a single master or agent with its own settings, and stops it after the test."""
 
 import json
 import os

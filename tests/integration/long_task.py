@@ -124,8 +124,7 @@ class WatchedHolder(TaskHolder):
         return read_ledger(self.ledger)
 
     def assert_untouched(self, since: dict[str, list[ProcessIdentity]]) -> None:
-        """Asserts that each task was started once, still runs in the same process, and was not
-        reported as ended."""
+        """Assert that each task started once, kept its process, and has no terminal status."""
         assert self.processes() == since
         assert all(len(starts) == 1 and is_alive(starts[0]) for starts in since.values())
         assert self.ended == {}

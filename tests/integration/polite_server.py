@@ -1,4 +1,4 @@
-"""A web server as services should be: after SIGTERM, it answers the requests that it has, and ends.
+"""A well-behaved web server: after SIGTERM, it completes its pending requests and exits.
 
 python polite_server.py PORT LIVES VERSION
 

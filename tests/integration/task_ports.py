@@ -11,8 +11,11 @@ RANGES: Final = 45
 
 
 def claim_ports() -> str:
-    """Like 61000-61099. A process has a range while it holds a name, which the kernel frees when
-    the process ends. With more processes than ranges, the last one is shared."""
+    """Claim a range of ports, such as 61000-61099.
+
+    A process has a range while it holds a name, which the kernel frees when the process exits. With
+    more processes than ranges, the last range is shared.
+    """
     claim = socket.socket(socket.AF_UNIX)
     for first in range(FIRST, FIRST + RANGES * PORTS, PORTS):
         with suppress(OSError):

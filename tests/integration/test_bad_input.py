@@ -48,7 +48,7 @@ def test_a_missing_setting_is_named() -> None:
 
 
 @pytest.mark.parametrize("flag", ["--http-port", "--grpc-port", "--raft-port"])
-def test_a_port_in_use_is_named_and_ends_the_start(tmp_path: Path, flag: str) -> None:
+def test_a_port_in_use_is_named_and_aborts_startup(tmp_path: Path, flag: str) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -80,7 +80,7 @@ def test_a_data_directory_of_another_cluster_is_refused(start_cluster: StartClus
     assert "another" in done.stderr
 
 
-def test_garbage_on_any_port_ends_no_process(start_cluster: StartCluster) -> None:
+def test_garbage_on_any_port_crashes_no_process(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=1)
     addresses = [address for m in cluster.masters for address in (m.http, m.grpc, m.raft)]
     addresses += [agent.http for agent in cluster.agents]
@@ -107,8 +107,8 @@ def test_garbage_on_any_port_ends_no_process(start_cluster: StartCluster) -> Non
     assert_serves(cluster)
 
 
-async def answer_to(cluster: ClusterFile, *calls: scheduler_pb2.Call) -> tuple[object, str]:
-    """The status and text that end a stream with these calls."""
+async def response_to(cluster: ClusterFile, *calls: scheduler_pb2.Call) -> tuple[object, str]:
+    """Return the status and message with which a stream of these calls is closed."""
     async with open_channel(cluster.masters[0].grpc, None) as channel:
         stream = scheduler_link_pb2_grpc.SchedulerLinkStub(channel).Subscribe(timeout=10)
         try:
@@ -141,7 +141,7 @@ def test_invalid_calls_are_refused_with_the_reason(shared_cluster: ClusterFile) 
         "subscribed already": (subscription("twice"), subscription("twice")),
     }
     for text, calls in expected.items():
-        status, details = asyncio.run(answer_to(shared_cluster, *calls))
+        status, details = asyncio.run(response_to(shared_cluster, *calls))
         assert status == grpc.StatusCode.INVALID_ARGUMENT
         assert text in details
     [log] = Path(shared_cluster.directory).rglob("m1/**/access.jsonl")
@@ -149,7 +149,7 @@ def test_invalid_calls_are_refused_with_the_reason(shared_cluster: ClusterFile) 
     assert_serves(shared_cluster)
 
 
-def test_an_oversized_message_ends_its_own_stream_only(shared_cluster: ClusterFile) -> None:
+def test_an_oversized_message_closes_its_own_stream_only(shared_cluster: ClusterFile) -> None:
     huge = subscription("huge")
     huge.subscribe.framework_info.webui_url = "x" * (5 * 1024 * 1024)
 

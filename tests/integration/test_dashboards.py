@@ -1,4 +1,4 @@
-"""A real Prometheus answers every expression of the dashboards and alerts about a real cluster.
+"""A real Prometheus evaluates every expression of the dashboards and alerts about a real cluster.
 
 This finds metrics and labels that were renamed, or that a failover makes disappear.
 """

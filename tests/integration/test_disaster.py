@@ -77,7 +77,7 @@ def test_a_cluster_continues_from_a_backup(start_cluster: StartCluster, tmp_path
                     where = ("--dir", str(cluster.directory))
                     await asyncio.to_thread(trimast, "run", *where, "--", "true")
                     assert all(is_alive(m) for marks in late_processes.values() for m in marks)
-                    # Tasks from after the backup are unknown to the masters, so agents end them.
+                    # Tasks from after the backup are unknown to the masters, so agents kill them.
                     await asyncio.to_thread(trimast, "hold", "release", "--yes", *where)
                     await all_gone(late_processes)
                 await asyncio.to_thread(

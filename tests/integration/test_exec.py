@@ -127,8 +127,8 @@ async def check_browsers_are_refused(cluster: ClusterFile, box: Path) -> None:
             ({}, b'{"command": ["a\\u0000b"]}\n', 400),
             ({}, b"x" * 300_000, 400),
         ):
-            async with session.post(url, headers=headers, data=data) as answer:
-                assert answer.status == status
-                assert json.loads(await answer.text())["error"]
-        async with session.post(f"{url}-missing", data=b'{"command": ["id"]}\n') as answer:
-            assert answer.status == 404
+            async with session.post(url, headers=headers, data=data) as response:
+                assert response.status == status
+                assert json.loads(await response.text())["error"]
+        async with session.post(f"{url}-missing", data=b'{"command": ["id"]}\n') as response:
+            assert response.status == 404

@@ -26,7 +26,7 @@ from trimast.local.lifecycle import cluster_in, kill_member, start_one
 WAIT_MAX_S = 30
 
 
-class Waiting(Scheduler):
+class LongTaskScheduler(Scheduler):
     """Two tasks that run until they are killed.
 
     Attributes:
@@ -87,7 +87,7 @@ def test_an_executor_and_what_it_reports_outlive_the_agent(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
     cluster = start_cluster(masters=1, agents=1)
-    scheduler = Waiting()
+    scheduler = LongTaskScheduler()
 
     async def main() -> None:
         framework = FrameworkInfo(name="waiting", checkpoint=True, failover_timeout_ms=60_000)
@@ -113,11 +113,11 @@ def test_an_executor_and_what_it_reports_outlive_the_agent(
     }
 
 
-def test_a_group_of_an_executor_runs_and_one_may_end_without_the_other(
+def test_a_group_of_an_executor_runs_and_one_may_exit_without_the_other(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
     cluster = start_cluster(masters=1, agents=1)
-    scheduler = Waiting(as_group=True)
+    scheduler = LongTaskScheduler(as_group=True)
 
     async def main() -> None:
         async with SchedulerDriver(scheduler, "group", cluster.master_addresses) as driver:

@@ -23,7 +23,7 @@ from trimast.net.http_server import HttpServer
 async def serving() -> AsyncIterator[Server]:
     server = Server()
     app = web.Application()
-    app.router.add_get("/{path:.*}", server.answer)
+    app.router.add_get("/{path:.*}", server.respond)
     http = HttpServer(app, host="127.0.0.1", port=0)
     await http.start()
     server.address = http.address

@@ -45,7 +45,7 @@ class Launcher(Scheduler):
     """Repeats dropped launches.
 
     Attributes:
-        ends: the terminal state of each ended task.
+        ends: the terminal state of each finished task.
         dropped: messages of dropped launches.
         avoid: agents whose offers it declines.
     """
@@ -79,7 +79,7 @@ class Launcher(Scheduler):
         elif update.state is TaskState.RUNNING:
             self.running[update.task_id] = update.agent_id
 
-    async def until_ended(self, count: int) -> None:
+    async def until_finished(self, count: int) -> None:
         while len(self.ends) < count:  # noqa: ASYNC110 - updates come from the driver
             await asyncio.sleep(0.01)
 
@@ -128,21 +128,21 @@ def test_a_full_disk_stops_no_work(small_disk: Path, start_cluster: StartCluster
             fill = small_disk / "fill"
             fill_up(fill)
             launcher.waiting = [(f"short-{n}", "true") for n in range(40)]
-            await launcher.until_ended(40)
+            await launcher.until_finished(40)
             assert {end.state for end in launcher.ends.values()} == {TaskState.FINISHED}
             assert len({end.agent_id for end in launcher.ends.values()}) == 1
             assert await states_of(cluster) == {full: "short_of_space", other: "active"}
 
-            # Tasks kept running during the shortage, and their ends are reported.
+            # Tasks kept running during the shortage, and their exits are reported.
             go.touch()
-            await launcher.until_ended(46)
+            await launcher.until_finished(46)
             assert [launcher.ends[f"long-{n}"].exit_code for n in range(6)] == [3] * 6
             assert all("nearly full" in why for why in launcher.dropped)
 
             fill.unlink()
             await until_state(cluster, full, "active")
             await launcher.start_on_each(agents, "again", "true")
-            await launcher.until_ended(52)
+            await launcher.until_finished(52)
             again = [launcher.ends[f"again-{n}"] for n in range(6)]
             assert {end.agent_id for end in again if end.state is TaskState.FINISHED} == agents
         driver.stop()

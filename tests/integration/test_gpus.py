@@ -10,7 +10,7 @@ import pytest
 
 from tests.agent.runtime.machines import NvidiaSmi, row
 from tests.integration.browser import a_page, needs_browser, open_view
-from tests.integration.conftest import StartCluster, end_cluster
+from tests.integration.conftest import StartCluster, stop_cluster
 from tests.integration.test_jobs import trimast
 from tests.integration.test_services import until
 from trimast.jobs import submit
@@ -91,7 +91,7 @@ def test_a_task_can_open_only_its_own_gpu(tmp_path: Path) -> None:
         assert set(both.outputs().values()) == {b"/dev/nvidia2\n0:0\n", b"/dev/nvidia3\n1:0\n"}
         assert set(without.outputs().values()) == {b":\n"}
     finally:
-        end_cluster(directory)
+        stop_cluster(directory)
 
 
 @needs_browser

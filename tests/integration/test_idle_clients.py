@@ -33,12 +33,12 @@ def hold(stack: ExitStack, address: str, data: bytes = b"") -> None:
 
 
 def assert_healthy(address: str) -> None:
-    with urllib.request.urlopen(f"http://{address}/health", timeout=10) as answer:
-        assert answer.status == 200
+    with urllib.request.urlopen(f"http://{address}/health", timeout=10) as response:
+        assert response.status == 200
 
 
 @pytest.mark.long
-def test_silent_connections_do_not_use_up_the_open_files_of_a_leader(tmp_path: Path) -> None:
+def test_idle_connections_do_not_use_up_the_open_files_of_a_leader(tmp_path: Path) -> None:
     async def leader(address: str) -> str:
         finder = LeaderFinder([address], random=Random(1))
         try:
@@ -53,7 +53,7 @@ def test_silent_connections_do_not_use_up_the_open_files_of_a_leader(tmp_path: P
             hold(held, address)
         assert master.process.num_fds() < 250
         assert_healthy(master.told("http"))
-        # Silent streams are closed after 10 s, although their clients still hold them.
+        # Idle streams are closed after 10 s, although their clients still hold them.
         assert asyncio.run(leader(address)) == "m1"
 
 
@@ -79,8 +79,8 @@ def test_streams_without_a_hello_lock_out_neither_agents_nor_operators(tmp_path:
             operator = cluster_pb2_grpc.ClusterStub(channel)
             while not (await operator.GetLeader(cluster_pb2.GetLeaderRequest())).leading:
                 pass
-            silent = [agent_link_pb2_grpc.AgentLinkStub(channel).Connect() for _ in range(300)]
-            assert "no hello arrived" in await first_displaced(silent)
+            idle = [agent_link_pb2_grpc.AgentLinkStub(channel).Connect() for _ in range(300)]
+            assert "no hello arrived" in await first_displaced(idle)
             frameworks = [SchedulerLinkStub(channel).SubscribeBatched() for _ in range(20)]
             assert "no SUBSCRIBE arrived" in await first_displaced(frameworks)
 
@@ -117,6 +117,6 @@ def assert_keeps_to_the_budget(process: LoneProcess, path: str) -> None:
         request = urllib.request.Request(
             f"http://{address}{path}", call, {"Content-Type": "application/json"}
         )
-        with urllib.request.urlopen(request, timeout=10) as answer:
-            assert answer.status == 200
+        with urllib.request.urlopen(request, timeout=10) as response:
+            assert response.status == 200
         assert process.process.memory_info().rss - before < 100 * MIB

@@ -1,4 +1,4 @@
-"""Misbehaving tasks end completely, are reported, and do not affect others.
+"""Misbehaving tasks terminate completely, are reported, and do not affect others.
 
 Without cgroups, tasks have no limits, and the agent says so.
 """
@@ -60,16 +60,16 @@ class Watched(Scheduler):
 
 
 def look(cluster: ClusterFile, path: str) -> Any:
-    """Request a page of the agent, which must answer in time."""
+    """Request an endpoint of the agent, which must respond in time."""
     begin_s = time.monotonic()
-    with urlopen(f"http://{cluster.agents[0].http}{path}", timeout=10) as answer:
-        page = json.load(answer)
+    with urlopen(f"http://{cluster.agents[0].http}{path}", timeout=10) as response:
+        page = json.load(response)
     assert time.monotonic() - begin_s < LATE_S_MAX
     return page
 
 
 def run(cluster: ClusterFile, watched: Watched, kill: Sequence[str] = ()) -> None:
-    """Run until every task has ended."""
+    """Run until every task has finished."""
 
     async def main() -> None:
         driver = SchedulerDriver(watched, "isolation", cluster.master_addresses)
@@ -96,7 +96,7 @@ def python(task_id: str, program: str, mem_mib: float) -> TaskInfo:
     return command_task(task_id, [sys.executable, "-c", program], mem_mib=mem_mib)
 
 
-def test_misbehaving_tasks_end_completely_and_affect_no_other(
+def test_misbehaving_tasks_terminate_completely_and_affect_no_other(
     start_cluster: StartCluster,
 ) -> None:
     cluster = start_cluster(masters=1, agents=1)

@@ -59,7 +59,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]
         cluster.close()
 
 
-def ended_by_peer(connection: ssl.SSLSocket) -> bool:
+def closed_by_peer(connection: ssl.SSLSocket) -> bool:
     try:
         return not connection.recv(1)
     except ssl.SSLError as error:
@@ -68,8 +68,8 @@ def ended_by_peer(connection: ssl.SSLSocket) -> bool:
 
 def status_of(request: urllib.request.Request, context: ssl.SSLContext) -> int:
     try:
-        with urllib.request.urlopen(request, context=context) as answer:
-            return int(answer.status)
+        with urllib.request.urlopen(request, context=context) as response:
+            return int(response.status)
     except urllib.error.HTTPError as error:
         return error.code
 
@@ -163,15 +163,15 @@ def test_clients_without_a_certificate_are_refused(cluster: JoinedCluster) -> No
         url = f"https://{cluster.address(machine)}:{port}"
         with pytest.raises(urllib.error.HTTPError, match="401"):
             urllib.request.urlopen(f"{url}/state", context=context)
-        with urllib.request.urlopen(f"{url}/health", context=context) as answer:
-            assert answer.status == 200
+        with urllib.request.urlopen(f"{url}/health", context=context) as response:
+            assert response.status == 200
     context.set_alpn_protocols(["h2"])
     for port in (5052, 5053):
         with (
             socket.create_connection((cluster.address(cluster.machines[0]), port)) as plain,
             context.wrap_socket(plain) as connection,
         ):
-            assert ended_by_peer(connection)
+            assert closed_by_peer(connection)
 
 
 def test_strangers_do_not_reach_the_audit_log_and_changes_of_it_show(
@@ -193,18 +193,18 @@ def test_strangers_do_not_reach_the_audit_log_and_changes_of_it_show(
     log.write_bytes(before)
 
 
-def answer_to(
+def response_to(
     cluster: JoinedCluster, user: str, url: str, body: dict[str, object] | None = None
 ) -> tuple[int, str]:
-    """Status and text of the answer to this user."""
+    """Return the status and body of the response to this user."""
     kind, address, path = url.split(" ")
     identity = OwnIdentity(cluster.directory / "users" / user / "prod")
     peer = HttpPeer(address, identity, IdentityKind(kind))
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(str(peer.url(path)), data)
     try:
-        with peer.opener().open(request, timeout=60) as answer:
-            return answer.status, answer.read().decode()
+        with peer.opener().open(request, timeout=60) as response:
+            return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
 
@@ -218,15 +218,15 @@ def test_who_reuses_the_name_of_a_job_does_not_get_its_files(cluster: JoinedClus
     cluster.run("job", "wait", "payroll")
     agent = f"agent {cluster.address(cluster.machines[3])}:5051"
     launches = f"{agent} /sandbox/jobs/payroll.0.0"
-    [fence] = json.loads(answer_to(cluster, "payer", launches)[1])["fences"]
+    [fence] = json.loads(response_to(cluster, "payer", launches)[1])["fences"]
     cluster.run("job", "forget", "payroll", user="payer")
     cluster.run(*payroll, "echo mine", user="thief")
     cluster.run("job", "wait", "payroll")
     path = f"/frameworks/jobs/executors/payroll.0.0/latest/s.txt&fence={fence}"
     read = f"{agent} /files/read?offset=0&path={path}"
-    assert answer_to(cluster, "payer", read)[0] == 200
-    assert fence not in json.loads(answer_to(cluster, "thief", launches)[1])["fences"]
-    status, why = answer_to(cluster, "thief", read)
+    assert response_to(cluster, "payer", read)[0] == 200
+    assert fence not in json.loads(response_to(cluster, "thief", launches)[1])["fences"]
+    status, why = response_to(cluster, "thief", read)
     assert (status, "not for that of payer" in why) == (403, True)
 
 
@@ -240,9 +240,9 @@ def test_of_two_jobs_with_one_name_at_the_same_moment_one_is_refused(
     with ThreadPoolExecutor(2) as pool:
         for number in range(12):
             name = f"deploy{number}"
-            answers = [
+            responses = [
                 pool.submit(
-                    answer_to,
+                    response_to,
                     cluster,
                     user,
                     leader,
@@ -250,12 +250,14 @@ def test_of_two_jobs_with_one_name_at_the_same_moment_one_is_refused(
                 )
                 for user in ("ann", "bob")
             ]
-            assert sorted(each.result()[0] for each in answers) == [200, 403]
+            assert sorted(each.result()[0] for each in responses) == [200, 403]
             cluster.run("job", "cancel", name)
 
 
 @pytest.mark.long
-def test_the_work_of_a_revoked_client_is_listed_and_can_be_ended(cluster: JoinedCluster) -> None:
+def test_the_work_of_a_revoked_client_is_listed_and_can_be_cancelled(
+    cluster: JoinedCluster,
+) -> None:
     assert "there is no user nobody" in cluster.run("revoke", "user", "nobody", code=2)
     cluster.token("user", "new", "--level", "developer")
     cluster.run("revoke", "user", "new")

@@ -71,7 +71,7 @@ def test_every_task_runs_once_and_its_exit_code_is_reported(start_cluster: Start
     asyncio.run(story())
 
 
-def test_ends_of_tasks_are_reported_when_the_masters_are_back(
+def test_exits_of_tasks_are_reported_when_the_masters_are_back(
     start_cluster: StartCluster,
 ) -> None:
     cluster = start_cluster(masters=1, agents=1)
@@ -86,7 +86,7 @@ def test_ends_of_tasks_are_reported_when_the_masters_are_back(
             await until_all_started(ledger, writer)
             kill_member(cluster_in(cluster.directory), "m1")
             going = writer.going
-            await until_ended(ledger, {n for n in going if writer.runs[n].code is not None})
+            await until_finished(ledger, {n for n in going if writer.runs[n].code is not None})
             # Kill the agent, too. Its reports are on its disk.
             kill_member(cluster_in(cluster.directory), AGENT)
             await revive(cluster.directory)
@@ -109,6 +109,6 @@ async def until_all_started(ledger: Path, writer: Writer) -> None:
         await asyncio.sleep(0.01)
 
 
-async def until_ended(ledger: Path, names: set[str]) -> None:
+async def until_finished(ledger: Path, names: set[str]) -> None:
     while not all("end" in ledger_of(ledger).get(n, []) for n in names):  # noqa: ASYNC110
         await asyncio.sleep(0.01)

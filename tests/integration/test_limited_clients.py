@@ -33,8 +33,8 @@ def check(cluster: JoinedCluster) -> None:
 
             async def begin(path: str, body: object) -> tuple[int, str]:
                 request = session.post(peer.url(path), json=body, **peer.options)
-                answer = await held.enter_async_context(request)
-                return answer.status, (await answer.content.read(300)).decode()
+                response = await held.enter_async_context(request)
+                return response.status, (await response.content.read(300)).decode()
 
             for _ in range(100):
                 assert "SUBSCRIBED" in (await begin("/api/v1/scheduler", subscribe))[1]
@@ -71,14 +71,14 @@ def check_agent(cluster: JoinedCluster) -> None:
             async def ask(body: Any) -> tuple[int, str]:
                 kind = {"Content-Type": "application/json"}
                 request = session.post(peer.url("/api/v1"), data=body, headers=kind, **peer.options)
-                async with request as answer:
-                    return answer.status, await answer.text()
+                async with request as response:
+                    return response.status, await response.text()
 
             for _ in range(100):
                 held.create_task(ask(slow()))
-            while (answer := await ask(b"{}"))[0] != 429:
+            while (response := await ask(b"{}"))[0] != 429:
                 pass
-            assert "busy has reached the limit of open calls (100)" in answer[1]
+            assert "busy has reached the limit of open calls (100)" in response[1]
             cluster.log_in("calm", "developer")
             assert cluster.run("run", "--", "echo", "hi", user="calm") == "hi\n"
             is_over.set()
@@ -95,8 +95,8 @@ def check_reservations(cluster: JoinedCluster) -> None:
     form = urlencode({"slaveId": agent_id, "resources": json.dumps([disk])}).encode()
     identity = OwnIdentity(cluster.directory / "users" / "hoarder" / "prod")
     peer = HttpPeer(f"{cluster.address(cluster.leader())}:5050", identity, IdentityKind.MASTER)
-    with peer.opener().open(str(peer.url("/reserve")), form, timeout=60) as answer:
-        assert answer.status == 202
+    with peer.opener().open(str(peer.url("/reserve")), form, timeout=60) as response:
+        assert response.status == 202
     cluster.run("revoke", "user", "hoarder")
     assert "disk(web,hoarder)" in cluster.run("agents", "--json")
     cluster.run("revoke", "user", "hoarder", "--cancel")

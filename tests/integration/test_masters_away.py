@@ -1,4 +1,4 @@
-"""All masters are down while tasks end: every change is reported once and in order.
+"""All masters are down while tasks exit: every change is reported once and in order.
 
 MASTERS_AWAY_S is the duration; `make soak` uses a minute.
 """
@@ -21,10 +21,10 @@ pytestmark = pytest.mark.long
 AWAY_S = float(os.environ.get("MASTERS_AWAY_S", "3"))
 SEED = int(os.environ.get("SEED", "7"))
 STARTED_MIN = 10
-ENDED_MIN = 3
+FINISHED_MIN = 3
 
 
-class Repeating(Writer):
+class UpdateCounter(Writer):
     """Counts all updates, including repeated ones."""
 
     def __init__(self, ledger: Path, random: Random, *, lasts_s: float) -> None:
@@ -65,7 +65,7 @@ def test_changes_without_a_master_are_reported_once_and_in_order(
         return {name for name, did in ledger_of(ledger).items() if "end" in did}
 
     async def story() -> None:
-        writer = Repeating(ledger, Random(SEED), lasts_s=AWAY_S)
+        writer = UpdateCounter(ledger, Random(SEED), lasts_s=AWAY_S)
         async with asyncio.timeout(90 + 2 * AWAY_S), driver_for(writer, cluster):
             while len(ledger_of(ledger)) < STARTED_MIN:  # noqa: ASYNC110 - tasks write it
                 await asyncio.sleep(0.01)
@@ -77,7 +77,7 @@ def test_changes_without_a_master_are_reported_once_and_in_order(
             meanwhile = ended() - before
             await revive(cluster.directory)
             await writer.until_over()
-        assert len(meanwhile) >= ENDED_MIN
+        assert len(meanwhile) >= FINISHED_MIN
         ledgers = ledger_of(ledger)
         for name, run in writer.runs.items():
             check(name, run, ledgers.get(name, []))

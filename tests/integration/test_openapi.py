@@ -1,4 +1,4 @@
-"""A real master answers as its description of the HTTP API says, and has no other paths."""
+"""A real master responds as its description of the HTTP API says, and has no other paths."""
 
 import json
 import subprocess
@@ -39,7 +39,7 @@ Ask = Callable[..., Any]
 
 @pytest.fixture(scope="module")
 def ask(shared_cluster: ClusterFile) -> Ask:
-    """Sends a request, and checks the answer against the description."""
+    """Return a function that sends a request and checks the response against the description."""
     address = f"http://{shared_cluster.masters[0].http}"
     with urlopen(f"{address}/openapi.json") as response:
         description = json.load(response)
@@ -63,7 +63,7 @@ def ask(shared_cluster: ClusterFile) -> Ask:
     return send
 
 
-def test_answers_have_the_described_form(ask: Ask) -> None:
+def test_responses_have_the_described_form(ask: Ask) -> None:
     assert "age1" in ask("PUT", "/v1/backups/key", body={"recipient": "x"})["error"]
     assert not ask("GET", "/v1/hold")["is_held"]
     ask("DELETE", "/v1/hold")

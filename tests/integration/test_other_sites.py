@@ -27,7 +27,7 @@ def addresses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, s
         yield master.told("http"), agent.told("http")
 
 
-def answer(url: str, headers: dict[str, str], data: bytes | None = None) -> tuple[int, bytes]:
+def send_request(url: str, headers: dict[str, str], data: bytes | None = None) -> tuple[int, bytes]:
     request = urllib.request.Request(f"http://{url}", data, headers)
     try:
         with urllib.request.urlopen(request, timeout=10) as response:
@@ -41,17 +41,17 @@ def test_requests_of_foreign_scripts_and_rebound_names_are_refused(
     addresses: tuple[str, str], path: str
 ) -> None:
     for address in addresses:
-        assert answer(address + path, FROM_A_SCRIPT)[0] == 403
-        assert answer(address + path, {"Origin": "http://evil.example"})[0] == 403
+        assert send_request(address + path, FROM_A_SCRIPT)[0] == 403
+        assert send_request(address + path, {"Origin": "http://evil.example"})[0] == 403
         rebound = {"Host": "evil.example:5050"}
-        assert answer(address + path, rebound)[0] == 403
-        assert answer(address + path, {**rebound, "Sec-Fetch-Site": "same-origin"})[0] == 403
+        assert send_request(address + path, rebound)[0] == 403
+        assert send_request(address + path, {**rebound, "Sec-Fetch-Site": "same-origin"})[0] == 403
 
 
 def test_requests_of_foreign_forms_are_refused(addresses: tuple[str, str]) -> None:
     form = {"Content-Type": "text/plain", "Origin": "http://evil.example"}
     for address in addresses:
-        assert answer(f"{address}/api/v1", form, b'{"type":"GET_STATE"}')[0] == 403
+        assert send_request(f"{address}/api/v1", form, b'{"type":"GET_STATE"}')[0] == 403
 
 
 def test_jsonp_is_only_for_the_origins_in_the_settings(
@@ -59,10 +59,10 @@ def test_jsonp_is_only_for_the_origins_in_the_settings(
 ) -> None:
     for address in addresses:
         page = f"{address}/version?jsonp=f"
-        status, text = answer(page, {})
+        status, text = send_request(page, {})
         assert (status, b"jsonp_origins" in text) == (403, True)
-        assert answer(page, {"Referer": "http://evil.example/"})[0] == 403
-        status, text = answer(page, {"Referer": f"{OLD_INTERFACE}/", **FROM_A_SCRIPT})
+        assert send_request(page, {"Referer": "http://evil.example/"})[0] == 403
+        status, text = send_request(page, {"Referer": f"{OLD_INTERFACE}/", **FROM_A_SCRIPT})
         assert (status, text[:3]) == (200, b"f({")
 
 
@@ -70,4 +70,4 @@ def test_all_other_clients_are_served(addresses: tuple[str, str]) -> None:
     for address in addresses:
         for path in ("/health", "/metrics", "/version", "/flags"):
             for headers in ({}, {"Host": "proxy.example"}, {"Host": "localhost:5050"}):
-                assert answer(address + path, headers)[0] == 200
+                assert send_request(address + path, headers)[0] == 200

@@ -1,4 +1,4 @@
-"""Orders that an agent cannot read, or at which it fails, end one task and nothing else."""
+"""An order that an agent cannot read or execute fails one task and nothing else."""
 
 import asyncio
 import os
@@ -55,7 +55,7 @@ def tell(
                 await master.until_welcomed()
                 await story(master, agent)
             finally:
-                await agent.end_all()
+                await agent.stop_all()
 
     asyncio.run(main())
 
@@ -173,4 +173,4 @@ def test_a_job_shows_why_an_agent_has_refused_an_instance(tmp_path: Path) -> Non
             assert trimast("job", "logs", "odd").split() == ["old", "old"]
             assert agent.log.read_text().count("link_opened") == 1
         finally:
-            asyncio.run(agent.end_all())
+            asyncio.run(agent.stop_all())

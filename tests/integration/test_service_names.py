@@ -50,31 +50,33 @@ def submit_web(cluster: ClusterFile, lives: Path, version: int) -> None:
 
 
 class Resolver:
-    """Asks as a machine does with all masters in its /etc/resolv.conf: the next one if there is no
-    answer. Each time, it begins with another one."""
+    """A resolver that acts like a machine with all masters in its /etc/resolv.conf.
+
+    It tries the next master if there is no response, and starts each query at a different master.
+    """
 
     def __init__(self, dns_ports: Sequence[int]) -> None:
         self._ports = deque(dns_ports)
-        self.answers: list[tuple[float, bytes]] = []
+        self.responses: list[tuple[float, bytes]] = []
 
     def ask(self) -> None:
-        """Note the answer, and when it came."""
+        """Record the response and its arrival time."""
         while True:
             self._ports.rotate(1)
             with socket(type=SOCK_DGRAM) as asking, suppress(TimeoutError, ConnectionError):
                 asking.settimeout(0.2)
                 asking.connect(("127.0.0.1", self._ports[0]))
                 asking.send(ASKED)
-                answer = asking.recv(1_232)
-                if answer[3] & 0xF == NOERROR:
-                    self.answers.append((time.monotonic(), answer))
+                response = asking.recv(1_232)
+                if response[3] & 0xF == NOERROR:
+                    self.responses.append((time.monotonic(), response))
                     return
 
     def found(self) -> list[tuple[float, list[int]]]:
-        """The ports of the service in each answer."""
+        """Return the ports of the service in each response."""
         return [
-            (at_s, [each.port for records in from_wire(answer).answer for each in records])
-            for at_s, answer in self.answers
+            (at_s, [each.port for records in from_wire(response).answer for each in records])
+            for at_s, response in self.responses
         ]
 
 
@@ -118,8 +120,8 @@ def crash_oldest(lives: Path) -> None:
         file.write(f"{port} {pid} ended {time.monotonic()}\n")
 
 
-def dead_for_s(lives: Path, answers: Sequence[tuple[float, Sequence[int]]]) -> float:
-    """The longest time for which an answer had the port of an instance that had ended."""
+def dead_for_s(lives: Path, responses: Sequence[tuple[float, Sequence[int]]]) -> float:
+    """Return the longest time for which a response had the port of an exited instance."""
     gaps: dict[int, list[tuple[float, float]]] = defaultdict(list)
     for port, _, event, at_s in read_lives(lives):
         if event == "ended":
@@ -129,7 +131,7 @@ def dead_for_s(lives: Path, answers: Sequence[tuple[float, Sequence[int]]]) -> f
     return max(
         (
             at_s - ended_s
-            for at_s, ports in answers
+            for at_s, ports in responses
             for port in ports
             for ended_s, began_s in gaps[port]
             if ended_s <= at_s < began_s
@@ -150,10 +152,10 @@ def replace_leader(cluster: ClusterFile, meanwhile: Callable[[], None]) -> None:
 
 
 def ask(port: int) -> str:
-    """The version that answers, or the error."""
+    """Return the version that responds, or the error."""
     try:
-        with urlopen(f"http://127.0.0.1:{port}/", timeout=20) as answer:
-            return str(answer.read().decode())
+        with urlopen(f"http://127.0.0.1:{port}/", timeout=20) as response:
+            return str(response.read().decode())
     except OSError as error:
         return str(error)
 
@@ -188,7 +190,7 @@ def test_no_request_fails_during_an_update_while_leaders_die(
         def note_page(port: int) -> None:
             pages[port].append(ask(port))
 
-        def all_answer(version: str) -> bool:
+        def all_respond(version: str) -> bool:
             return all(found[-20:] == [version] * 20 for found in pages.values())
 
         running.enter_context(again_and_again(resolver.ask, 0.01))
@@ -199,8 +201,8 @@ def test_no_request_fails_during_an_update_while_leaders_die(
         for version in (2, 3):
             submit_web(cluster, lives, version)
             replace_leader(cluster, meanwhile=partial(crash_oldest, lives))
-            until(partial(all_answer, str(version)))
+            until(partial(all_respond, str(version)))
 
-    answers = resolver.found()
+    responses = resolver.found()
     assert {page for found in pages.values() for page in found} == {"1", "2", "3"}
-    assert dead_for_s(lives, answers) <= DEAD_MAX_S
+    assert dead_for_s(lives, responses) <= DEAD_MAX_S

@@ -78,8 +78,8 @@ def test_prometheus_finds_the_instances(site: ClusterFile, tmp_path: Path) -> No
     command.append(f"--web.listen-address=127.0.0.1:{port}")
 
     def has_found() -> bool:
-        with urlopen(f"http://127.0.0.1:{port}/api/v1/targets", timeout=5) as answer:
-            targets = json.load(answer)["data"]["activeTargets"]
+        with urlopen(f"http://127.0.0.1:{port}/api/v1/targets", timeout=5) as response:
+            targets = json.load(response)["data"]["activeTargets"]
         found = {
             name: {each["labels"]["instance"] for each in targets if each["scrapePool"] == name}
             for name in ("one", "all")
@@ -95,15 +95,15 @@ def test_prometheus_finds_the_instances(site: ClusterFile, tmp_path: Path) -> No
         prometheus.wait()
 
 
-def answers_at(port: int) -> bool:
-    with urlopen(f"http://127.0.0.1:{port}/", timeout=5) as answer:
-        return bool(answer.status == 200)
+def responds_at(port: int) -> bool:
+    with urlopen(f"http://127.0.0.1:{port}/", timeout=5) as response:
+        return bool(response.status == 200)
 
 
 @pytest.mark.skipif(shutil.which("haproxy") is None, reason="needs haproxy")
 def test_haproxy_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
     with haproxy("site", [dns_port(site, site.masters[0])], tmp_path / "haproxy") as port:
-        until(partial(answers_at, port))
+        until(partial(responds_at, port))
 
 
 @pytest.mark.skipif(
@@ -111,7 +111,7 @@ def test_haproxy_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
 )
 def test_nginx_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
     with nginx("site", site, [dns_port(site, site.masters[0])], tmp_path / "nginx") as port:
-        until(partial(answers_at, port))
+        until(partial(responds_at, port))
         if nginx_version() < (1, 27, 3):
             log = tmp_path / "nginx/logs/log"
             until(lambda: "signal process" in log.read_text())
@@ -124,7 +124,7 @@ def test_nginx_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
 @pytest.mark.skipif(TRAEFIK is None, reason="needs traefik, or micromamba and make test-long")
 def test_traefik_finds_the_instances_and_their_rule(site: ClusterFile, tmp_path: Path) -> None:
     with traefik(site.masters[0], tmp_path / "traefik") as port:
-        until(partial(answers_at, port))
+        until(partial(responds_at, port))
 
 
 @pytest.mark.skipif(shutil.which("dig") is None, reason="needs the package bind9-dnsutils")

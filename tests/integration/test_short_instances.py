@@ -1,4 +1,4 @@
-"""Instances that are sent ahead run once each, whichever process is killed meanwhile."""
+"""Prefetched instances run once each, whichever process is killed meanwhile."""
 
 import asyncio
 import signal

@@ -21,8 +21,8 @@ FROZEN_S = 10.0
 
 def health_of(master: Master) -> dict[str, Any]:
     with urllib.request.urlopen(f"http://{master.http}/health", timeout=5) as reply:
-        answer: dict[str, Any] = json.load(reply)
-    return answer
+        response: dict[str, Any] = json.load(reply)
+    return response
 
 
 def connected_agents(master: Master) -> float:
@@ -65,7 +65,7 @@ def test_a_leader_that_was_frozen_does_not_lead_afterwards(start_cluster: StartC
                 await asyncio.sleep(0.02)
             health = health_of(new)
             assert (health["leading"], health["epoch"]) == (True, epoch + 1)
-            # Its late messages had no effect: no second start, no end, no offer.
+            # Its late messages had no effect: no second start, no exit, no offer.
             holder.assert_untouched(processes)
             own = f"{cluster.name}-{epoch + 1}-"
             assert all(offer_id.startswith(own) for offer_id in holder.offers_seen[earlier:])

@@ -1,4 +1,4 @@
-"""Tasks of a group run as real processes, share a directory, and end together."""
+"""Tasks of a group run as real processes, share a directory, and terminate together."""
 
 import asyncio
 from collections.abc import Sequence
@@ -18,7 +18,9 @@ class Together(Recorder):
                 driver.launch(offer, self.tasks, group="pair")
 
 
-def test_tasks_of_a_group_share_a_directory_and_end_together(shared_cluster: ClusterFile) -> None:
+def test_tasks_of_a_group_share_a_directory_and_terminate_together(
+    shared_cluster: ClusterFile,
+) -> None:
     scheduler = Together(
         [
             command_task("gives", "echo hi > group/word; sleep 1000"),

@@ -1,4 +1,4 @@
-"""Frameworks that subscribe and never answer do not stop the work of others."""
+"""Frameworks that subscribe and never respond do not stop the work of others."""
 
 import asyncio
 import subprocess
@@ -19,7 +19,7 @@ SUBSCRIBE = {
 }
 
 
-class Silent(Scheduler):
+class UnresponsiveScheduler(Scheduler):
     def __init__(self, has_offer: asyncio.Event) -> None:
         self._has_offer = has_offer
 
@@ -45,28 +45,28 @@ def run_a_job(masters: str) -> str:
     ).stdout
 
 
-def test_a_job_starts_beside_eight_silent_frameworks(start_cluster: StartCluster) -> None:
+def test_a_job_starts_beside_eight_unresponsive_frameworks(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=2, resources="cpus:1;mem:256")
     [master] = cluster.masters
     grpc = ",".join(cluster.master_addresses)
 
     async def story() -> None:
         has_offer = asyncio.Event()
-        silent = [
+        unresponsive = [
             asyncio.create_task(each)
             for _ in range(4)
             for each in (
                 subscribe_over_http(master.http, has_offer),
-                SchedulerDriver(Silent(has_offer), "silent", grpc).run(),
+                SchedulerDriver(UnresponsiveScheduler(has_offer), "silent", grpc).run(),
             )
         ]
         await has_offer.wait()
         for _ in range(2):
             assert await asyncio.to_thread(run_a_job, grpc) == "hi\n"
-        for each in silent:
+        for each in unresponsive:
             assert not each.done(), each
             each.cancel()
-        for each in silent:
+        for each in unresponsive:
             with suppress(asyncio.CancelledError):
                 await each
 

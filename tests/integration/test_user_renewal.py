@@ -42,7 +42,9 @@ def test_a_job_command_renews_an_expired_certificate(cluster: JoinedCluster) -> 
     assert certificate.read_bytes() == renewed
 
 
-def test_the_list_of_masters_renews_a_certificate_or_says_why_not(cluster: JoinedCluster) -> None:
+def test_the_list_of_masters_renews_a_certificate_or_reports_the_error(
+    cluster: JoinedCluster,
+) -> None:
     login = cluster.directory / "users" / "ann" / "prod"
     cluster.let_expire(login)
     [master] = json.loads(cluster.run("masters", "--json", user="ann"))  # Without log lines.

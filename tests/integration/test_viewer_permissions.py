@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from protos.mesos.v1.agent import agent_pb2
 from protos.mesos.v1.master import master_pb2
 from tests.integration.joined_cluster import TOKEN, JoinedCluster
-from tests.integration.test_joined_cluster import answer_to
+from tests.integration.test_joined_cluster import response_to
 from tests.integration.test_watched_tasks import Recorder
 from trimast.auth.known_clusters import IDENTITY_VARIABLE
 from trimast.auth.own_identity import OwnIdentity
@@ -80,16 +80,16 @@ def tasks() -> list[TaskInfo]:
 async def over_http(peer: HttpPeer, about: Mapping[str, str]) -> AsyncIterator[tuple[str, str]]:
     async with aiohttp.ClientSession() as session:
         for path in PATHS[peer.kind].split():
-            async with session.get(peer.url(path), **peer.options) as answer:
-                assert answer.status == 200, path
-                yield path, await answer.text()
+            async with session.get(peer.url(path), **peer.options) as response:
+                assert response.status == 200, path
+                yield path, await response.text()
         calls = master_pb2.Call if peer.kind is IdentityKind.MASTER else agent_pb2.Call
         for name in calls.Type.keys():  # noqa: SIM118 - It is no dictionary.
             if name.startswith("GET_") or name == "SUBSCRIBE":
                 options = {"json": {"type": name}, **peer.options}
-                async with session.post(peer.url("/api/v1"), **options) as answer:
-                    is_stream = name == "SUBSCRIBE" and answer.status == 200
-                    whole = answer.content.readany() if is_stream else answer.read()
+                async with session.post(peer.url("/api/v1"), **options) as response:
+                    is_stream = name == "SUBSCRIBE" and response.status == 200
+                    whole = response.content.readany() if is_stream else response.read()
                     yield name, (await whole).decode()
         if peer.kind is IdentityKind.MASTER:
             async for name, text in over_the_api(session, peer, about):
@@ -156,7 +156,7 @@ def test_secrets_of_tasks_executors_and_jobs_are_in_no_listing(
         cluster.log_in("vera", "viewer")
         cluster.log_in("dev", "developer")
         jobs = f"master {cluster.address(cluster.machines[0])}:5050 /v1/jobs"
-        assert answer_to(cluster, "dev", jobs, JOB)[0] == 200
+        assert response_to(cluster, "dev", jobs, JOB)[0] == 200
         monkeypatch.setenv(IDENTITY_VARIABLE, str(tmp_path / "users" / "dev" / "prod"))
         found = asyncio.run(everywhere(cluster))
         for log in tmp_path.glob("machine-*/*/log"):

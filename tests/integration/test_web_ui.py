@@ -12,7 +12,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 
 from tests.integration.browser import a_page, needs_browser, open_view
-from tests.integration.conftest import StartCluster, end_cluster
+from tests.integration.conftest import StartCluster, stop_cluster
 from tests.integration.launches import Launches
 from tests.trimast.cli.command import trimast
 from trimast.framework import SchedulerDriver
@@ -85,7 +85,7 @@ def test_the_page_works_on_the_ports_of_users_whichever_master_leads(
                     page.goto(f"http://{shown.http}/")
                     page.get_by_role("status").get_by_text(f"{leader.id} leads").wait_for()
     finally:
-        end_cluster(directory)
+        stop_cluster(directory)
 
 
 async def make_leader(cluster: ClusterFile, master_id: str) -> None:

@@ -88,7 +88,7 @@ def test_a_task_shows_its_files_and_usage_and_can_be_paused(start_cluster: Start
     assert urlopen(f"http:{link}").read() == b"one\n"
 
 
-def test_the_files_of_an_ended_job_are_found_on_its_page(shared_cluster: ClusterFile) -> None:
+def test_the_files_of_a_finished_job_are_found_on_its_page(shared_cluster: ClusterFile) -> None:
     job = submit(
         "echo orbit; echo 1 > orbit.npy", clean=True, masters=shared_cluster.master_addresses
     )
@@ -141,8 +141,8 @@ def test_a_huge_log_is_read_in_parts(start_cluster: StartCluster) -> None:
         page.get_by_role("link", name="earlier").click()
         page.get_by_role("link", name="later").wait_for()
         link = page.get_by_role("link", name="download all 256 MiB").get_attribute("href")
-    with urlopen(f"http:{link}") as answer:
-        read_bytes = sum(map(len, iter(lambda: answer.read(1024 * 1024), b"")))
+    with urlopen(f"http:{link}") as response:
+        read_bytes = sum(map(len, iter(lambda: response.read(1024 * 1024), b"")))
     peak_mib = processes.peak_memory_mib()
     assert read_bytes == LOG_BYTES + len("the end\n")
     assert set(before_mib) == {"m1", "a1"}

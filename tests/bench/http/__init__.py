@@ -1,1 +1,1 @@
-"""The Mesos v1 API over HTTP: calls, streams and large answers, compared with gRPC."""
+"""The Mesos v1 API over HTTP: calls, streams and large responses, compared with gRPC."""

@@ -32,7 +32,7 @@ from trimast.mesos.calls import JSON, PROTOBUF
 
 RESOURCES: Final = "cpus:4;mem:4096;disk:1024"
 CONNECTIONS: Final = 16
-QUESTIONS: Final = 500
+QUERIES: Final = 500
 _LEADER_WITHIN_S: Final = 20.0
 _SAID_AT_ONCE: Final = 2_000
 
@@ -43,7 +43,7 @@ async def http_rate(framework: HttpFramework, seconds: float) -> float:
 
 
 async def grpc_rate(framework: GrpcFramework, seconds: float) -> float:
-    """The last call is answered only after all earlier ones, so its answer ends the measurement."""
+    """Return the call rate. The last response follows all others and stops the clock."""
     began_s, said = time.perf_counter(), 0
     while time.perf_counter() - began_s < seconds:
         for _ in range(_SAID_AT_ONCE):
@@ -57,10 +57,10 @@ async def compare_apis(leader: Master, seconds: float) -> list[dict[str, Any]]:
     found = []
     for title, content_type in (("JSON", JSON), ("protobuf", PROTOBUF)):
         async with over_http(leader.http, content_type, title) as http:
-            rate, answers_s = await http_rate(http, seconds), await latencies_s(http, QUESTIONS)
+            rate, answers_s = await http_rate(http, seconds), await latencies_s(http, QUERIES)
         found.append(_door(f"HTTP, {title}", rate, answers_s))
     async with over_grpc(leader.grpc, "grpc") as grpc:
-        rate, answers_s = await grpc_rate(grpc, seconds), await latencies_s(grpc, QUESTIONS)
+        rate, answers_s = await grpc_rate(grpc, seconds), await latencies_s(grpc, QUERIES)
     found.append(_door("gRPC, one stream", rate, answers_s))
     return found
 
@@ -82,16 +82,16 @@ async def crowded(leader: Master, streams: int, deaf: int) -> dict[str, Any]:
     pid = leader.process.pid
     found: dict[str, Any] = {"streams": streams, "deaf": deaf}
     async with over_http(leader.http, JSON, "asking") as asking:
-        await latencies_s(asking, QUESTIONS)
-        found["alone"] = _latency(await latencies_s(asking, QUESTIONS))
+        await latencies_s(asking, QUERIES)
+        found["alone"] = _latency(await latencies_s(asking, QUERIES))
         before_kib = crowd.memory_kib(pid)
         async with crowd.quiet(leader.http, streams - deaf) as took_s:
             found["subscribed_per_s"] = round((streams - deaf) / took_s)
             grew_kib = crowd.memory_kib(pid) - before_kib
             found["kib_a_stream"] = round(grew_kib / (streams - deaf), 1)
-            found["beside_the_crowd"] = _latency(await latencies_s(asking, QUESTIONS))
+            found["beside_the_crowd"] = _latency(await latencies_s(asking, QUERIES))
             async with crowd.deaf(leader.http, deaf):
-                found["beside_deaf_ones"] = _latency(await latencies_s(asking, 4 * QUESTIONS))
+                found["beside_deaf_ones"] = _latency(await latencies_s(asking, 4 * QUERIES))
                 found["grew_mib"] = round((crowd.memory_kib(pid) - before_kib) / 1024, 1)
     return found
 

@@ -23,7 +23,7 @@ class Caller(asyncio.Protocol):
     def __init__(self) -> None:
         self._transport: asyncio.Transport | None = None
         self._received = b""
-        self._answer: asyncio.Future[int] | None = None
+        self._response: asyncio.Future[int] | None = None
 
     @classmethod
     async def dial(cls, address: str) -> Self:
@@ -34,9 +34,9 @@ class Caller(asyncio.Protocol):
 
     async def ask(self, data: bytes) -> int:
         assert self._transport is not None
-        self._answer = asyncio.get_running_loop().create_future()
+        self._response = asyncio.get_running_loop().create_future()
         self._transport.write(data)
-        return await self._answer
+        return await self._response
 
     def close(self) -> None:
         if self._transport is not None:
@@ -49,15 +49,15 @@ class Caller(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._received += data
         head, end, rest = self._received.partition(_END)
-        if end and self._answer is not None:
+        if end and self._response is not None:
             self._received = rest
-            answer, self._answer = self._answer, None
-            if not answer.done():
-                answer.set_result(int(head.split(b" ", 2)[1]))
+            response, self._response = self._response, None
+            if not response.done():
+                response.set_result(int(head.split(b" ", 2)[1]))
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._answer is not None and not self._answer.done():
-            self._answer.set_exception(exc or ConnectionResetError("it hung up"))
+        if self._response is not None and not self._response.done():
+            self._response.set_exception(exc or ConnectionResetError("it hung up"))
 
 
 async def rate_of(address: str, data: bytes, *, connections: int, seconds: float) -> float:

@@ -15,7 +15,7 @@ from trimast.mesos.calls import JSON, encoded
 
 _AT_ONCE: Final = 50
 _DESCRIPTORS: Final = 16_384
-_TASKS_A_QUESTION: Final = 200
+_TASKS_PER_QUERY: Final = 200
 _ASKS_EACH_S: Final = 5.0
 
 
@@ -54,7 +54,7 @@ async def quiet(address: str, count: int) -> AsyncIterator[float]:
 
 @contextlib.asynccontextmanager
 async def deaf(address: str, count: int) -> AsyncIterator[None]:
-    """Subscribers that keep sending questions and never read the answers."""
+    """Run subscribers that keep sending queries and never read the responses."""
     async with contextlib.AsyncExitStack() as frameworks:
         asking = [
             asyncio.create_task(
@@ -75,7 +75,7 @@ async def _ask_on(framework: HttpFramework) -> None:
     framework.stop_reading()
     with contextlib.suppress(ConnectionError, AssertionError):  # The master has disconnected it.
         while True:
-            await framework.say(framework.subscribed.question(0, tasks=_TASKS_A_QUESTION))
+            await framework.say(framework.subscribed.query(0, tasks=_TASKS_PER_QUERY))
             await asyncio.sleep(_ASKS_EACH_S)
 
 

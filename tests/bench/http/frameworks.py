@@ -42,7 +42,7 @@ class Subscribed:
         call.framework_id.value = self.framework_id
         return call
 
-    def question(self, number: int, *, tasks: int = 1) -> _Call:
+    def query(self, number: int, *, tasks: int = 1) -> _Call:
         """A call that causes one event for each of these unknown tasks."""
         call = self.call(_Call.RECONCILE)
         for _ in range(tasks):
@@ -146,13 +146,13 @@ async def over_grpc(address: str, name: str) -> AsyncIterator[GrpcFramework]:
     calls: asyncio.Queue[_Call] = asyncio.Queue(maxsize=64)
     calls.put_nowait(subscribe_call(name))
 
-    async def saying() -> AsyncIterator[_Call]:
+    async def outgoing_calls() -> AsyncIterator[_Call]:
         while True:
             yield await calls.get()
 
     async with open_channel(address, None) as channel:
         stub = scheduler_link_pb2_grpc.SchedulerLinkStub(channel)
-        stream = stub.Subscribe(saying())
+        stream = stub.Subscribe(outgoing_calls())
 
         async def listen() -> None:
             async for event in stream:
@@ -178,7 +178,7 @@ async def latencies_s(framework: Framework, count: int) -> list[float]:
     framework.subscribed.heard = heard
     found: list[float] = []
     for number in range(count):
-        call = framework.subscribed.question(number)
+        call = framework.subscribed.query(number)
         waited_for = call.reconcile.tasks[0].task_id.value
         answered.clear()
         began_s = time.perf_counter()

@@ -30,7 +30,7 @@ async def bench(directory: Path) -> dict[str, Any]:
     await asyncio.to_thread(restore_all, cluster, backup)
     cluster = await bring_up(directory)
     leader = await leader_of(cluster, _LEADER_WITHIN_S)
-    asking = Asking(f"http://{leader.http}/state")
+    asking = Poller(f"http://{leader.http}/state")
     alone_s = await launches_s(cluster)
     await asking.once()
     asking.took_s.clear()
@@ -50,7 +50,7 @@ async def bench(directory: Path) -> dict[str, Any]:
     }
 
 
-class Asking:
+class Poller:
     def __init__(self, url: str) -> None:
         self._url = url
         self.size_bytes = 0
@@ -67,8 +67,8 @@ class Asking:
             await asyncio.sleep(_WHILE_S)
 
     def _get(self) -> bytes:
-        with urllib.request.urlopen(self._url, timeout=60) as answer:
-            found: bytes = answer.read()
+        with urllib.request.urlopen(self._url, timeout=60) as response:
+            found: bytes = response.read()
             return found
 
 

@@ -47,7 +47,7 @@ async def bench(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
 
 
 async def _failover(directory: Path, options: argparse.Namespace) -> list[dict[str, Any]]:
-    """Measures the clusters in turns, so that both have the same conditions."""
+    """Measure the clusters alternately, so that both have the same conditions."""
     clusters: list[Cluster] = [Replicas(directory)]
     if etcd.is_there():
         clusters.append(etcd.Etcd(directory))

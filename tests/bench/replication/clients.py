@@ -28,9 +28,9 @@ async def load_unary(
         async def keep_writing() -> None:
             nonlocal failed
             while (began_s := time.perf_counter()) < ends_s:
-                answer = await put(request)
+                response = await put(request)
                 now_s = time.perf_counter()
-                if not cluster.is_committed(answer):
+                if not cluster.is_committed(response):
                     failed += 1
                 elif now_s <= ends_s:
                     latencies_s.append(now_s - began_s)

@@ -21,7 +21,7 @@ class Cluster(Protocol):
 
     def put_request(self, value: bytes) -> bytes: ...
 
-    def is_committed(self, answer: bytes) -> bool: ...
+    def is_committed(self, response: bytes) -> bool: ...
 
     def address(self, name: str) -> str:
         """The gRPC address of this member."""
@@ -30,7 +30,7 @@ class Cluster(Protocol):
         """Start all members. Returns when one leads and the others follow."""
 
     async def leader(self) -> str | None:
-        """None if there is no leader, or no member answers."""
+        """Return the leader, or None if there is no leader or no member responds."""
 
     async def wait_until_whole(self) -> str:
         """Wait until all members follow the returned leader."""

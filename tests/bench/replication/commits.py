@@ -32,8 +32,7 @@ class Way:
 async def bench(
     directory: Path, peer: Etcd | None, *, outstanding: Sequence[int], seconds: float, rounds: int
 ) -> list[Way]:
-    """Both clusters run all the time and are loaded in turns, so that they have the same
-    conditions."""
+    """Load the two running clusters alternately, so that both have the same conditions."""
     replicas = Replicas(directory)
     async with (
         up(replicas),

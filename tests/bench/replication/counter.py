@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 
-class Counting:
+class CommandCounter:
     """Counts applied commands. Its snapshot is the count."""
 
     def __init__(self) -> None:
@@ -29,7 +29,7 @@ class CapturedCount:
 
 
 class RestoredCount:
-    def __init__(self, counting: Counting) -> None:
+    def __init__(self, counting: CommandCounter) -> None:
         self._counting = counting
         self._digits = b""
 

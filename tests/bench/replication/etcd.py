@@ -12,7 +12,7 @@ from tests.bench.replication import processes
 from tests.bench.replication.cluster import NAMES, call
 
 _KEY: Final = b"bench"
-_ANSWER_S: Final = 0.5
+_RESPONSE_TIMEOUT_S: Final = 0.5
 _UP_WITHIN_S: Final = 60.0
 _LEADER_FIELD: Final = 4
 _HEADER_FIELD: Final = 1
@@ -35,7 +35,7 @@ class Etcd:
     def put_request(self, value: bytes) -> bytes:
         return _bytes_field(1, _KEY) + _bytes_field(2, value)
 
-    def is_committed(self, answer: bytes) -> bool:
+    def is_committed(self, response: bytes) -> bool:
         return True
 
     def address(self, name: str) -> str:
@@ -74,13 +74,13 @@ class Etcd:
                 await asyncio.sleep(0.05)
 
     async def _ids(self, name: str) -> tuple[int, int] | None:
-        """The ids of the member and of its leader; None if it does not answer."""
+        """Return the ids of the member and its leader, or None if the member does not respond."""
         method = "/etcdserverpb.Maintenance/Status"
         try:
-            answer = await call(self.address(name), method, b"", timeout_s=_ANSWER_S)
+            response = await call(self.address(name), method, b"", timeout_s=_RESPONSE_TIMEOUT_S)
         except grpc.aio.AioRpcError:
             return None
-        status = _fields(answer)
+        status = _fields(response)
         header = status.get(_HEADER_FIELD, b"")
         assert isinstance(header, bytes)
         own, leader = _fields(header).get(_MEMBER_ID_FIELD, 0), status.get(_LEADER_FIELD, 0)

@@ -89,10 +89,10 @@ class Writes:
     async def _write(self, put: "grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]") -> None:
         began_s = time.monotonic()
         try:
-            answer = await put(self._cluster.put_request(b"x" * 256), timeout=_TIMEOUT_S)
+            response = await put(self._cluster.put_request(b"x" * 256), timeout=_TIMEOUT_S)
         except grpc.aio.AioRpcError:
             return
-        if self._cluster.is_committed(answer):
+        if self._cluster.is_committed(response):
             self._committed.put_nowait((began_s, time.monotonic()))
 
 

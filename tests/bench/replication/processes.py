@@ -1,4 +1,4 @@
-"""Starts processes that end with the benchmark, however it ends."""
+"""Starts processes that terminate with the benchmark, however it exits."""
 
 import signal
 import socket
@@ -11,7 +11,7 @@ _WAIT_S: Final = 20
 
 
 def start(command: Sequence[str], log_file: Path) -> "subprocess.Popen[bytes]":
-    """The kernel kills the process when the benchmark ends."""
+    """Start a process that the kernel kills when the benchmark exits."""
     with log_file.open("ab") as output:
         return subprocess.Popen(
             ["setpriv", "--pdeathsig", "KILL", *command],
@@ -22,7 +22,7 @@ def start(command: Sequence[str], log_file: Path) -> "subprocess.Popen[bytes]":
 
 
 def kill(process: "subprocess.Popen[bytes]") -> None:
-    """Kill a process, even a stopped one. Returns when it has ended."""
+    """Kill a process, even a stopped one, and wait until it has exited."""
     if process.poll() is None:
         process.send_signal(signal.SIGKILL)
     process.wait(_WAIT_S)

@@ -9,7 +9,7 @@ from replication.replicated_log import Committed, ProposalOutcome, ReplicatedLog
 _PAUSE_S: Final = 0.005
 
 
-class Proposing:
+class Proposer:
     """Keeps `outstanding` proposals open until `seconds` have passed or `count` were made.
 
     Args:
@@ -49,13 +49,13 @@ class Proposing:
     def _propose(self) -> None:
         if self._left is not None:
             if self._left == 0:
-                self._end_if_all_answered()
+                self._finish_if_all_resolved()
                 return
             self._left -= 1
         self._open += 1
         began_s = time.perf_counter()
 
-        def answered(outcome: ProposalOutcome) -> None:
+        def on_outcome(outcome: ProposalOutcome) -> None:
             now_s = time.perf_counter()
             self._open -= 1
             if not isinstance(outcome, Committed):
@@ -66,14 +66,14 @@ class Proposing:
                 self.latencies_s.append(now_s - began_s)
             self._go_on()
 
-        self._log.propose(self._command, answered)
+        self._log.propose(self._command, on_outcome)
 
     def _go_on(self) -> None:
         if time.perf_counter() < self._ends_s:
             self._propose()
         else:
-            self._end_if_all_answered()
+            self._finish_if_all_resolved()
 
-    def _end_if_all_answered(self) -> None:
+    def _finish_if_all_resolved(self) -> None:
         if self._open == 0 and not self._done.done():
             self._done.set_result(None)

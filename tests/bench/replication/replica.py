@@ -14,7 +14,7 @@ from replication.config import PeerAddress, ReplicationConfig
 from replication.node.fail_stop import Fatal
 from replication.node.raft_log import RaftLog
 from replication.raft import proposals
-from tests.bench.replication.counter import Counting
+from tests.bench.replication.counter import CommandCounter
 from tests.bench.replication.service import Service
 
 _CALLS_MAX: Final = 100_000
@@ -26,7 +26,7 @@ class NobodyListens:
     def leadership_lost(self, term: int) -> None: ...
 
 
-def end_at_once(fatal: Fatal) -> None:
+def exit_at_once(fatal: Fatal) -> None:
     print(f"replica died: {fatal}", file=sys.stderr, flush=True)
     os._exit(1)
 
@@ -54,7 +54,7 @@ async def serve(
         },
         **settings,
     )
-    log = await RaftLog.start(config, Counting(), NobodyListens(), on_fatal=end_at_once)
+    log = await RaftLog.start(config, CommandCounter(), NobodyListens(), on_fatal=exit_at_once)
     # By default gRPC refuses more than 1000 concurrent calls.
     server = grpc.aio.server(
         options=(

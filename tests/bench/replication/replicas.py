@@ -15,7 +15,7 @@ from tests.bench.replication.cluster import NAMES, call
 from tests.bench.replication.measured import Measured
 from tests.bench.replication.service import COMMITTED, SERVICE
 
-_ANSWER_S: Final = 0.5
+_RESPONSE_TIMEOUT_S: Final = 0.5
 _UP_WITHIN_S: Final = 60.0
 
 
@@ -48,8 +48,8 @@ class Replicas:
     def put_request(self, value: bytes) -> bytes:
         return value
 
-    def is_committed(self, answer: bytes) -> bool:
-        return answer == COMMITTED
+    def is_committed(self, response: bytes) -> bool:
+        return response == COMMITTED
 
     def address(self, name: str) -> str:
         return f"127.0.0.1:{self._grpc_ports[name]}"
@@ -90,18 +90,20 @@ class Replicas:
 
     async def status(self, name: str) -> dict[str, Any] | None:
         try:
-            answer = await call(self.address(name), f"/{SERVICE}/Status", b"", timeout_s=_ANSWER_S)
+            response = await call(
+                self.address(name), f"/{SERVICE}/Status", b"", timeout_s=_RESPONSE_TIMEOUT_S
+            )
         except grpc.aio.AioRpcError:
             return None
-        status: dict[str, Any] = json.loads(answer)
+        status: dict[str, Any] = json.loads(response)
         return status
 
     async def load(self, name: str, **asked: object) -> Measured:
-        """Load within the process of this replica; see `Proposing`."""
-        answer = await call(
+        """Load within the process of this replica; see `Proposer`."""
+        response = await call(
             self.address(name), f"/{SERVICE}/Load", json.dumps(asked).encode(), timeout_s=3600
         )
-        return Measured(**json.loads(answer))
+        return Measured(**json.loads(response))
 
     def kill(self, name: str) -> None:
         processes.kill(self._running.pop(name))

@@ -17,7 +17,7 @@ from replication.replicated_log import Committed, ProposalOutcome
 from replication.storage import entry
 from tests.bench.replication.measured import measured
 from tests.bench.replication.profile_run import profiled
-from tests.bench.replication.proposers import Proposing
+from tests.bench.replication.proposers import Proposer
 
 SERVICE: Final = "trimast.bench.Replica"
 REFUSED: Final = b"\x00"
@@ -43,26 +43,29 @@ class Service:
     async def _propose(self, command: bytes, context: Any) -> bytes:
         told: asyncio.Future[ProposalOutcome] = asyncio.get_running_loop().create_future()
 
-        def answered(outcome: ProposalOutcome) -> None:
+        def on_outcome(outcome: ProposalOutcome) -> None:
             # The client may have cancelled the call.
             if not told.done():
                 told.set_result(outcome)
 
-        self._log.propose(command, answered)
+        self._log.propose(command, on_outcome)
         return COMMITTED if isinstance(await told, Committed) else REFUSED
 
     async def _stream(self, messages: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
-        """Each message contains all commands that arrived while the previous one was sent. Each
-        answer contains all new outcomes, in the order of the commands."""
+        """Serve a stream of commands.
+
+        Each message contains all commands that arrived while the previous one was sent. Each
+        response contains all new outcomes, in the order of the commands.
+        """
         outcomes: asyncio.Queue[bytes] = asyncio.Queue()
 
-        def answered(outcome: ProposalOutcome) -> None:
+        def on_outcome(outcome: ProposalOutcome) -> None:
             outcomes.put_nowait(COMMITTED if isinstance(outcome, Committed) else REFUSED)
 
         async def propose_all() -> None:
             async for message in messages:
                 for command in entry.unpack(message):
-                    self._log.propose(command, answered)
+                    self._log.propose(command, on_outcome)
 
         proposing = asyncio.create_task(propose_all())
         try:
@@ -77,7 +80,7 @@ class Service:
     async def _load(self, request: bytes, context: Any) -> bytes:
         asked = json.loads(request)
         profile = asked.pop("profile", False)
-        load = Proposing(self._log, **asked)
+        load = Proposer(self._log, **asked)
         with profiled(profile):
             await load.run()
         result = measured(load._outstanding, load.latencies_s, load.took_s, load.failed)

@@ -120,7 +120,7 @@ async def bench(options: argparse.Namespace) -> bool:
     watching = asyncio.create_task(stalls.watch())
     running = asyncio.current_task()
     assert running is not None
-    # So that masters and simulators are always ended.
+    # This ensures that masters and simulators are always stopped.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)
     for phase in options.phases or PHASES:
         directory = Path(tempfile.mkdtemp(prefix="trimast-scale-", dir=options.dir))

@@ -1,4 +1,4 @@
-"""Measures what open web pages cost: launches and commits with and without watchers, in turns."""
+"""Measures the cost of open web pages: launches and commits, with and without watchers."""
 
 import asyncio
 import statistics

@@ -32,7 +32,7 @@ async def failover(
     cores: float | None,
     hurries: bool,
 ) -> AsyncIterator[dict[str, Any]]:
-    """Yields one result for each killed leader. Ends early if the cluster does not recover.
+    """Yield one result for each killed leader. Stop early if the cluster does not recover.
 
     Args:
         cores: The CPU limit of each master during a failover, or None.
@@ -159,7 +159,7 @@ class _Watched:
         while time.monotonic() < end_s:
             await asyncio.sleep(_POLL_S)
             for simulator in (*self._agents, self._frameworks):
-                simulator.fail_if_ended()
+                simulator.fail_if_exited()
             if (whole := self._whole_s(since_s)) is not None:
                 await asyncio.sleep(STAYS_WHOLE_S)
                 if self._whole_s(since_s) == whole:

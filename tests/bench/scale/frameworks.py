@@ -36,7 +36,7 @@ class Totals:
 
     Attributes:
         first_offers_s: time of the first offer of each subscription, monotonic.
-        ends: number of ended tasks by their terminal state and its reason.
+        ends: number of finished tasks by their terminal state and its reason.
         running: tasks that were reported as running.
         first_launch_s, all_run_s: when the first task was launched, and the last one reported as
             running.
@@ -53,7 +53,7 @@ class Totals:
         self.last_answer_s: float | None = None
 
 
-class Declining(Scheduler):
+class DecliningScheduler(Scheduler):
     """Has no tasks, and declines every offer."""
 
     def __init__(self, totals: Totals, refuse_ms: int) -> None:
@@ -80,7 +80,7 @@ class Declining(Scheduler):
             self._totals.first_offers_s.append(time.monotonic())
 
 
-class Launching(Declining):
+class LaunchingScheduler(DecliningScheduler):
     """Launches tasks on its offers, ten on each.
 
     Args:
@@ -191,12 +191,12 @@ class Fleet:
 
 def new_scheduler(options: argparse.Namespace, number: int, totals: Totals) -> Scheduler:
     if not options.tasks:
-        return Declining(totals, options.refuse_ms)
+        return DecliningScheduler(totals, options.refuse_ms)
     share = range(number, options.tasks, options.frameworks)
     tasks = [command_task(f"t-{n}", "sleep 60", cpus=0.01, mem_mib=16) for n in share]
     window = len(tasks) if options.burst else max(TASKS_AN_OFFER, options.window)
     offers_min = -(-len(tasks) // TASKS_AN_OFFER) if options.burst else 0
-    return Launching(totals, options.refuse_ms, tasks, window, offers_min)
+    return LaunchingScheduler(totals, options.refuse_ms, tasks, window, offers_min)
 
 
 async def run(options: argparse.Namespace) -> None:

@@ -132,7 +132,7 @@ _ending: Final[deque[tuple[LightCall, str]]] = deque()
 
 
 def _end_some_calls() -> None:
-    """End calls in batches. A real agent does not wait while thousands notice a dead leader."""
+    """Fail calls in batches. A real agent does not wait while thousands notice a dead leader."""
     for _ in range(min(len(_ending), _ENDED_AT_ONCE)):
         call, reason = _ending.popleft()
         call.end(reason)

@@ -17,7 +17,7 @@ from typing import Any
 from pymesos import MesosSchedulerDriver, Scheduler
 
 from tests.bench.scale.figures import publish
-from tests.conformance.pymesos.a_scheduler import CUT_OFF, ENDS, NEVER_RAN, resources
+from tests.conformance.pymesos.a_scheduler import CONNECTION_ERRORS, ENDS, NEVER_RAN, resources
 
 TASKS_AN_OFFER = 10
 
@@ -32,18 +32,18 @@ class PromisesCounted(MesosSchedulerDriver):  # type: ignore[misc]
     promises = 0
 
     def _send(self, body: Any, *arguments: Any, **more: Any) -> Any:
-        answer = super()._send(body, *arguments, **more)
+        response = super()._send(body, *arguments, **more)
         self.promises += body["type"] == "ACCEPT"
-        return answer
+        return response
 
 
-class Launching(Scheduler):  # type: ignore[misc]
+class LaunchingScheduler(Scheduler):  # type: ignore[misc]
     """Launches until `tasks` are promised. Ids are never used again.
 
     Attributes:
         promised: ids whose ACCEPT was answered with 202.
         running: ids that were reported as running.
-        ends: how many ended, or never ran although promised, by state.
+        ends: number of tasks that finished, or never ran although promised, by state.
     """
 
     def __init__(self, tasks: int) -> None:
@@ -79,7 +79,7 @@ class Launching(Scheduler):  # type: ignore[misc]
                 for task_id in ids
             ]
             promises = driver.promises
-            with suppress(*CUT_OFF):
+            with suppress(*CONNECTION_ERRORS):
                 driver.launchTasks(offer["id"], tasks, {"refuse_seconds": 0})
             if driver.promises > promises:
                 with self._lock:
@@ -92,7 +92,7 @@ class Launching(Scheduler):  # type: ignore[misc]
                 self.running.add(task_id)
             elif state in ENDS or (state in NEVER_RAN and task_id in self.promised):
                 self.ends[state] += 1
-        with suppress(*CUT_OFF):  # Updates are sent until they are acknowledged.
+        with suppress(*CONNECTION_ERRORS):  # Updates are sent until they are acknowledged.
             driver.acknowledgeStatusUpdate(update)
 
     def figures(self) -> dict[str, Any]:
@@ -107,11 +107,11 @@ class Launching(Scheduler):  # type: ignore[misc]
     def _ask_about_missing(self, driver: Any) -> None:
         missing = [{"task_id": {"value": each}} for each in self.promised - self.running]
         if missing:
-            with suppress(*CUT_OFF):  # The next leader is asked again.
+            with suppress(*CONNECTION_ERRORS):  # The next leader is asked again.
                 driver.reconcileTasks(missing)
 
     def _decline(self, driver: Any, offer: Any) -> None:
-        with suppress(*CUT_OFF):
+        with suppress(*CONNECTION_ERRORS):
             driver.declineOffer(offer["id"], {"refuse_seconds": 3600})
 
 
@@ -123,7 +123,7 @@ def main() -> None:
     parser.add_argument("--tasks", type=int, required=True)
     options = parser.parse_args()
     logging.disable()  # pymesos logs a traceback for each lost connection.
-    launching = Launching(options.tasks)
+    launching = LaunchingScheduler(options.tasks)
     framework = {"name": "pymesos", "user": "root", "checkpoint": True, "failover_timeout": 3600}
     framework["capabilities"] = [{"type": "PARTITION_AWARE"}]
     driver = PromisesCounted(launching, framework, options.master, implicit_acknowledgements=False)

@@ -17,13 +17,13 @@ def main(agents: int, unschedulable: int) -> None:
     from tests.master import job_cluster
 
     leader_class: Any = type(job_cluster.JobCluster().leader)
-    turns_s: list[float] = []
+    iterations_s: list[float] = []
     handle = leader_class.handle
 
     def timed(*arguments: Any) -> Any:
         began_s = process_time()
         effects = handle(*arguments)
-        turns_s.append(process_time() - began_s)
+        iterations_s.append(process_time() - began_s)
         return effects
 
     patches: Any = (
@@ -36,13 +36,13 @@ def main(agents: int, unschedulable: int) -> None:
     for number in range(agents):
         cluster.connect(f"a{number}", job_cluster.an_agent(cpus=4, mem_mib=4096))
     gc.disable()  # Collections would measure the simulated agents.
-    turns_s.clear()
+    iterations_s.clear()
     for number in range(unschedulable):
         kinds = ({"cpus": 5 + number / 1000}, {"constraints": [f"rack=r{number % 50}"]})
         cluster.submit(name=f"never{number}", role=f"r{number % ROLES}", **kinds[number % 2])
     cluster.connect("late", job_cluster.an_agent(cpus=4, mem_mib=4096))  # All are reassessed.
     cluster.wait(3_000)
-    before = len(turns_s)
+    before = len(iterations_s)
     cluster.submit(count=1_000_000, image="debian")  # Images are not prefetched.
     cluster.wait(2_000)
     for _ in range(ROUNDS):
@@ -54,8 +54,8 @@ def main(agents: int, unschedulable: int) -> None:
         cluster.wait(200)
     assert len(cluster.started) == 4 * (agents + 1) * (ROUNDS + 1)
     figures = {
-        "starts per CPU second": len(cluster.started) / sum(turns_s[before:]),
-        "longest iteration (ms)": 1000 * max(turns_s),
+        "starts per CPU second": len(cluster.started) / sum(iterations_s[before:]),
+        "longest iteration (ms)": 1000 * max(iterations_s),
     }
     print(json.dumps(figures))
 

@@ -11,8 +11,8 @@ _STOP_WITHIN_S: Final = 10.0
 _LINE_BYTES_MAX: Final = 1024 * 1024
 
 
-class SimulatorEnded(Exception):
-    """A simulating process ended by itself; its error is on stderr."""
+class SimulatorExited(Exception):
+    """A simulator process exited unexpectedly. Its error is on stderr."""
 
 
 class Simulator:
@@ -45,18 +45,18 @@ class Simulator:
         try:
             async with asyncio.timeout(timeout_s):
                 while not (self.figures and reached(self.figures)):
-                    self.fail_if_ended()
+                    self.fail_if_exited()
                     self._changed.clear()
                     await self._changed.wait()
         except TimeoutError:
             return False
         return True
 
-    def fail_if_ended(self) -> None:
-        """Raises SimulatorEnded."""
+    def fail_if_exited(self) -> None:
+        """Raise SimulatorExited if the process has exited."""
         assert self._reading is not None
         if self._reading.done():
-            raise SimulatorEnded(" ".join(self._command))
+            raise SimulatorExited(" ".join(self._command))
 
     async def __aenter__(self) -> Self:
         self._process = await asyncio.create_subprocess_exec(

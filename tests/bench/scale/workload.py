@@ -103,7 +103,7 @@ async def mesos_launches(
     kill_every_s: float | None = None,
     busy: int = 0,
 ) -> dict[str, Any]:
-    """A framework on pymesos launches until `tasks` were answered with 202; see `launches`."""
+    """Launch with pymesos until `tasks` launches have received a 202 response; see `launches`."""
     async with with_agents(directory, agents, patience_s) as (masters, linked), _busy(busy):
         arguments = ("--master", masters.cluster.masters[0].http, "--tasks", str(tasks))
         environment = {"PYTHONPATH": str(install.DIRECTORY)}

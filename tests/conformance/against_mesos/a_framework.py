@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from tests.conformance.against_mesos.side import Answer, Side
+from tests.conformance.against_mesos.side import Response, Side
 
 SCHEDULER: Final = "/api/v1/scheduler"
 EXECUTOR: Final = Path(__file__).parent / "an_executor.py"
@@ -37,7 +37,7 @@ class Framework:
         subscribed = self.stream.until("SUBSCRIBED")["subscribed"]
         self.id = subscribed["framework_id"]["value"]
 
-    def call(self, kind: str, **fields: object) -> Answer:
+    def call(self, kind: str, **fields: object) -> Response:
         body = {"type": kind, "framework_id": {"value": self.id}, **fields}
         return self._side.ask(self._side.master, SCHEDULER, body, Mesos_Stream_Id=self._stream_id)
 
@@ -45,7 +45,7 @@ class Framework:
         offers: list[dict[str, Any]] = self.stream.until("OFFERS")["offers"]["offers"]
         return offers[0]
 
-    def accept(self, offer: Mapping[str, Any], *operations: object) -> Answer:
+    def accept(self, offer: Mapping[str, Any], *operations: object) -> Response:
         accept = {"offer_ids": [offer["id"]], "operations": operations}
         return self.call("ACCEPT", accept={**accept, "filters": {"refuse_seconds": 0}})
 

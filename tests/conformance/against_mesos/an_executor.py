@@ -67,8 +67,8 @@ def update(task_id: object, state: str, **more: object) -> None:
     }
     if task_id == {"value": "detailed"}:
         status |= DETAILS
-    answer = call("UPDATE", update={"status": status})
-    note({"type": "answer", "status": answer.status, "body": answer.read().decode()})
+    response = call("UPDATE", update={"status": status})
+    note({"type": "answer", "status": response.status, "body": response.read().decode()})
 
 
 given = {name: value for name, value in os.environ.items() if "MESOS" in name}

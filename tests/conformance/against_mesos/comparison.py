@@ -1,8 +1,8 @@
 """Finds the differences between two clusters, and which of them are on purpose.
 
 Those on purpose are in a table of `docs/mesos-compatibility.md`. Its first column names calls,
-pages and events, and the second one paths in their answers, or `PATH: additional` for what only
-Trimast has; `*` stands for anything.
+endpoints and events, and the second one paths in their responses, or `PATH: additional` for what
+only Trimast has; `*` stands for anything.
 """
 
 import re
@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from tests.conformance.against_mesos.side import Answer, Side
+from tests.conformance.against_mesos.side import Response, Side
 from tests.conformance.against_mesos.structure import differences, structure_of
 
 PAGE: Final = Path(__file__).parents[3] / "docs" / "mesos-compatibility.md"
@@ -32,7 +32,7 @@ class Difference(NamedTuple):
     """
     Attributes:
         step: of the story, such as `running: GET_TASKS`.
-        text: begins with a path in the answer.
+        text: begins with a path in the response.
     """
 
     step: str
@@ -97,22 +97,22 @@ def _matches(pattern: str, text: str) -> bool:
 
 
 def _documents(side: Side) -> Mapping[str, Any]:
-    answers = {step: _document(step, answer) for step, answer in side.answers.items()}
-    return {**answers, **side.events}
+    responses = {step: _document(step, response) for step, response in side.responses.items()}
+    return {**responses, **side.events}
 
 
-def _document(step: str, answer: Answer) -> Mapping[str, Any]:
-    body = answer.document
+def _document(step: str, response: Response) -> Mapping[str, Any]:
+    body = response.document
     if "metrics" in step.lower():
         body = _own_metrics(body, "slave/" if "agent's" in step else "master/")
     if step.endswith("/files/debug"):
         body = {_PLACE.sub("", name): "" for name in body if "agent's" in step}
-    if answer.status >= 400 and isinstance(body, str) and body and not _is_of_schedulers(step):
+    if response.status >= 400 and isinstance(body, str) and body and not _is_of_schedulers(step):
         body = "text"  # Programs read only the errors of the scheduler API.
-    names = sorted(answer.headers.keys() - OF_TRANSPORT)
-    content_type = answer.headers.get("Content-Type", "")
+    names = sorted(response.headers.keys() - OF_TRANSPORT)
+    content_type = response.headers.get("Content-Type", "")
     return {
-        "status": answer.status,
+        "status": response.status,
         "headers": names,
         "content_type": content_type.partition(";")[0],
         "body": body,

@@ -12,7 +12,7 @@ from tests.conformance.against_mesos.a_framework import (
     launch,
 )
 from tests.conformance.against_mesos.queries import OPERATOR
-from tests.conformance.against_mesos.side import Answer, Side, Stream
+from tests.conformance.against_mesos.side import Response, Side, Stream
 
 _INFO: Final[Mapping[str, Mapping[str, Any]]] = {
     "aware": {"roles": ["web"], "capabilities": [{"type": name} for name in CAPABILITIES]},
@@ -49,12 +49,12 @@ def tell(side: Side, directory: Path) -> None:
     side.note("order: MARK_AGENT_GONE, gone", _order(side, "MARK_AGENT_GONE", named))
 
 
-def _order(side: Side, kind: str, fields: Mapping[str, Any]) -> Answer:
+def _order(side: Side, kind: str, fields: Mapping[str, Any]) -> Response:
     return side.ask(side.master, OPERATOR, {"type": kind, kind.lower(): fields})
 
 
 def _with_a_task(side: Side, directory: Path, name: str, kind: str) -> Framework:
-    """Its executor ends with the agent."""
+    """Launch a task whose executor terminates with the agent."""
     framework = Framework(side, name, checkpoint=True, **_INFO[kind])
     offer = framework.offer()
     framework.call("SUPPRESS")
@@ -74,7 +74,7 @@ def _note_latest(side: Side, framework: Framework, step: str) -> None:
 def _look(
     side: Side, moment: str, agent: Mapping[str, Any], watch: Stream, **frameworks: Framework
 ) -> None:
-    """Notes the events since the last look, the answers about tasks, and the listings."""
+    """Record the events since the last call, the responses about tasks, and the listings."""
     for name, framework in frameworks.items():
         for asked in (name, "nobody"):
             framework.call(

@@ -74,11 +74,11 @@ def read_files(side: Side, sandbox: str) -> None:
     _call(side, "busy: agent's READ_FILE", side.agent, OF_AGENT + OPERATOR, "READ_FILE", part)
 
 
-def use_odd_pages(side: Side, sandbox: str) -> None:
+def send_malformed_requests(side: Side, sandbox: str) -> None:
     queries = ("limit=x", "limit=-2", "offset=x", "offset=-1", "order=x", "limit=", "limit=1.5")
     for query in queries:
-        answer = side.ask(side.master, f"/tasks?task_id=addressed&{query}")
-        side.note(f"odd: /tasks?{query}", answer)
+        response = side.ask(side.master, f"/tasks?task_id=addressed&{query}")
+        side.note(f"odd: /tasks?{query}", response)
     file = f"{sandbox}/stdout"
     side.note("odd: agent's /files/browse", side.ask(side.agent, f"/files/browse?path={file}"))
     listed = {"path": file}

@@ -140,8 +140,8 @@ def _wait_until_it_serves(process: "subprocess.Popen[bytes]", address: str, log:
 
 def _has_an_agent(address: str) -> bool:
     try:
-        with urllib.request.urlopen(f"http://{address}/metrics/snapshot", timeout=1) as answer:
-            metrics = answer.read()
+        with urllib.request.urlopen(f"http://{address}/metrics/snapshot", timeout=1) as response:
+            metrics = response.read()
     except OSError:
         return False
     # Some metrics exist from the first allocation on.

@@ -105,8 +105,8 @@ def _launch(side: Side, careful: Framework, directory: Path) -> Mapping[str, Any
 
 def _is_acknowledged(side: Side) -> bool:
     """Until then, Mesos lists an earlier state."""
-    answer = side.ask(side.master, "/api/v1", {"type": "GET_TASKS"}).document
-    states = [task.get("status_update_state") for task in answer["get_tasks"]["tasks"]]
+    response = side.ask(side.master, "/api/v1", {"type": "GET_TASKS"}).document
+    states = [task.get("status_update_state") for task in response["get_tasks"]["tasks"]]
     return set(states) == {"TASK_RUNNING"}
 
 

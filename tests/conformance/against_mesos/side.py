@@ -1,4 +1,4 @@
-"""One of the two clusters that are compared: sends it requests, and notes what it answers."""
+"""One of the two clusters that are compared: sends it requests, and records its responses."""
 
 import http.client
 import json
@@ -15,7 +15,7 @@ JSON: Final = "application/json"
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Response:
     status: int
     headers: Mapping[str, str]
     body: bytes
@@ -30,7 +30,7 @@ class Answer:
 
 
 class Stream:
-    """Records of a streamed answer."""
+    """The records of a streamed response."""
 
     def __init__(self, response: http.client.HTTPResponse) -> None:
         self.response = response
@@ -53,14 +53,14 @@ class Side:
     """
     Attributes:
         master, agent: `host:port`.
-        answers: by step.
+        responses: the response to each step.
         events: by who got them, and by type.
     """
 
     master: str
     agent: str
     kill_agent: Callable[[], None]
-    answers: dict[str, Answer] = field(default_factory=dict)
+    responses: dict[str, Response] = field(default_factory=dict)
     events: dict[str, list[Any]] = field(default_factory=dict)
     _opened: list[http.client.HTTPResponse | http.client.HTTPConnection] = field(
         default_factory=list
@@ -68,7 +68,7 @@ class Side:
 
     def ask(
         self, address: str, path: str, body: object = None, method: str = "", **headers: str
-    ) -> Answer:
+    ) -> Response:
         """
         Args:
             body: a text is sent as it is, anything else as JSON.
@@ -76,7 +76,7 @@ class Side:
         """
         connection = http.client.HTTPConnection(address, timeout=TIMEOUT_S)
         response = _send(connection, path, body, method, headers)
-        answer = Answer(response.status, dict(response.getheaders()), response.read())
+        answer = Response(response.status, dict(response.getheaders()), response.read())
         connection.close()
         return answer
 
@@ -91,9 +91,9 @@ class Side:
         for opened in self._opened:
             opened.close()
 
-    def note(self, step: str, answer: Answer) -> None:
-        assert step not in self.answers, step
-        self.answers[step] = answer
+    def note(self, step: str, response: Response) -> None:
+        assert step not in self.responses, step
+        self.responses[step] = response
 
     def note_events(self, who: str, events: list[dict[str, Any]]) -> None:
         for event in events:

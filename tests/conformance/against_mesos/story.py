@@ -26,7 +26,7 @@ from tests.conformance.against_mesos.side import Side
 RESOURCES: Final = "cpus:2;mem:2048;disk:2048;ports:[31000-32000]"
 """Of the only agent."""
 ENDED: Final = 6
-"""Tasks that have ended when the clusters are compared."""
+"""The number of tasks that have finished when the clusters are compared."""
 PORTS: Final = {"range": [{"begin": 31000, "end": 31001}]}
 
 
@@ -58,7 +58,7 @@ def tell(side: Side, directory: Path) -> None:
     side.wait("/slave(1)/state", lambda state: not state["frameworks"])
     ask_everything(side, "ended")
     second_story.tell(side, directory)
-    watch.until("FRAMEWORK_ADDED")  # Tasks of removed frameworks have ended before this one.
+    watch.until("FRAMEWORK_ADDED")  # Tasks of removed frameworks finish before this event.
     give_orders(side)
     send_invalid_calls(side)
     side.note_events("scheduler", modern.stream.seen)

@@ -1,4 +1,4 @@
-"""Describes the structure of a JSON document, so that answers of two clusters can be compared.
+"""Describes the structure of a JSON document, so that two clusters' responses can be compared.
 
 A structure maps paths to what is there: `tasks[sleeper].state` to `TASK_RUNNING`, and
 `tasks[sleeper].name` to `'sleeper'`. Ids, times and the like are reduced to their kind.

@@ -25,7 +25,7 @@ def _variable(**fields: object) -> dict[str, Any]:
 
 
 def _executor(name: str, **fields: object) -> dict[str, Any]:
-    """It ends at once."""
+    """Return an executor that exits at once."""
     executor = {"executor_id": {"value": name}, "command": _TRUE, "resources": amounts(0.01, 32)}
     return {"executor": executor | fields}
 

@@ -1,4 +1,4 @@
-"""Answers, events and errors are those of a real Mesos 1.11.0."""
+"""Responses, events and errors are those of a real Mesos 1.11.0."""
 
 import asyncio
 import os
@@ -15,7 +15,7 @@ from tests.conformance.against_mesos import last_story, real_mesos, story, third
 from tests.conformance.against_mesos.comparison import Difference, compare, rows_on_purpose, sums
 from tests.conformance.against_mesos.side import Side
 from tests.conformance.against_mesos.task_settings import try_settings
-from tests.integration.conftest import end_cluster
+from tests.integration.conftest import stop_cluster
 from trimast.local.lifecycle import bring_up
 from trimast.local.startup import SETTINGS_NAME
 
@@ -33,7 +33,7 @@ STORIES: Final[tuple[Story, ...]] = (story.tell, try_settings, third_story.tell,
 
 
 def heard(tell: Story, side: Side, directory: Path) -> Side:
-    """With all that it has answered."""
+    """Run the story, and return the side with all its responses."""
     directory.mkdir()
     with closing(side):
         tell(side, directory)
@@ -53,13 +53,13 @@ def differences_in(tell: Story, directory: Path) -> list[Difference]:
         kill_agent = partial(os.kill, agent.process.pid, signal.SIGKILL)
         trimast = heard(tell, Side(master.http, agent.http, kill_agent), directory / "trimast")
     finally:
-        end_cluster(local)
+        stop_cluster(local)
     return compare(mesos, trimast)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_trimast_answers_like_a_real_mesos(tmp_path: Path) -> None:
+def test_trimast_responds_like_a_real_mesos(tmp_path: Path) -> None:
     if missing := real_mesos.find_missing():
         pytest.skip(missing)
     real_mesos.install()

@@ -15,7 +15,12 @@ from tests.conformance.against_mesos.a_framework import (
     an_executor,
     launch,
 )
-from tests.conformance.against_mesos.queries import FORM, OF_AGENT, OPERATOR, use_odd_pages
+from tests.conformance.against_mesos.queries import (
+    FORM,
+    OF_AGENT,
+    OPERATOR,
+    send_malformed_requests,
+)
 from tests.conformance.against_mesos.side import Side
 
 _INFO: Final[Mapping[str, Any]] = {
@@ -62,7 +67,7 @@ def tell(side: Side, directory: Path) -> None:
     _note_statuses(side, framework)
     _update(side, framework)
     _ask(side, "changed")
-    use_odd_pages(side, f"/frameworks/{framework.id}/executors/mine/runs/latest")
+    send_malformed_requests(side, f"/frameworks/{framework.id}/executors/mine/runs/latest")
     agent_id = offer["agent_id"]["value"]
     _post(side, "/destroy-volumes", "in use", agent_id, _VOLUME)
     _post(side, "/unreserve", "in use", agent_id, _DISK)
@@ -106,8 +111,8 @@ def _update(side: Side, framework: Framework) -> None:
     info = {**_INFO, "id": {"value": framework.id}, "user": getpass.getuser(), "name": "changed"}
     info |= {"roles": ["eng/ml", "ops"], "hostname": "elsewhere", "failover_timeout": 90.0}
     update = {"framework_info": info, "suppressed_roles": info["roles"]}
-    answer = framework.call("UPDATE_FRAMEWORK", update_framework=update)
-    side.note("scheduler's UPDATE_FRAMEWORK", answer)
+    response = framework.call("UPDATE_FRAMEWORK", update_framework=update)
+    side.note("scheduler's UPDATE_FRAMEWORK", response)
     side.wait("/slave(1)/state", lambda state: _listed(state, framework)["name"] == "changed")
 
 

@@ -11,7 +11,7 @@ from typing import Final
 
 DIRECTORY: Final = Path(sys.prefix) / "airflow"
 PACKAGES: Final = ("apache-airflow==3.3.2", "avmesos-airflow-provider==0.4.0")
-WHY_NOT: Final = "needs Airflow: python -m tests.conformance.airflow.install"
+SKIP_REASON: Final = "needs Airflow: python -m tests.conformance.airflow.install"
 
 
 def is_installed() -> bool:

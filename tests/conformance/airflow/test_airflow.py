@@ -1,4 +1,4 @@
-"""Two DAGs of Airflow end, in containers, while a leader is killed every ten seconds."""
+"""Two DAGs of Airflow finish, in containers, while a leader is killed every ten seconds."""
 
 import json
 import os
@@ -31,7 +31,7 @@ DONE_WITHIN_S = 500
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(600),
-    pytest.mark.skipif(not install.is_installed(), reason=install.WHY_NOT),
+    pytest.mark.skipif(not install.is_installed(), reason=install.SKIP_REASON),
 ]
 
 
@@ -39,8 +39,8 @@ pytestmark = [
 def home(tmp_path: Path) -> Iterator[Path]:
     """The directory of Airflow, with an empty image and the volumes that the provider wants.
 
-    To be named before `start_cluster`: if podman removes volumes while containers with them end,
-    both wait for each other.
+    Request this fixture before `start_cluster`: if podman removes volumes while their containers
+    exit, both wait for each other.
     """
     reason = why_no_real_podman()
     if reason:
@@ -67,7 +67,7 @@ def podman(*arguments: str) -> None:
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
 
 
-def test_dags_end_while_leaders_are_killed(
+def test_dags_finish_while_leaders_are_killed(
     home: Path, start_cluster: StartCluster, tmp_path: Path
 ) -> None:
     (tmp_path / "cluster").mkdir()

@@ -32,7 +32,7 @@ def has_executor(name):
     return int(name[1:]) % 10 == 0
 
 
-class Counting(mesos.interface.Scheduler):
+class CountingScheduler(mesos.interface.Scheduler):
     def __init__(self, count, ledger, executor):
         self._ledger = ledger
         self._executor = executor
@@ -43,7 +43,7 @@ class Counting(mesos.interface.Scheduler):
 
     def registered(self, driver, framework_id, master_info):
         say("registered", framework_id=framework_id.value)
-        # The master answers that it does not know this task.
+        # The master responds that it does not know this task.
         status = mesos_pb2.TaskStatus(state=mesos_pb2.TASK_RUNNING)
         status.task_id.value = "never"
         driver.reconcileTasks([status])
@@ -116,7 +116,7 @@ def add_resources(owner, mem_mib):
 
 def main():
     master, count, ledger, executor = sys.argv[1:]
-    scheduler = Counting(int(count), ledger, executor)
+    scheduler = CountingScheduler(int(count), ledger, executor)
     info = mesos_pb2.FrameworkInfo(user="", name="libmesos", failover_timeout=60, checkpoint=True)
     driver = mesos.scheduler.MesosSchedulerDriver(scheduler, info, master)
     driver.start()

@@ -21,7 +21,7 @@ WHEELS: Final = ("protobuf==3.17.3", "six==1.17.0")
 DEBIAN: Final = (
     *("libsvn1", "libapr1", "libaprutil1", "libutf8proc2", "liblz4-1", "libsasl2-2", "libexpat1"),
 )
-WHY_NOT: Final = (
+SKIP_REASON: Final = (
     "needs micromamba, apt-get and x86_64: python -m tests.conformance.libmesos.install"
 )
 
@@ -85,4 +85,4 @@ if __name__ == "__main__":
     if all(map(shutil.which, ("micromamba", "apt-get"))):
         install()
     else:
-        sys.exit(WHY_NOT)
+        sys.exit(SKIP_REASON)

@@ -33,7 +33,7 @@ DETECTED = re.compile(r"A new leading master \(UPID=master@(\S+)\) is detected")
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(500),
-    pytest.mark.skipif(not install.is_installed(), reason=install.WHY_NOT),
+    pytest.mark.skipif(not install.is_installed(), reason=install.SKIP_REASON),
 ]
 
 

@@ -21,7 +21,7 @@ TASK = {"cpus": 0.05, "mem": 16}
 EXECUTOR = {"cpus": 0.05, "mem": 32}
 ENDS = {"TASK_FINISHED", "TASK_FAILED", "TASK_KILLED", "TASK_ERROR"}
 NEVER_RAN = {"TASK_UNKNOWN", "TASK_LOST", "TASK_DROPPED", "TASK_GONE"}
-CUT_OFF = (RuntimeError, OSError, HTTPException)
+CONNECTION_ERRORS = (RuntimeError, OSError, HTTPException)
 """Raised by pymesos while there is no leader, or the new one is not known yet."""
 
 
@@ -29,7 +29,7 @@ def say(kind: str, **fields: object) -> None:
     print(json.dumps({"kind": kind, **fields}), flush=True)
 
 
-class Counting(Scheduler):  # type: ignore[misc]
+class CountingScheduler(Scheduler):  # type: ignore[misc]
     def __init__(self, count: int, ledger: str, executor: str) -> None:
         self._ledger = ledger
         self._executor = executor
@@ -67,7 +67,7 @@ class Counting(Scheduler):  # type: ignore[misc]
                 tasks = [self._task(name, offer["agent_id"]) for name in names]
             try:
                 driver.launchTasks(offer["id"], tasks, {"refuse_seconds": 0.1})
-            except CUT_OFF as failure:
+            except CONNECTION_ERRORS as failure:
                 say("cut_off", failure=repr(failure))
 
     def statusUpdate(self, driver: Any, update: Any) -> None:  # noqa: N802 - pymesos' name
@@ -82,7 +82,7 @@ class Counting(Scheduler):  # type: ignore[misc]
                 self._to_launch.append(self._open.pop(task_id))
         try:
             driver.acknowledgeStatusUpdate(update)
-        except CUT_OFF as failure:
+        except CONNECTION_ERRORS as failure:
             say("cut_off", failure=repr(failure))
         if self._left == 0:
             self.done.set()
@@ -92,7 +92,7 @@ class Counting(Scheduler):  # type: ignore[misc]
         try:
             if tasks:
                 driver.reconcileTasks(tasks)
-        except CUT_OFF as failure:
+        except CONNECTION_ERRORS as failure:
             say("cut_off", failure=repr(failure))
 
     def _task(self, name: str, agent_id: Any) -> dict[str, Any]:
@@ -137,7 +137,7 @@ def resources(**amounts: float) -> list[dict[str, Any]]:
 
 def main() -> None:
     master, count, ledger, executor = sys.argv[1:]
-    scheduler = Counting(int(count), ledger, executor)
+    scheduler = CountingScheduler(int(count), ledger, executor)
     framework = {"name": "pymesos", "checkpoint": True, "failover_timeout": 60}
     framework["user"] = getpass.getuser()
     framework["capabilities"] = [{"type": "PARTITION_AWARE"}]

@@ -12,7 +12,7 @@ from pymesos import Executor, MesosExecutorDriver
 LASTS_S = 0.2
 
 
-class Writing(Executor):  # type: ignore[misc]
+class LedgerExecutor(Executor):  # type: ignore[misc]
     def launchTask(self, driver: Any, task: Any) -> None:  # noqa: N802 - pymesos' name
         threading.Thread(target=self._run, args=(driver, task), daemon=True).start()
 
@@ -31,5 +31,5 @@ def tell(driver: Any, task: Any, state: str) -> None:
 
 
 if __name__ == "__main__":
-    driver = MesosExecutorDriver(Writing())
+    driver = MesosExecutorDriver(LedgerExecutor())
     driver.run()

@@ -26,7 +26,7 @@ from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 HERE = Path(__file__).parent
 TASKS = 40
-KILL_AFTER_ENDS = (8, 22)
+KILL_AFTER_FINISHED = (8, 22)
 LEADER_WITHIN_S = 20.0
 DONE_WITHIN_S = 100
 
@@ -54,7 +54,7 @@ def test_a_pymesos_framework_survives_two_failovers(
     if knows == "ZooKeeper":
         address = zookeeper_address(cluster)
     command = [sys.executable, str(HERE / "a_scheduler.py"), address, str(TASKS)]
-    kills = list(KILL_AFTER_ENDS)
+    kills = list(KILL_AFTER_FINISHED)
     states: dict[str, list[str]] = {}
     heard: Counter[str] = Counter()
     ids: set[str] = set()
@@ -84,7 +84,7 @@ def test_a_pymesos_framework_survives_two_failovers(
     assert scheduler.returncode == 0
     assert kills == []
     assert len(ids) == 1
-    assert heard["disconnected"] >= len(KILL_AFTER_ENDS)
+    assert heard["disconnected"] >= len(KILL_AFTER_FINISHED)
     assert heard["error"] == 0
     ran = Counter(ledger.read_text().splitlines())
     kinds = ("by an executor", "by a command")

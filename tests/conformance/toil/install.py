@@ -12,7 +12,7 @@ from typing import Final
 DIRECTORY: Final = Path(sys.prefix) / "toil"
 PYTHON: Final = DIRECTORY / "bin" / "python"
 PACKAGE: Final = "toil[mesos]==9.6.0"
-WHY_NOT: Final = "needs micromamba: python -m tests.conformance.toil.install"
+SKIP_REASON: Final = "needs micromamba: python -m tests.conformance.toil.install"
 
 
 def is_installed() -> bool:
@@ -32,4 +32,4 @@ if __name__ == "__main__":
     if shutil.which("micromamba"):
         install()
     else:
-        sys.exit(WHY_NOT)
+        sys.exit(SKIP_REASON)

@@ -1,4 +1,4 @@
-"""A workflow of Toil with 30 jobs ends while leaders are killed and stay away for a minute."""
+"""A workflow of Toil with 30 jobs finishes while leaders are killed and stay away for a minute."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ DONE_WITHIN_S = 500
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(600),
-    pytest.mark.skipif(not install.is_installed(), reason=install.WHY_NOT),
+    pytest.mark.skipif(not install.is_installed(), reason=install.SKIP_REASON),
 ]
 
 

@@ -1,4 +1,4 @@
-"""Sends odd requests to a local cluster, and lists those that do harm.
+"""Sends malformed requests to a local cluster, and lists those that do harm.
 
 python -m tests.fuzz.end_to_end [--seconds 60] [--seed N] [--only NUMBER ...]
 """
@@ -10,7 +10,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.fuzz.end_to_end.fuzzer import Fuzzing
+from tests.fuzz.end_to_end.fuzzer import Fuzzer
 
 
 def main() -> None:
@@ -22,7 +22,7 @@ def main() -> None:
     parser.add_argument("--only", type=int, nargs="+", help="repeat these requests")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
-        fuzzing = Fuzzing(Path(directory) / "cluster", options.seed)
+        fuzzing = Fuzzer(Path(directory) / "cluster", options.seed)
         work = fuzzing.repeat(options.only) if options.only else fuzzing.run(options.seconds)
         sys.stdout.write(f"seed {options.seed}\n")
         asyncio.run(work)

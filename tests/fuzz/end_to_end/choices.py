@@ -13,7 +13,7 @@ def request_of(seed: int, number: int, known: KnownIds) -> Request:
     """The same for the same arguments."""
     random = Random(f"{seed}/{number}")
     request: Request = random.choice((http_request, grpc_request, mesos_request))(random, known)
-    may_wait = request.call.endswith("WatchLeader")  # Followers answer when the leader changes.
+    may_wait = request.call.endswith("WatchLeader")  # Followers respond when the leader changes.
     if request.to is Port.LEADER and not may_wait and random.randrange(20) == 0:
         return replace(request, to=Port.FOLLOWER)
     return request

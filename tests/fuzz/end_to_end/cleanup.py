@@ -1,4 +1,4 @@
-"""Ends all work that odd requests have begun: it must end, and say why it has failed."""
+"""Stops all work that malformed requests have started. It must terminate and report any failure."""
 
 import asyncio
 import sys
@@ -10,20 +10,20 @@ from aiohttp import ClientError
 from tests.fuzz.end_to_end.fuzzed_cluster import LASTING, FuzzedCluster
 from trimast.net.api_client import quote_name
 
-ENDS_WITHIN_S: Final = 30.0
+TERMINATION_TIMEOUT_S: Final = 30.0
 PAUSE_S: Final = 0.02
 _PROBE: Final = {"name": "probe", "command": ["true"], "cpus": 0.01, "memory": 1}
 
 
 async def validate_work(cluster: FuzzedCluster) -> str | None:
-    """None if a new job runs, and all others and all tasks have ended."""
+    """Return an error unless a new job runs and all other jobs and tasks have finished."""
     work = _Work(cluster)
     try:
-        async with asyncio.timeout(ENDS_WITHIN_S):
+        async with asyncio.timeout(TERMINATION_TIMEOUT_S):
             await cluster.framework.pause()
             await work.run_a_job()
-            await work.end_jobs()
-            await work.end_tasks()
+            await work.cancel_jobs()
+            await work.kill_tasks()
             await cluster.framework.resume()
     except TimeoutError:
         return f"nothing happens: {work.waits_for}"
@@ -54,7 +54,7 @@ class _Work:
             self.waits_for = f"a new job runs, {explained}"
             await asyncio.sleep(PAUSE_S)
 
-    async def end_jobs(self) -> None:
+    async def cancel_jobs(self) -> None:
         while jobs := await self._jobs():
             self.waits_for = f"a job ends, {jobs[0]}"
             for job in jobs:
@@ -76,7 +76,7 @@ class _Work:
             or any(instance["agent_id"] in {self._agent_id, ""} for instance in job["instances"])
         ]
 
-    async def end_tasks(self) -> None:
+    async def kill_tasks(self) -> None:
         """Those of the framework."""
         framework_id = self._cluster.framework.known.framework_id
         path = f"/v1/tasks?framework_id={framework_id}&agent_id={self._agent_id}"
@@ -112,9 +112,9 @@ async def validate_command(cluster: FuzzedCluster) -> str | None:
         sys.executable, *command, stderr=asyncio.subprocess.PIPE
     )
     try:
-        async with asyncio.timeout(ENDS_WITHIN_S):
+        async with asyncio.timeout(TERMINATION_TIMEOUT_S):
             _, errors = await process.communicate()
     except TimeoutError:
         process.kill()
-        return f"`trimast run -- true` does not end within {ENDS_WITHIN_S} s"
+        return f"`trimast run -- true` does not end within {TERMINATION_TIMEOUT_S} s"
     return f"`trimast run -- true` fails: {errors.decode()}" if process.returncode else None

@@ -1,11 +1,11 @@
-"""Puts an odd value into a JSON document."""
+"""Puts a malformed value into a JSON document."""
 
 import json
 from collections.abc import Iterator
 from random import Random
 from typing import Any, Final, NamedTuple
 
-from tests.fuzz.end_to_end.extreme_values import NESTED, NOT_UTF8, odd_json, odd_text
+from tests.fuzz.end_to_end.extreme_values import NESTED, NOT_UTF8, extreme_json, extreme_string
 from tests.fuzz.end_to_end.requests import UNCHANGED, UNCHANGED_IN, Change
 
 NESTED_LISTS: Final = 20_000
@@ -27,13 +27,13 @@ def change_document(random: Random, document: Any) -> Change:
         del container[key]
         return Change(path, "missing")
     if kind == 1 and isinstance(container, dict):
-        name, text = odd_text(random)
+        name, text = extreme_string(random)
         container[text] = container.pop(key)
         return Change(f"the name of {path}", name)
     if kind == 2 and isinstance(container, list):
         container.append(container[key])
         return Change(path, "there twice")
-    name, container[key] = odd_json(random)
+    name, container[key] = extreme_json(random)
     return Change(path, name)
 
 

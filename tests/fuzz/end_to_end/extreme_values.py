@@ -74,10 +74,10 @@ OTHERS: Final[Mapping[str, Any]] = {
 }
 
 
-def odd_text(random: Random) -> tuple[str, str]:
+def extreme_string(random: Random) -> tuple[str, str]:
     """Its name, and the value."""
     return random.choice(list(TEXTS.items()))
 
 
-def odd_json(random: Random) -> tuple[str, Any]:
+def extreme_json(random: Random) -> tuple[str, Any]:
     return random.choice(list(random.choice((TEXTS, TEXTS, NUMBERS, OTHERS)).items()))

@@ -7,11 +7,11 @@ from typing import Final
 
 from tests.fuzz.end_to_end.fuzzed_cluster import LEADER_CHANGED
 from tests.fuzz.end_to_end.requests import Request
-from tests.fuzz.end_to_end.sender import Answer
+from tests.fuzz.end_to_end.sender import Response
 from tests.fuzz.end_to_end.tracebacks import Traceback
 
 SHOWN_CHARS: Final = 1_000
-LONG_TURN_S: Final = 0.3
+LONG_ITERATION_S: Final = 0.3
 """With so much CPU time for one request, a leader can lose its leadership. If it needs less, the
 machine is too busy, and the request not to blame."""
 
@@ -26,7 +26,7 @@ class Outcome:
     """
 
     request: Request
-    answer: Answer
+    response: Response
     fault: str | None
     took_s: float
     tracebacks: Sequence[Traceback]
@@ -34,14 +34,14 @@ class Outcome:
     @property
     def is_harmful(self) -> bool:
         if self.fault == LEADER_CHANGED and not self.tracebacks:
-            return self.took_s > LONG_TURN_S
-        return bool(self.fault or self.tracebacks or self.answer.is_internal_error)
+            return self.took_s > LONG_ITERATION_S
+        return bool(self.fault or self.tracebacks or self.response.is_internal_error)
 
 
 class Findings:
     """
     Attributes:
-        texts: by cause, which is a place in the code, or the fault of a call or the cluster.
+        texts: the report for each cause: a place in the code, or a failure of a call or cluster.
     """
 
     def __init__(self) -> None:
@@ -62,14 +62,14 @@ class Findings:
         Args:
             options: of the command that repeats the request.
         """
-        request, answer, fault = outcome.request, outcome.answer, outcome.fault
+        request, response, fault = outcome.request, outcome.response, outcome.fault
         lines = [
             f"{request.call}: {request.change}",
             f"repeat it: python -m tests.fuzz.end_to_end {options}",
-            f"answer: {answer.status} {answer.text}",
+            f"answer: {response.status} {response.text}",
             f"afterwards: {fault or 'the cluster works'}; CPU time {outcome.took_s:.2f} s",
             repr(request)[:SHOWN_CHARS],
         ]
         places = [each.place for each in outcome.tracebacks]
-        cause = places[0] if places else f"{request.call}, {fault or answer.status}"
+        cause = places[0] if places else f"{request.call}, {fault or response.status}"
         self.add(cause, "\n".join(lines), outcome.tracebacks)

@@ -15,7 +15,7 @@ from aiohttp import ClientError
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.fuzz.end_to_end.live_framework import LiveFramework
 from tests.fuzz.end_to_end.requests import KnownIds, Port, Request
-from tests.fuzz.end_to_end.sender import Answer, Sender
+from tests.fuzz.end_to_end.sender import Response, Sender
 from tests.fuzz.end_to_end.tracebacks import Logs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up
@@ -93,11 +93,11 @@ class FuzzedCluster:
     def master_addresses(self) -> list[str]:
         return self._members.master_addresses
 
-    async def send(self, request: Request) -> Answer:
+    async def send(self, request: Request) -> Response:
         return await self._sender.send(request)
 
     async def ask(self, method: str, target: str, body: Any = None) -> Any:
-        """The answer of the leader to a valid request."""
+        """Return the response of the leader to a valid request."""
         url = self._sender.url(Port.LEADER, target)
         data = None if body is None else json.dumps(body)
         async with self._sender.session.request(method, url, data=data) as response:
@@ -110,7 +110,7 @@ class FuzzedCluster:
         return loop.user_time + loop.system_time
 
     async def fault(self) -> str | None:
-        """None if no process has ended, the same master leads, and its agent is connected."""
+        """Return None if all processes run, the same master leads, and its agent is connected."""
         members = self._members
         ended = {each.id for each in members.members} - {each.id for each in members.alive}
         if ended:

@@ -11,13 +11,13 @@ from tests.fuzz.end_to_end.choices import request_of
 from tests.fuzz.end_to_end.cleanup import validate_command, validate_work
 from tests.fuzz.end_to_end.findings import Findings, Outcome
 from tests.fuzz.end_to_end.fuzzed_cluster import LEADER_CHANGED, FuzzedCluster
-from tests.fuzz.end_to_end.sender import Answer
+from tests.fuzz.end_to_end.sender import Response
 
 BATCH: Final = 250
 AT_ONCE: Final = 8
 
 
-class Fuzzing:
+class Fuzzer:
     """
     Args:
         directory: for the cluster; it must not exist.
@@ -48,17 +48,17 @@ class Fuzzing:
                 await self._try_alone(number)
 
     async def _try(self, numbers: range) -> None:
-        answers = await self._send_at_once(numbers)
+        responses = await self._send_at_once(numbers)
         fault = await self._cluster.fault()
         stuck = None if fault else await validate_work(self._cluster)
         tracebacks = self._cluster.logs.new_tracebacks()
-        bad = [number for number in answers if answers[number].is_bad]
+        bad = [number for number in responses if responses[number].is_bad]
         if fault or stuck:
             await self._cluster.restart()
         elif not self.findings.has_new(tracebacks):
-            answers = {number: answers[number] for number in bad}
-        # One of these has done it. Those without a proper answer come first.
-        for number in sorted(answers, key=lambda each: (each not in bad, each)):
+            responses = {number: responses[number] for number in bad}
+        # One of these requests is the cause. Those without a proper response come first.
+        for number in sorted(responses, key=lambda each: (each not in bad, each)):
             if await self._try_alone(number, with_work=stuck is not None):
                 return
         if self.findings.has_new(tracebacks) or stuck or fault not in {None, LEADER_CHANGED}:
@@ -66,32 +66,32 @@ class Fuzzing:
             cause = fault or stuck or tracebacks[0].place
             self.findings.add(cause, f"{cause} {about}", tracebacks)
 
-    async def _send_at_once(self, numbers: range) -> dict[int, Answer]:
-        answers: dict[int, Answer] = {}
+    async def _send_at_once(self, numbers: range) -> dict[int, Response]:
+        responses: dict[int, Response] = {}
         waiting = iter(numbers)
 
         async def work() -> None:
             for number in waiting:
                 request = request_of(self._seed, number, self._cluster.framework.known)
                 if (request.call, request.change.oddity) not in self._left_out:
-                    answers[number] = await self._cluster.send(request)
+                    responses[number] = await self._cluster.send(request)
 
         await asyncio.gather(*(work() for _ in range(AT_ONCE)))
-        self.sent += len(answers)
-        return answers
+        self.sent += len(responses)
+        return responses
 
     async def _try_alone(self, number: int, *, with_work: bool = True) -> bool:
         """Returns whether the cluster was broken afterwards, and is a new one now."""
         request = request_of(self._seed, number, self._cluster.framework.known)
         begun_s = self._cluster.leader_cpu_s()
-        answer = await self._cluster.send(request)
+        response = await self._cluster.send(request)
         self.sent += 1
         fault = await self._cluster.fault()
         took_s = self._cluster.leader_cpu_s() - begun_s
         if fault is None and with_work:
             fault = await validate_work(self._cluster)
         tracebacks = self._cluster.logs.new_tracebacks()
-        outcome = Outcome(request, answer, fault, took_s, tracebacks)
+        outcome = Outcome(request, response, fault, took_s, tracebacks)
         if outcome.is_harmful:
             self._left_out.add((request.call, request.change.oddity))
             self.findings.add_outcome(outcome, f"--seed {self._seed} --only {number}")

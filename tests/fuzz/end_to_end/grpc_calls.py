@@ -47,7 +47,7 @@ def grpc_request(random: Random, known: KnownIds) -> GrpcRequest:
         method=method,
         messages=tuple(map(message_to_bytes, messages)),
         sends_stream=METHODS[method].client_streaming,
-        answers_stream=METHODS[method].server_streaming,
+        has_response_stream=METHODS[method].server_streaming,
     )
 
 

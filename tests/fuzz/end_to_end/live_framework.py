@@ -1,4 +1,4 @@
-"""A framework that stays subscribed, so that there are offers to accept in odd ways."""
+"""A framework that stays subscribed, so that malformed ACCEPT calls have offers to use."""
 
 import asyncio
 import contextlib
@@ -53,7 +53,7 @@ class LiveFramework:
         await self._say(self._call(Call.REVIVE))
 
     async def _follow(self) -> None:
-        """Subscribe again when the stream ends: odd requests may tear the framework down."""
+        """Subscribe again when the stream ends: malformed requests may tear the framework down."""
         while True:
             with contextlib.suppress(ClientError):
                 await self._subscribe()

@@ -1,4 +1,4 @@
-"""Puts an odd value into a protobuf message, in a field that is set or not."""
+"""Puts a malformed value into a protobuf message, in a field that is set or not."""
 
 from collections.abc import Iterator
 from random import Random
@@ -7,7 +7,12 @@ from typing import Any, Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from tests.fuzz.end_to_end.extreme_values import NOT_UTF8, NUMBERS, WITHOUT_SURROGATES, odd_text
+from tests.fuzz.end_to_end.extreme_values import (
+    NOT_UTF8,
+    NUMBERS,
+    WITHOUT_SURROGATES,
+    extreme_string,
+)
 from tests.fuzz.end_to_end.requests import UNCHANGED, UNCHANGED_IN, Change
 
 MANY: Final = 20_000
@@ -32,7 +37,7 @@ def change_message(random: Random, message: Message) -> Change:
         changed.ClearField(field.name)
         return Change(place, "missing")
     if field.message_type is None:
-        return Change(place, _set_odd(random, changed, field))
+        return Change(place, _set_extreme(random, changed, field))
     if field.message_type.GetOptions().map_entry:
         return UNCHANGED
     return _change_inner(random, changed, field, place)
@@ -53,7 +58,7 @@ def _messages_in(message: Any, path: str) -> Iterator[tuple[str, Any]]:
 
 
 def _change_inner(random: Random, message: Any, field: FieldDescriptor, place: str) -> Change:
-    """Add a message with one odd value, or repeat one."""
+    """Add a message with one malformed value, or repeat one."""
     inner = getattr(message, field.name)
     if field.is_repeated:
         if inner and random.randrange(2):
@@ -92,8 +97,8 @@ def _usual_value(field: FieldDescriptor) -> Any:
     return 1
 
 
-def _set_odd(random: Random, message: Any, field: FieldDescriptor) -> str:
-    name, value = _odd_value(random, field)
+def _set_extreme(random: Random, message: Any, field: FieldDescriptor) -> str:
+    name, value = _extreme_value(random, field)
     if not field.is_repeated:
         setattr(message, field.name, value)
         return name
@@ -103,7 +108,7 @@ def _set_odd(random: Random, message: Any, field: FieldDescriptor) -> str:
     return name if times == 1 else f"{name}, very often"
 
 
-def _odd_value(random: Random, field: FieldDescriptor) -> tuple[str, Any]:
+def _extreme_value(random: Random, field: FieldDescriptor) -> tuple[str, Any]:
     if field.enum_type is not None:
         number = random.choice([value.number for value in field.enum_type.values])
         return field.enum_type.values_by_number[number].name, number
@@ -111,7 +116,7 @@ def _odd_value(random: Random, field: FieldDescriptor) -> tuple[str, Any]:
         value = random.randrange(2) == 1
         return str(value), value
     if field.type == FieldDescriptor.TYPE_BYTES:
-        name, text = odd_text(random)
+        name, text = extreme_string(random)
         return name, text.encode("utf-8", "surrogatepass")
     if field.cpp_type == FieldDescriptor.CPPTYPE_STRING:
         return random.choice(list(WITHOUT_SURROGATES.items()))

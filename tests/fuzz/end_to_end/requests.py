@@ -1,4 +1,4 @@
-"""Requests as they are sent, with the place where each is odd."""
+"""Requests as they are sent, each with the location of its malformed value."""
 
 from collections import deque
 from dataclasses import dataclass, field
@@ -13,7 +13,7 @@ class Port(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One odd value in a valid request.
+    """One malformed value in a valid request.
 
     Attributes:
         place: path of the field.
@@ -63,7 +63,7 @@ class GrpcRequest:
     method: str
     messages: tuple[bytes, ...]
     sends_stream: bool
-    answers_stream: bool
+    has_response_stream: bool
 
 
 Request = HttpRequest | GrpcRequest

@@ -1,4 +1,4 @@
-"""Sends requests to a cluster, and reads the answers."""
+"""Sends requests to a cluster, and reads the responses."""
 
 import asyncio
 import contextlib
@@ -14,7 +14,7 @@ from yarl import URL
 from tests.fuzz.end_to_end.requests import GrpcRequest, HttpRequest, Port, Request
 from trimast.local.cluster_file import Master
 
-ANSWER_WITHIN_S: Final = 20.0
+RESPONSE_TIMEOUT_S: Final = 20.0
 """A request may ask the master to wait for the end of a job."""
 STREAM_S: Final = 0.2
 """How long streams are read."""
@@ -22,7 +22,7 @@ TEXT_BYTES_MAX: Final = 1_000
 _LATE: Final = "no answer"
 _DISCONNECTED: Final = "disconnected"
 _OWN_ERROR: Final = "Internal error from Core"
-"""gRPC reports this for a message to a stream that the server has ended."""
+"""gRPC reports this for a message to a stream that the server has closed."""
 _UNREADABLE: Final = "google.protobuf.message.DecodeError"
 """gRPC refuses such messages before our code sees them, with the status UNKNOWN."""
 TEXT_TOO_LONG: Final = "the text of the refusal is too long"
@@ -31,7 +31,7 @@ _TOO_LONG: Final = "received metadata size exceeds"
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Response:
     """
     Attributes:
         status: of HTTP or gRPC, or why there is none.
@@ -46,7 +46,7 @@ class Answer:
 
     @property
     def is_bad(self) -> bool:
-        """An internal error, or the other side may have ended."""
+        """Return whether this is an internal error, or the server may have crashed."""
         return self.is_internal_error or self.status in {_DISCONNECTED, "UNAVAILABLE"}
 
 
@@ -64,14 +64,14 @@ class Sender:
             port: grpc.aio.insecure_channel(master.grpc, options=options)
             for port, master in masters.items()
         }
-        self.session = ClientSession(timeout=ClientTimeout(total=ANSWER_WITHIN_S))
+        self.session = ClientSession(timeout=ClientTimeout(total=RESPONSE_TIMEOUT_S))
 
     async def close(self) -> None:
         await self.session.close()
         for channel in self._channels.values():
             await channel.close()
 
-    async def send(self, request: Request) -> Answer:
+    async def send(self, request: Request) -> Response:
         try:
             match request:
                 case HttpRequest():
@@ -81,14 +81,14 @@ class Sender:
                 case _:
                     assert_never(request)
         except TimeoutError:
-            return Answer(_LATE, f"within {ANSWER_WITHIN_S} s")
+            return Response(_LATE, f"within {RESPONSE_TIMEOUT_S} s")
         except (ClientError, ConnectionError) as error:
-            return Answer(_DISCONNECTED, repr(error)[:TEXT_BYTES_MAX])
+            return Response(_DISCONNECTED, repr(error)[:TEXT_BYTES_MAX])
 
     def url(self, to: Port, target: str) -> URL:
         return URL(f"http://{self._http[to]}{target}", encoded=True)
 
-    async def _send_http(self, request: HttpRequest) -> Answer:
+    async def _send_http(self, request: HttpRequest) -> Response:
         async with self.session.request(
             request.method,
             self.url(request.to, request.target),
@@ -100,31 +100,31 @@ class Sender:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(STREAM_S):
                     text = await response.content.read(TEXT_BYTES_MAX)
-            return Answer(str(response.status), text.decode("utf-8", "replace"))
+            return Response(str(response.status), text.decode("utf-8", "replace"))
 
-    async def _send_grpc(self, request: GrpcRequest) -> Answer:
+    async def _send_grpc(self, request: GrpcRequest) -> Response:
         channel: Any = self._channels[request.to]
         try:
-            if request.answers_stream:
+            if request.has_response_stream:
                 await _exchange(channel, request)
             else:
                 method = channel.unary_unary(request.method)
-                await method(request.messages[0], timeout=ANSWER_WITHIN_S)
+                await method(request.messages[0], timeout=RESPONSE_TIMEOUT_S)
         except asyncio.InvalidStateError:
-            pass  # The server has ended the stream before it has read everything.
+            pass  # The server has closed the stream before it has read everything.
         except grpc.aio.AioRpcError as error:
-            return _answer_of(error)
-        return Answer("OK")
+            return _response_from_error(error)
+        return Response("OK")
 
 
 async def _exchange(channel: Any, request: GrpcRequest) -> None:
     if request.sends_stream:
-        call = channel.stream_stream(request.method)(timeout=ANSWER_WITHIN_S)
+        call = channel.stream_stream(request.method)(timeout=RESPONSE_TIMEOUT_S)
         for message in request.messages:
             await call.write(message)
     else:
         method = channel.unary_stream(request.method)
-        call = method(request.messages[0], timeout=ANSWER_WITHIN_S)
+        call = method(request.messages[0], timeout=RESPONSE_TIMEOUT_S)
     try:
         async with asyncio.timeout(STREAM_S):
             async for _ in call:
@@ -133,13 +133,13 @@ async def _exchange(channel: Any, request: GrpcRequest) -> None:
         call.cancel()
 
 
-def _answer_of(error: grpc.aio.AioRpcError) -> Answer:
+def _response_from_error(error: grpc.aio.AioRpcError) -> Response:
     details = error.details() or ""
     if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-        return Answer(_LATE, details)
+        return Response(_LATE, details)
     if _UNREADABLE in details:
-        return Answer("INVALID_ARGUMENT", details)
+        return Response("INVALID_ARGUMENT", details)
     if _TOO_LONG in details:
-        return Answer(TEXT_TOO_LONG, details)
+        return Response(TEXT_TOO_LONG, details)
     status = _DISCONNECTED if details == _OWN_ERROR else error.code().name
-    return Answer(status, details[:TEXT_BYTES_MAX])
+    return Response(status, details[:TEXT_BYTES_MAX])

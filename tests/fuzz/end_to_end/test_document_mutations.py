@@ -23,7 +23,7 @@ def test_one_value_is_changed() -> None:
         assert change.place.removeprefix("the name of ") in {"a", "a.b", "a.b.0", "a.b.1", "c"}
 
 
-def test_a_change_says_what_is_odd() -> None:
+def test_a_change_describes_the_malformed_value() -> None:
     assert str(Change("health.port", "a NUL")) == "health.port is a NUL"
 
 

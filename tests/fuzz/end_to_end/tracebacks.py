@@ -16,7 +16,7 @@ _EXPECTED: Final = (
     "aiohttp.client_exceptions.ClientConnectionResetError",
     "grpc._cython.cygrpc.ExecuteBatchError",
 )
-"""Libraries log these when they refuse a request, or when the client does not read the answer."""
+"""Libraries log these when they refuse a request, or when a client does not read the response."""
 
 
 @dataclass(frozen=True, slots=True)

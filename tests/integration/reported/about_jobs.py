@@ -45,8 +45,8 @@ def a_job_that_has_succeeded_may_be_forgotten(user: User) -> Seen:
 def last_is_the_newest_job(user: User) -> Seen:
     for name in ("other", "build@feature"):
         user.trimast("submit", "--name", name, "--", "sleep", "5000")
-    answer = user.trimast("job", "cancel", "last").strip()
-    return Seen(answer, "build@feature is being cancelled")
+    response = user.trimast("job", "cancel", "last").strip()
+    return Seen(response, "build@feature is being cancelled")
 
 
 @report(7)

@@ -35,7 +35,7 @@ def long_output_is_whole_or_an_error(user: User) -> Seen:
 
 @report(11)
 def a_job_without_a_client_is_cancelled(user: User) -> Seen:
-    """Its reader has ended, its terminal is closed, or it is terminated."""
+    """The client's reader has exited, its terminal is closed, or it is terminated."""
     endless = user.command("run", "--", "sh", "-c", "while :; do date; sleep 0.2; done")
     with subprocess.Popen(endless, stdout=subprocess.PIPE) as run:
         assert run.stdout is not None

@@ -1,4 +1,4 @@
-"""Takes the place of `mesos-containerizer launch`: runs an executor, and records how it ended."""
+"""Replaces `mesos-containerizer launch`: runs an executor, and records how it exited."""
 
 import json
 import os
