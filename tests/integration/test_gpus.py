@@ -45,6 +45,7 @@ def gpus_given(cluster: ClusterFile, count: int, each: int) -> set[bytes]:
     return {output.strip() for output in job.outputs().values()}
 
 
+@pytest.mark.long
 def test_a_broken_gpu_takes_no_task_also_from_the_next_leader(
     smi: NvidiaSmi, start_cluster: StartCluster
 ) -> None:

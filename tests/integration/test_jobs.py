@@ -140,6 +140,7 @@ def _port_of(cluster: ClusterFile, number: int) -> int:
     raise AssertionError(f"instance {number} does not listen")
 
 
+@pytest.mark.long
 def test_a_service_changes_to_a_new_version_without_an_outage(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     described = ("--service", "--name", "web", "--count", "2", "--update-min-healthy-time", "500ms")

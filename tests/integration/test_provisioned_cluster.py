@@ -46,6 +46,7 @@ def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
         cluster.close()
 
 
+@pytest.mark.long
 def test_provisioned_masters_form_a_cluster_and_rotate_their_authority(
     cluster: JoinedCluster,
 ) -> None:

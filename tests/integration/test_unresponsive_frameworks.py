@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 import aiohttp
+import pytest
 
 from tests.integration.conftest import StartCluster
 from trimast.framework import Offer, Scheduler, SchedulerDriver
@@ -45,6 +46,7 @@ def run_a_job(masters: str) -> str:
     ).stdout
 
 
+@pytest.mark.long
 def test_a_job_starts_beside_eight_unresponsive_frameworks(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=2, resources="cpus:1;mem:256")
     [master] = cluster.masters

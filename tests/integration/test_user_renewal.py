@@ -22,6 +22,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]
             cluster.close()
 
 
+@pytest.mark.long
 def test_job_commands_follow_a_rotation(cluster: JoinedCluster) -> None:
     cluster.run("tls", "rotate")
     cluster.run("jobs", user="ann")

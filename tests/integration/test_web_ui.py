@@ -34,6 +34,7 @@ def run_tasks(cluster: ClusterFile, count: int) -> None:
     submit(["sleep", "600"], name="long", count=count, cpus=0.01, memory=8, masters=masters)
 
 
+@pytest.mark.long
 def test_the_page_shows_the_new_leader_when_the_one_that_served_it_is_killed(
     start_cluster: StartCluster,
 ) -> None:

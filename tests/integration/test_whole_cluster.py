@@ -3,6 +3,8 @@ afterwards."""
 
 import asyncio
 
+import pytest
+
 from tests.integration.conftest import StartCluster
 from tests.integration.long_task import WatchedHolder, all_started, driver_for
 from trimast.cli.connection import Masters
@@ -60,6 +62,7 @@ def test_down_also_stops_the_tasks_of_killed_agents(start_cluster: StartCluster)
     asyncio.run(story())
 
 
+@pytest.mark.long
 def test_a_cluster_continues_after_all_masters_were_killed(
     start_cluster: StartCluster,
 ) -> None:

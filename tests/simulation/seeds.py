@@ -6,15 +6,11 @@ from typing import Any
 import pytest
 
 
-def with_long(seeds: Iterable[int], short: int, *, of_three: int = 3) -> list[Any]:
-    """
-    Args:
-        short: seeds below this number are run by `make test`, ...
-        of_three: ... but only so many of each three.
-    """
+def with_long(seeds: Iterable[int], short: int, *, step: int = 1) -> list[Any]:
+    """Return the seeds as parameters. Of those below `short`, one in `step` is not marked long."""
     return [
         seed
-        if seed < short and (seed + 1) % 3 < of_three
+        if seed < short and (seed + 1) % step == 0
         else pytest.param(seed, marks=pytest.mark.long)
         for seed in seeds
     ]

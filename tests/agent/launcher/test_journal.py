@@ -99,6 +99,7 @@ def test_a_cut_at_any_byte_restores_an_earlier_state(tmp_path: Path) -> None:
     assert len(moments) == 6
 
 
+@pytest.mark.long
 def test_a_flipped_bit_costs_one_frame_and_is_reported(tmp_path: Path) -> None:
     data = written(tmp_path)
     for place in range(len(data)):

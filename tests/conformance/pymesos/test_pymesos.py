@@ -41,7 +41,9 @@ def kill_leader(cluster: ClusterFile) -> None:
     kill_member(cluster, asyncio.run(leader_of(cluster, LEADER_WITHIN_S)).id)
 
 
-@pytest.mark.parametrize("knows", ["one follower", "ZooKeeper"])
+@pytest.mark.parametrize(
+    "knows", ["one follower", pytest.param("ZooKeeper", marks=pytest.mark.long)]
+)
 def test_a_pymesos_framework_survives_two_failovers(
     start_cluster: StartCluster, tmp_path: Path, knows: str
 ) -> None:

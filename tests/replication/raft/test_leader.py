@@ -294,6 +294,7 @@ def seconds_to_catch_up_with(entries: int) -> float:
         return world.now_s - began_s
 
 
+@pytest.mark.long
 def test_sending_to_a_follower_far_behind_pauses_half_of_the_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

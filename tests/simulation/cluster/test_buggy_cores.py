@@ -31,14 +31,14 @@ def with_bugs(seed: int, patch: pytest.MonkeyPatch) -> Bugs:
     return bugs
 
 
-@pytest.mark.parametrize("seed", with_long(seeds(), short=5))
+@pytest.mark.parametrize("seed", with_long(seeds(), short=3))
 def test_every_launch_finishes_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     story = Story(seed, with_bugs(seed, monkeypatch)).tell()
     assert story.bugs.found
     assert_all_finished(story)
 
 
-@pytest.mark.parametrize("seed", with_long(seeds()[: SEEDS // 2], short=3))
+@pytest.mark.parametrize("seed", with_long(seeds()[: SEEDS // 2], short=2))
 def test_every_instance_has_one_result(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     story = JobStory(seed, with_bugs(seed, monkeypatch))
     story.tell()

@@ -26,7 +26,7 @@ def told(seed: int) -> Story:
     return Story(seed).tell()
 
 
-@pytest.mark.parametrize("seed", with_long(seeds(), short=30, of_three=1))
+@pytest.mark.parametrize("seed", with_long(seeds(), short=18, step=3))
 def test_every_launch_finishes_once_and_all_resources_are_freed(seed: int) -> None:
     assert_all_finished(told(seed))
 

@@ -13,6 +13,7 @@ import pytest
 
 from master.server.registry_log import RegistryLog
 from tests.simulation.cluster.story import Story
+from tests.simulation.seeds import with_long
 
 SEEDS = range(8)
 RESTORED_EVERY = 23
@@ -37,7 +38,7 @@ def from_snapshot_of(log: RegistryLog, index: int) -> RegistryLog:
     return copy
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=2))
 def test_a_copy_from_snapshots_stays_equal_to_the_byte(seed: int) -> None:
     straight, copy = RegistryLog(), RegistryLog()
     for index, command in enumerate(committed(seed), 1):

@@ -8,6 +8,7 @@ import pytest
 from tests.simulation.cluster.reserving_actor import ReservingActor
 from tests.simulation.cluster.story import Story
 from tests.simulation.cluster.test_agent_recovery import Stage
+from tests.simulation.seeds import with_long
 from trimast.model.ids import FrameworkId, OperationId
 from trimast.model.operation import OperationState
 from trimast.model.resources import NOTHING, Resources, total_of
@@ -34,7 +35,7 @@ def reserved_in_registry(story: Story) -> Resources:
     return total_of(story.masters.registry_log.state.reserved.values())
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", with_long(range(12), short=3))
 def test_20_operation_update_during_failover(seed: int) -> None:
     """An operation that finishes during a failover counts once, and the framework learns of it."""
     story = ReservingStory(seed).tell()

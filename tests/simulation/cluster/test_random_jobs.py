@@ -174,7 +174,7 @@ def short_delays(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", with_long(range(SEEDS // 2) if SEED is None else [int(SEED)], short=6, of_three=1)
+    "seed", with_long(range(SEEDS // 2) if SEED is None else [int(SEED)], short=6, step=3)
 )
 def test_the_invariants_of_scheduling_hold(seed: int) -> None:
     story = RandomJobs(seed)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from master.registry.agents import RemoveAgent
 from master.registry.jobs.submission import JobAction
+from tests.simulation.seeds import with_long
 from tests.trimast.jobs.served_cluster import ServedCluster
 from trimast.auth.principal import Principal
 from trimast.cli.errors import Failed, cli_errors
@@ -274,7 +275,7 @@ def test_attempts_are_listed_in_pages_and_by_the_command(served: ServedCluster) 
     assert served.client.api.get("/v1/agents/a1")["results"] == {"job": 2}
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=1))
 def test_no_reader_succeeds_with_wrong_or_partial_data(
     served: ServedCluster, tmp_path: Path, seed: int
 ) -> None:

@@ -51,6 +51,7 @@ def test_a_cluster_keeps_its_number_of_masters(tmp_path: Path) -> None:
         asyncio.run(bring_up(tmp_path, masters=3))
 
 
+@pytest.mark.long
 def test_a_stopped_cluster_can_get_other_agents(tmp_path: Path) -> None:
     first = asyncio.run(bring_up(tmp_path, masters=1, agents=2))
     bring_down(tmp_path)

@@ -54,7 +54,14 @@ def play(root: Path, rules: PodmanRules, isolation: Isolation, image: str, story
     asyncio.run(main())
 
 
-@pytest.fixture(params=["fake", "fake-cgroup", "podman", "podman-cgroup"])
+@pytest.fixture(
+    params=[
+        "fake",
+        pytest.param("fake-cgroup", marks=pytest.mark.long),
+        pytest.param("podman", marks=pytest.mark.long),
+        "podman-cgroup",
+    ]
+)
 def tell(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Tell:
     is_real = request.param.startswith("podman")
     if is_real and why_no_real_podman():

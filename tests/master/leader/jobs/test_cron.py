@@ -133,6 +133,7 @@ def test_18_a_clock_that_was_years_off_does_not_stop_a_cron_job() -> None:
     assert "02:00Z" in runs(cluster)
 
 
+@pytest.mark.long
 def test_18_a_clock_that_was_hours_ahead_does_not_stop_a_schedule() -> None:
     cluster = scheduled()
     pass_time(cluster, 175)

@@ -20,6 +20,7 @@ from tests.master.leader.jobs.invariants import Violation, require
 from tests.master.leader.jobs.monitors import shorten_delays
 from tests.master.leader.jobs.random_cluster import RandomRun, place_beside_rivals
 from tests.master.leader.jobs.random_jobs import CHOICES, DRAWN_SEPARATELY
+from tests.simulation.seeds import with_long
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
@@ -38,7 +39,7 @@ def test_every_field_of_a_job_is_drawn() -> None:
     assert {*CHOICES, *DRAWN_SEPARATELY} == set(JobSpec.__struct_fields__)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=6))
 def test_the_invariants_hold(seed: int) -> None:
     run = RandomRun(seed)
     history = run.run()
