@@ -6,6 +6,7 @@ from typing import Literal
 from master.api.pages import Listing
 from master.api.router import ApiError, Body, Call, Count, has_labels, route
 from master.leader.agents import brake
+from master.leader.agents.drain import validate_activation
 from master.leader.events import BrakeReleased
 from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.records import AgentRecord, Drain
@@ -142,7 +143,10 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        await call.commit(DrainAgent(_find(call, agent_id).agent_id, None))
+        agent = _find(call, agent_id)
+        if error := validate_activation(call.leader.state, agent):
+            raise ApiError(409, error)
+        await call.commit(DrainAgent(agent.agent_id, None))
 
     @route("DELETE", "/v1/agents/{agent_id}", Verb.OPERATE)
     async def remove_agent(self, call: Call, agent_id: str) -> None:

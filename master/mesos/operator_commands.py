@@ -7,6 +7,7 @@ import structlog
 from aiohttp import web
 
 from master.auth.basic_auth import request_principal
+from master.leader.agents.drain import find_down_machines, machine_ids_of, validate_activation
 from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent
 from master.leader.state import LeaderState
 from master.registry.agents import DrainAgent, RemoveAgent
@@ -44,9 +45,7 @@ AGENT_COMMANDS: Final = frozenset(
 )
 
 
-def agent_command(
-    registry: RegistryState, call: _Call, now_ms: int
-) -> DrainAgent | RemoveAgent | None:
+def agent_command(state: LeaderState, call: _Call, now_ms: int) -> DrainAgent | RemoveAgent | None:
     """Return the command for a call, or None if the agent is already in the requested state.
 
     Args:
@@ -57,7 +56,7 @@ def agent_command(
     """
     body = getattr(call, _Call.Type.Name(call.type).lower())
     agent_id = AgentId(body.agent_id.value)
-    agent = registry.agents.get(agent_id)
+    agent = state.registry.agents.get(agent_id)
     if call.type == _Call.MARK_AGENT_GONE:
         if agent is None:
             raise Refusal(404, f"Agent '{agent_id}' not found")
@@ -65,15 +64,25 @@ def agent_command(
     if call.type == _Call.REACTIVATE_AGENT:
         if agent is None or agent.drain is None:
             raise Refusal(400, "Agent is not deactivated")
+        if error := validate_activation(state, agent):
+            raise Refusal(400, error)
         return DrainAgent(agent_id, None)
     if agent is None:
         raise Refusal(400, "Unknown agent")
-    if call.type == _Call.DEACTIVATE_AGENT:
-        return None if agent.drain is not None else DrainAgent(agent_id, Drain(None))
     if call.drain_agent.mark_gone:
         raise Refusal(501, "DRAIN_AGENT with mark_gone is not supported yet")
-    is_draining = agent.drain is not None and agent.drain.deadline_ms is not None
-    return None if is_draining else DrainAgent(agent_id, Drain(now_ms))
+    if call.drain_agent.HasField("max_grace_period"):
+        raise Refusal(501, "max_grace_period is not supported: omit it to use that of each task")
+    deadline_ms = None if agent.drain is None else agent.drain.deadline_ms
+    drain = Drain(
+        deadline_ms if call.type == _Call.DEACTIVATE_AGENT else _overdue(deadline_ms, now_ms)
+    )
+    return None if drain == agent.drain else DrainAgent(agent_id, drain)
+
+
+def _overdue(deadline_ms: int | None, now_ms: int) -> int:
+    """Return the deadline of a drain that must stop its tasks now."""
+    return now_ms if deadline_ms is None else min(deadline_ms, now_ms)
 
 
 MAINTENANCE_COMMANDS: Final = frozenset(
@@ -106,21 +115,25 @@ def changed_agents(
 ) -> Iterator[DrainAgent]:
     """Yield the commands that start or stop draining the agents on the machines.
 
+    An agent that an operator has drained or deactivated stays so after the maintenance.
+
     Args:
         now_ms: The wall clock time.
     """
     machines = frozenset(command.machines)
     for agent in list(state.registry.agents.values()):
-        link = state.agents.link_of.get(agent.agent_id)
-        hostname = agent.info.hostname.lower()
-        ip = (link.ip_address if link is not None else "") or hostname
-        if machines.isdisjoint((MachineId(hostname, ip), MachineId(hostname), MachineId(ip=ip))):
+        if machines.isdisjoint(machine_ids_of(state, agent)):
             continue
-        is_draining = agent.drain is not None and agent.drain.deadline_ms is not None
-        if command.is_down and not is_draining:
-            yield DrainAgent(agent.agent_id, Drain(now_ms))
-        elif not command.is_down and agent.drain is not None:
-            yield DrainAgent(agent.agent_id, None)
+        drain = agent.drain
+        if not command.is_down:
+            if drain and drain.is_maintenance and machines >= {*find_down_machines(state, agent)}:
+                drain = None
+        elif drain is None:
+            drain = Drain(now_ms, is_maintenance=True)
+        else:
+            drain = Drain(_overdue(drain.deadline_ms, now_ms), drain.is_maintenance)
+        if drain != agent.drain:
+            yield DrainAgent(agent.agent_id, drain)
 
 
 def _planned(windows: Iterable[maintenance_pb2.Window]) -> Iterator[MachineRecord]:
@@ -288,7 +301,7 @@ class OperatorCommands:
             roles = role_command(leader.state.registry, call)
             return await self._change(leader, roles if roles.changes else None)
         if call.type in AGENT_COMMANDS:
-            return await self._change(leader, agent_command(leader.state.registry, call, wall_ms()))
+            return await self._change(leader, agent_command(leader.state, call, wall_ms()))
         if call.type in MAINTENANCE_COMMANDS:
             return await self._maintain(leader, maintenance_command(call))
         agent_id, operation = _operation(call)

@@ -56,9 +56,12 @@ class Drain(Value):
 
     Attributes:
         deadline_ms: The wall clock time at which remaining tasks are killed, or None for never.
+        is_maintenance: Whether the maintenance of the agent's machine is the only reason, so that
+            the drain ends with it.
     """
 
     deadline_ms: int | None
+    is_maintenance: bool = False
 
 
 class AgentRecord(Value):

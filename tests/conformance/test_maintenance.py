@@ -39,6 +39,9 @@ def test_agents_on_a_machine_that_is_down_take_no_tasks(start_cluster: StartClus
         assert json.loads((await ask("/maintenance/status")).body) == {"down_machines": [MACHINE]}
         assert json.loads((await ask("/maintenance/schedule")).body) == {"windows": [WINDOW]}
         assert await state_of_agent() == (True, "DRAINED")
+        [agent] = json.loads((await ask("/slaves")).body)["slaves"]
+        refusal = await ask(f"/v1/agents/{agent['id']}/activate", {})
+        assert (refusal.status, b"down for maintenance" in refusal.body) == (409, True)
         assert (await ask("/machine/up", [MACHINE])).status == 200
         assert json.loads((await ask("/maintenance/schedule")).body) == {}
         assert await state_of_agent() == (False, None)

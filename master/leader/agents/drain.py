@@ -13,7 +13,7 @@ from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.agents import DrainAgent
 from master.registry.jobs.records import JobRecord, StopReason
-from master.registry.records import AgentRecord
+from master.registry.records import AgentRecord, MachineId
 from master.registry.tasks import RequestKill
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -45,6 +45,29 @@ def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[Lea
     state.schedule_by(PeriodicTask.DRAIN_AGENTS, now_ms, now_ms)
     revocations = revoke_prefetched(state, state.registry.tasks_of_agent(agent_id))
     return [*withdraw_offers_of_agent(state, agent_id), *revocations]
+
+
+def machine_ids_of(state: LeaderState, agent: AgentRecord) -> tuple[MachineId, ...]:
+    """Return the ids by which a maintenance schedule can name the agent's machine."""
+    link, hostname = state.agents.link_of.get(agent.agent_id), agent.info.hostname.lower()
+    ip = (link.ip_address if link is not None else "") or hostname
+    return MachineId(hostname, ip), MachineId(hostname), MachineId(ip=ip)
+
+
+def find_down_machines(state: LeaderState, agent: AgentRecord) -> list[MachineId]:
+    """Return the ids under which the agent's machine is down for maintenance."""
+    records = map(state.registry.machines.get, machine_ids_of(state, agent))
+    return [each.machine for each in records if each is not None and each.is_down]
+
+
+def validate_activation(state: LeaderState, agent: AgentRecord) -> str | None:
+    """Return an error if an operator may not end the agent's drain, or None."""
+    if down := find_down_machines(state, agent):
+        return (
+            f"the machine of {agent.agent_id} is down for maintenance; to end that, post "
+            f"[{down[0]}] to /machine/up"
+        )
+    return None
 
 
 def drain_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

@@ -9,8 +9,10 @@ import pytest
 import structlog
 from aiohttp.test_utils import make_mocked_request
 
+from master.leader.agents.drain import machine_ids_of
 from master.leader.effects import RespondToOperator
 from master.leader.events import CommandRequested, LeaderEvent
+from master.leader.state import LeaderState
 from master.mesos.operator_commands import (
     AGENT_COMMANDS,
     MACHINES_MAX,
@@ -23,11 +25,10 @@ from master.mesos.operator_commands import (
 )
 from master.registry.agents import DrainAgent, RemoveAgent
 from master.registry.frameworks import RemoveFramework
-from master.registry.maintenance import SetMachineMode
+from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import Drain, MachineId
+from master.registry.records import Drain, MachineId, MachineRecord
 from master.registry.roles import RoleChange, SetRoles
-from master.registry.state import RegistryState
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import OperatorRequests
 from protos.mesos.v1.master import master_pb2
@@ -103,15 +104,19 @@ def a_call(name: str, agent_id: str = AGENT) -> _Call:
     return call
 
 
-def registry(drain: Drain | None = None) -> RegistryState:
+def leader_state(drain: Drain | None = None) -> LeaderState:
     cluster = a_cluster_with_agent_and_framework()
     if drain is not None:
         cluster.feed(CommandRequested(1, DrainAgent(AGENT, drain)))
-    return cluster.leader.state.registry
+    return cluster.leader.state
 
 
 def test_agents_are_drained_and_activated() -> None:
-    active, deactivated, draining = registry(), registry(Drain(None)), registry(Drain(1))
+    active, deactivated, draining = (
+        leader_state(),
+        leader_state(Drain(None)),
+        leader_state(Drain(1)),
+    )
     for name, state, command in (
         ("DEACTIVATE_AGENT", active, DrainAgent(AGENT, Drain(None))),
         ("DEACTIVATE_AGENT", deactivated, None),
@@ -119,6 +124,7 @@ def test_agents_are_drained_and_activated() -> None:
         ("DRAIN_AGENT", active, DrainAgent(AGENT, Drain(NOW_MS))),
         ("DRAIN_AGENT", deactivated, DrainAgent(AGENT, Drain(NOW_MS))),
         ("DRAIN_AGENT", draining, None),
+        ("DRAIN_AGENT", leader_state(Drain(NOW_MS + 1)), DrainAgent(AGENT, Drain(NOW_MS))),
         ("REACTIVATE_AGENT", deactivated, DrainAgent(AGENT, None)),
         ("MARK_AGENT_GONE", active, RemoveAgent(AGENT)),
     ):
@@ -133,7 +139,7 @@ def test_unknown_agents_are_refused_as_in_mesos(kind: "_Call.Type.ValueType") ->
     }
     name = _Call.Type.Name(kind)
     with pytest.raises(Refusal) as refusal:
-        agent_command(registry(), a_call(name, "nobody"), NOW_MS)
+        agent_command(leader_state(), a_call(name, "nobody"), NOW_MS)
     response = (refusal.value.status, str(refusal.value))
     assert response == expected.get(name, (400, "Unknown agent"))
 
@@ -142,7 +148,14 @@ def test_agents_cannot_be_drained_for_good_in_one_step() -> None:
     call = a_call("DRAIN_AGENT")
     call.drain_agent.mark_gone = True
     with pytest.raises(Refusal, match="mark_gone is not supported"):
-        agent_command(registry(), call, NOW_MS)
+        agent_command(leader_state(), call, NOW_MS)
+
+
+def test_a_limit_of_the_grace_period_is_refused() -> None:
+    call = a_call("DRAIN_AGENT")
+    call.drain_agent.max_grace_period.seconds = 1
+    with pytest.raises(Refusal, match="max_grace_period is not supported"):
+        agent_command(leader_state(), call, NOW_MS)
 
 
 def start(machines: Any) -> _Call:
@@ -179,10 +192,61 @@ def test_the_agents_of_a_machine_are_drained(machine: Any, is_there: bool) -> No
     state = a_cluster_with_agent_and_framework().leader.state
     command = maintenance_command(start([machine]))
     assert isinstance(command, SetMachineMode)
-    drained = [DrainAgent(AGENT, Drain(5))] if is_there else []
+    drained = [DrainAgent(AGENT, Drain(5, is_maintenance=True))] if is_there else []
     assert list(changed_agents(state, command, now_ms=5)) == drained
     up = SetMachineMode((MachineId(AGENT_INFO.hostname),), False)
     assert list(changed_agents(state, up, now_ms=5)) == []
+
+
+class Maintenance:
+    """A cluster whose schedule names the machine of its agent in two ways."""
+
+    def __init__(self) -> None:
+        self.cluster = a_cluster_with_agent_and_framework()
+        self.state = self.cluster.leader.state
+        self.both, self.by_name, _ = machine_ids_of(self.state, self.state.registry.agents[AGENT])
+        machines = tuple(MachineRecord(each, 0, 5) for each in (self.both, self.by_name))
+        self.cluster.feed(CommandRequested(1, ScheduleMaintenance(machines)))
+
+    @property
+    def is_active(self) -> bool:
+        return self.state.registry.agents[AGENT].drain is None
+
+    def set_mode(self, machine: MachineId, *, is_down: bool) -> None:
+        mode = SetMachineMode((machine,), is_down)
+        for command in (*changed_agents(self.state, mode, NOW_MS), mode):
+            self.cluster.feed(CommandRequested(1, command))
+
+    def call(self, name: str) -> None:
+        if command := agent_command(self.state, a_call(name), NOW_MS):
+            self.cluster.feed(CommandRequested(1, command))
+
+
+def test_an_agent_is_inactive_while_its_machine_is_down_under_any_id() -> None:
+    plan = Maintenance()
+    plan.set_mode(plan.both, is_down=True)
+    plan.set_mode(plan.by_name, is_down=True)
+    plan.set_mode(plan.both, is_down=False)
+    with pytest.raises(Refusal, match="is down for maintenance"):
+        plan.call("REACTIVATE_AGENT")
+    assert not plan.is_active
+    plan.set_mode(plan.by_name, is_down=False)
+    assert plan.is_active
+
+
+@pytest.mark.parametrize("name", ["DEACTIVATE_AGENT", "DRAIN_AGENT"])
+@pytest.mark.parametrize("is_before", [False, True])
+def test_the_drain_of_an_operator_outlasts_maintenance(name: str, is_before: bool) -> None:
+    plan = Maintenance()
+    if is_before:
+        plan.call(name)
+    plan.set_mode(plan.by_name, is_down=True)
+    if not is_before:
+        plan.call(name)
+    plan.set_mode(plan.by_name, is_down=False)
+    assert not plan.is_active
+    plan.call("REACTIVATE_AGENT")
+    assert plan.is_active
 
 
 def command_of(name: str, body: Any) -> SetRoles:
