@@ -41,7 +41,7 @@ TOP_LEVEL: Final = {
         "role": ("cluster.roles:role", "Set the quotas and weights of teams."),
         "secret": ("auth.secrets:secret", "Set, list or delete the secrets of jobs."),
         "pool": ("cluster.pools:pool", "Add and release machines on demand."),
-        "cluster": ("command_table:cluster", "Events, usage, web UI, monitoring and backups."),
+        "cluster": ("command_table:cluster", "Events, web UI, monitoring, backups and Mesos."),
         "auth": ("command_table:auth", "Tokens, users, permissions and the audit log."),
     },
 }
@@ -134,6 +134,7 @@ _EQUIVALENTS: Final = {
     "task exec": "exec",
     "task attach": "attach",
     "agent drain": "drain",
+    "framework teardown": "teardown",
     "--version": "version",
     "--help": "help",
 }

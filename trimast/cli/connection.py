@@ -161,6 +161,11 @@ def resolve_masters(master: str | None, directory: Path | None, timeout_s: float
         raise InvalidUsage(str(error)) from error
     except ValueError as error:
         raise click.UsageError(str(error)) from error
+    if any(address.endswith(":5050") for address in found.masters):
+        click.echo(
+            "trimast: 5050 is usually the HTTP port; commands need the gRPC port, 5052 by default",
+            err=True,
+        )
     if found.is_guess and not is_listening(ADDRESS_DEFAULT):
         click.echo(
             "trimast: no cluster is known here: start one with `trimast up`, log in to one"
