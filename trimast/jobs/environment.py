@@ -55,9 +55,12 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
         name: _escape(fields, value) for name, value in variables.items() if name not in hidden
     }
     job = {**fields, "env": {**inherited, **(fields.get("env") or {})}}
-    if not fields.get("cwd") and any(fields.get(name) for name in _SANDBOX_FIELDS):
-        return job
-    return {**job, "cwd": resolve_cwd(fields)}
+    return job if stays_in_sandbox(fields) else {**job, "cwd": resolve_cwd(fields)}
+
+
+def stays_in_sandbox(fields: Mapping[str, Any]) -> bool:
+    """Return whether the job runs in its sandbox even if it inherits the environment."""
+    return not fields.get("cwd") and any(fields.get(name) for name in _SANDBOX_FIELDS)
 
 
 def _names_in_secrets(fields: Mapping[str, Any]) -> set[str]:

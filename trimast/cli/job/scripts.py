@@ -6,11 +6,17 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from trimast.cli.job.spellings import NoEquivalent, translate
-from trimast.jobs.environment import inherits_environment, is_job_array, resolve_cwd
+from trimast.jobs.environment import (
+    inherits_environment,
+    is_job_array,
+    resolve_cwd,
+    stays_in_sandbox,
+)
 
 _HEAD_BYTES: Final = 256 * 1024
 _DIRECTIVE: Final = "#SBATCH"
 _ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
+_ITEM_VARIABLES: Final = ("TRIMAST_ITEM", "TRIMAST_TASK_NUMBER")
 _SUFFIXES: Final = (".sh", ".sbatch", ".slurm")
 _SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
 
@@ -37,7 +43,8 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     interpreter = shebang.split(maxsplit=1) or ["python3" if program.endswith(".py") else "/bin/sh"]
     path = os.path.abspath(program)
     if is_visible:
-        return {**job, "command": [*interpreter, path if "cwd" in job else program, *arguments]}
+        is_elsewhere = "cwd" in job or stays_in_sandbox(job)
+        return {**job, "command": [*interpreter, path if is_elsewhere else program, *arguments]}
     uploaded = os.path.relpath(path)
     uploaded = os.path.basename(path) if uploaded.startswith("../") else uploaded
     job["files"] = [*fields.get("files", ()), program]
@@ -59,6 +66,13 @@ def _may_exist_on_agent(program: str, fields: Mapping[str, Any]) -> bool:
     is_installed = os.path.isabs(program) and os.access(program, os.X_OK)
     is_batch_script = program.endswith(_SUFFIXES) and not fields.get("image")
     return bool(fields.get("uris")) or (is_installed and not is_batch_script)
+
+
+def mentions_item(fields: Mapping[str, Any]) -> bool:
+    """Return whether the job, or a text file in its command, refers to the item of an instance."""
+    files = "".join(map(_read_script, fields.get("command") or ()))
+    job = repr([value for name, value in fields.items() if value and name != "items"])
+    return "{}" in job or any(name in job + files for name in _ITEM_VARIABLES)
 
 
 def describe_directives(command: list[str], options: Mapping[str, bool]) -> str | None:

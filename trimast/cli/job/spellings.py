@@ -44,6 +44,7 @@ _REMEDIES: Final = {
     ("--memory-reservation",): "use --memory for the request, and --memory-limit for the limit",
     ("--nice",): "use --priority N, where a higher number is scheduled first",
     ("--begin",): "use `trimast submit --cron SCHEDULE`",
+    ("--each-line",): "use `trimast submit --wait --each-line FILE`",
     ("--tty",): "use `trimast run --tty`",
 }
 _DEPENDENCY_SUFFIXES: Final = {"afterok": "", "afterany": ":any"}
@@ -91,7 +92,8 @@ def translate(
             yield argument
             continue
         name, values = _split(argument)
-        if has_command and not name.startswith("--"):
+        is_known = name in options or name in _OWN_NAMES or name in _CONVERTED | _DEFAULTS
+        if has_command and not (name.startswith("--") and (is_known or name == "--help")):
             raise NoEquivalent(f"{argument} follows the command: put -- before the command")
         is_number = "".join(values or left[:1])[:1].isdecimal()
         if name == "-t" and not is_number:

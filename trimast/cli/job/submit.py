@@ -14,7 +14,7 @@ from trimast.cli.connection import masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_signals
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
-from trimast.cli.job.scripts import describe_directives, with_script
+from trimast.cli.job.scripts import describe_directives, mentions_item, with_script
 from trimast.cli.job.spellings import JobCommand, list_options
 from trimast.cli.job.task_input import (
     StreamInput,
@@ -26,7 +26,7 @@ from trimast.cli.job.task_input import (
 )
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import FILE_NAME_HINT, new_name, validate_utf8
-from trimast.jobs.environment import inherits_environment, is_job_array
+from trimast.jobs.environment import inherits_environment, is_job_array, stays_in_sandbox
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
@@ -118,6 +118,11 @@ def submit(
     masters = resolve_masters(master, directory, timeout_s)
     if not is_job_file:
         fields = _prepare_script(fields, is_local=masters.is_local)
+        if each_line is not None and not mentions_item(fields):
+            click.echo(
+                "trimast: warning: the command has no {}, so its line is only in $TRIMAST_ITEM",
+                err=True,
+            )
     _note_sandboxed_output(fields, is_local=masters.is_local)
     with cli_errors(), masters.jobs() as client:
         submission = _submit(client, fields)
@@ -141,7 +146,8 @@ def _prepare_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, A
 def _note_sandboxed_output(fields: Mapping[str, Any], *, is_local: bool) -> None:
     """Say where a relative `output` is, if the user would look for it in the wrong place."""
     path = str(fields.get("output") or "/")
-    if not (path[0] == "/" or fields.get("cwd") or inherits_environment(fields, is_local=is_local)):
+    is_here = inherits_environment(fields, is_local=is_local) and not stays_in_sandbox(fields)
+    if not (path[0] == "/" or fields.get("cwd") or is_here):
         click.echo(
             f"trimast: {printable(path)} will be in the sandbox; get it with `trimast job fetch`."
             " If the agents share this directory, pass --cwd .",

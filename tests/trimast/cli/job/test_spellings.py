@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from trimast.cli.job.scripts import describe_directives, with_script
+from trimast.cli.job.scripts import describe_directives, mentions_item, with_script
 from trimast.cli.job.spellings import NoEquivalent, list_options, translate
 from trimast.cli.job.submit import run, submit
 
@@ -73,3 +73,22 @@ def test_other_programs_are_left_alone() -> None:
     job = {"command": ["/bin/true"]}
     assert with_script(job, is_local=False) == job
     assert describe_directives(job["command"], {}) is None
+
+
+@pytest.mark.parametrize("field", ["outputs", "input_from"])
+def test_a_local_job_in_its_sandbox_finds_its_script(script: str, field: str) -> None:
+    job = with_script({"command": [script], field: ["x"]}, is_local=True)
+    assert job["command"][-1] == str(Path(script).absolute())
+
+
+def test_an_unknown_option_after_the_command_is_taken_for_one_of_the_command() -> None:
+    with pytest.raises(NoEquivalent, match="put -- before the command"):
+        list(translate(["job.sh", "--seed", "3"], list_options(submit), is_interspersed=True))
+
+
+def test_a_job_that_ignores_its_items_is_recognized(script: str) -> None:
+    assert not mentions_item({"command": [script], "env": {}, "items": ["{}"]})
+    assert mentions_item({"command": [script, "{}"]})
+    assert mentions_item({"command": [script], "env": {"INPUT": "{}"}})
+    Path(script).write_text("echo $TRIMAST_ITEM")
+    assert mentions_item({"command": ["sh", script]})
