@@ -247,6 +247,8 @@ class Job:
     def retry(self, *, lost: bool = False, like: int | None = None) -> bool:
         """Start the failed and cancelled instances again, and return whether there were any.
 
+        Uploaded files and the function of a `map` stay as they were submitted.
+
         Args:
             lost: Also start those that are done, but whose results are gone.
             like: Start only the instances that have failed like the one with this number.

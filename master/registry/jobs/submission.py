@@ -430,7 +430,7 @@ class FinishUpdate(JobCommand):
 
 def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
     name = info.name
-    hint = "choose a new name, or remove the job: trimast job forget"
+    hint = f"choose a new name, or cancel the job and then run: trimast job forget {name}"
     for attribute, field in _FIXED.items():
         if getattr(info, attribute) != getattr(job.info, attribute):
             return f"there is a job {name} with another `{field}`; {hint}"

@@ -237,7 +237,8 @@ _add_action(
 _add_action("release", "Resume starting the instances of a held job.", "is released", "is not held")
 _add_action(
     "retry",
-    "Retry failed and cancelled instances.",
+    "Retry failed and cancelled instances.\n\nUploaded files and Python functions stay as they "
+    "were submitted. To use changed ones, submit a new job.",
     "is being retried",
     "has no failed or cancelled instances, so nothing is retried; for lost results, add --lost",
 )
