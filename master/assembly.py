@@ -186,7 +186,7 @@ async def run_master(config: MasterConfig) -> None:
         cipher.find_key,
     )
     backup_sender = BackupSender(backup_source)
-    add_backup_metrics(prometheus, registry_log.state)
+    add_backup_metrics(prometheus, config, registry_log.state)
     operator_requests = OperatorRequests()
     admission = Admission(lambda: leadership.leader is not None, prometheus)
     deaf_time = DeafTime(monotonic_ms, lambda: bool(admission.backlog), prometheus)

@@ -178,6 +178,8 @@ class BackupScheduler:
         is_recent = abs(calendar_ms - backups.scheduled_at_ms) < interval_ms
         if backups.path and backups.made_by not in self._source.position().configuration.members:
             is_recent = False  # That backup is probably lost with the disk of its master.
+        if backups.error:
+            is_recent = False  # The failed attempt may have had a shorter interval.
         is_early = now_ms < self._not_before_ms and backups.recipient == self._tried_recipient
         is_founding = self._source.seal_key is not None and not registry.access.has_authority
         if self._source.leadership.leader is None or is_recent or is_early or is_founding:
@@ -229,7 +231,17 @@ class BackupScheduler:
                 path.unlink()
 
 
-def add_backup_metrics(prometheus: CollectorRegistry, registry: RegistryState) -> None:
+def backup_error(config: MasterConfig, registry: RegistryState) -> str:
+    """Return why the last scheduled backup failed, or "" if it did not.
+
+    A master that schedules no backups reports no error, because no retry would ever clear it.
+    """
+    return "" if config.backup_dir is None else registry.backups.error
+
+
+def add_backup_metrics(
+    prometheus: CollectorRegistry, config: MasterConfig, registry: RegistryState
+) -> None:
     Gauge(
         "trimast_master_last_backup_timestamp_seconds",
         "When the cluster made its last complete backup, scheduled or requested, in seconds since "
@@ -240,7 +252,7 @@ def add_backup_metrics(prometheus: CollectorRegistry, registry: RegistryState) -
         "trimast_master_backup_failing",
         "1 if the last scheduled backup has failed; `trimast status` has the reason.",
         registry=prometheus,
-    ).set_function(lambda: bool(registry.backups.error))
+    ).set_function(lambda: bool(backup_error(config, registry)))
     Gauge(
         "trimast_master_restore_hold",
         "1 while the work of a restored cluster waits for `trimast hold release`.",

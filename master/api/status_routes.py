@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from master.api.backups import backup_error
 from master.api.drill_routes import is_owner
 from master.api.router import ApiError, Call, route
 from master.config import MasterConfig
@@ -137,7 +138,7 @@ class StatusRoutes:
             made_at_ms=registry.backups.made_at_ms or None,
             made_by=registry.backups.made_by,
             path=registry.backups.path,
-            error=registry.backups.error,
+            error=backup_error(self._config, registry),
             interval_ms=self._config.backup_interval_ms if self._config.backup_dir else None,
             is_restore_held=registry.restore.is_held,
         )

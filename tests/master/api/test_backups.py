@@ -13,7 +13,7 @@ from master.api import backups, streamed_replies
 from master.api.backups import BACKUPS_MAX, BackupScheduler, BackupSender, BackupSource, LogPosition
 from master.config import MasterConfig
 from master.leader.events import CommandRequested
-from master.registry.backups import RecordBackup, SetRecoveryKey
+from master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
 from master.registry.command import Commit
 from master.registry.state import RegistryState
 from master.server.registry_log import RegistryLog
@@ -190,6 +190,22 @@ def test_a_failed_backup_is_recorded_until_one_succeeds(tmp_path: Path) -> None:
     assert not source.registry.backups.made_at_ms
     tick(scheduler, source, backups.RETRY_MS)
     assert not source.registry.backups.error
+
+
+def test_a_new_leader_retries_a_failed_backup_within_the_interval(tmp_path: Path) -> None:
+    source = a_source(RegistryState())
+    tick(BackupScheduler(source, tmp_path), source, 0)
+    source.record(RecordBackupFailure(MasterId("m2"), "the disk is full"))
+    tick(BackupScheduler(source, tmp_path), source, 120_000)
+    assert not source.registry.backups.error
+
+
+def test_a_master_without_a_schedule_reports_no_failed_backup(tmp_path: Path) -> None:
+    source = a_source(RegistryState())
+    source.record(RecordBackupFailure(MasterId("m2"), "the disk is full"))
+    scheduling = dataclasses.replace(source.config, backup_dir=tmp_path)
+    assert backups.backup_error(scheduling, source.registry) == "m2: the disk is full"
+    assert backups.backup_error(source.config, source.registry) == ""
 
 
 def test_a_backup_leaves_the_reserve_of_the_log_alone(tmp_path: Path) -> None:
