@@ -188,7 +188,8 @@ def back_up_directory(
     except BackupRefused as error:
         raise InvalidUsage(str(error)) from error
     except OSError as error:
-        raise Failed(f"{error.filename or out}: {error.strerror}") from error
+        path = out if error.filename in {None, f"{out}.partial"} else error.filename
+        raise Failed(f"{path}: {error.strerror}") from error
     if sys.stderr.isatty():
         click.echo("\r\033[K", err=True, nl=False)
     return header, writer.incomplete_jobs

@@ -4,7 +4,7 @@ import hashlib
 import os
 import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
@@ -159,9 +159,11 @@ async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSumm
         draft.rename(out)
         sync_directory(out.parent)
     except OSError as error:
-        raise Failed(f"{error.filename or draft}: {error.strerror}") from error
+        path = out if error.filename in {None, str(draft)} else error.filename
+        raise Failed(f"{path}: {error.strerror}") from error
     finally:
-        draft.unlink(missing_ok=True)
+        with suppress(OSError):  # A draft that could not be created cannot be deleted either.
+            draft.unlink()
     return written
 
 

@@ -61,6 +61,18 @@ def test_a_damaged_or_incomplete_backup_is_deleted(tmp_path: Path) -> None:
     run(story())
 
 
+def test_a_write_error_names_the_file_that_the_user_gave(tmp_path: Path) -> None:
+    async def story() -> None:
+        out = tmp_path / "missing" / "b"
+        async with FakeMaster() as master:
+            master.cluster.backup = replies(DATA)
+            done = await trimast("backup", "--out", str(out), "--master", master.address)
+        assert done.code == 1
+        assert f"{out}: No such file or directory" in done.err
+
+    run(story())
+
+
 def test_a_file_is_replaced_only_with_force(tmp_path: Path) -> None:
     async def story() -> None:
         out = tmp_path / "b"
