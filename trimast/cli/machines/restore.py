@@ -101,6 +101,10 @@ def print_next_steps(masters: Masters, restored: RestoredCluster) -> None:
 This machine is its master {restored.master_id}.
 You are logged in as its administrator {restored.user}. The recovery key stays the same.
 
+Keep the lost masters from starting: disable their units, or move their directories away. They
+cannot learn of this restore, so a majority of them would form a second cluster.
+Users, agents and agent tokens that were revoked after the backup are valid again: revoke them.
+
 On two more machines, so that the cluster survives the loss of a master:
     {format_token_command(for_masters, "join")}
 On each agent that does not return by itself (its tasks keep running):
