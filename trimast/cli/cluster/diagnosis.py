@@ -185,7 +185,11 @@ def _quorum_problems(
     problem = (
         f"no master leads: {len(voters)} of {len(best.members)} can vote, and quorum is {needed}"
     )
-    recovery = f"stop all masters, and run on {best.id}: trimast recover plan DATA_DIR"
+    # A master that a recovery or a restore has left behind sees only that its peers are gone.
+    recovery = (
+        "make sure that the cluster was not already recovered or restored elsewhere, then "
+        f"stop all masters, and run on {best.id}: trimast recover plan DATA_DIR"
+    )
     if not best.configuration:
         yield Problem(
             "no master that responds has any data",

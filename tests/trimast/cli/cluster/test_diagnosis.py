@@ -114,6 +114,7 @@ def test_without_a_majority_the_missing_masters_are_started() -> None:
     diagnosis = diagnose(reports(IDS[:2], leader=None), None, 0)
     assert (diagnosis.quorum, diagnosis.failure_tolerance, diagnosis.leader) == (False, 0, None)
     assert diagnosis.problems[0].remedy.startswith("start the missing masters")
+    assert "not already recovered or restored elsewhere" in diagnosis.problems[0].remedy
     assert len(diagnosis.problems) == 4
 
 
