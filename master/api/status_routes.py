@@ -148,11 +148,14 @@ class StatusRoutes:
     async def _summarize_agents(self) -> AgentSummary:
         states, versions = Counter[str](), Counter[str]()
         missing: list[MissingAgent] = []
+        distrusted: dict[str, str] = {}
         async for agent in self._agents():
             state = self._state_of(agent)
             states[state] += 1
             if state in {"active", "draining"}:
                 versions[agent.info.version] += 1
+                if len(distrusted) < MISSING_AGENTS_MAX and (claims := agent.distrusted):
+                    distrusted[agent.agent_id] = claims
             elif state != "retired" and len(missing) < MISSING_AGENTS_MAX:
                 missing.append(MissingAgent(agent.agent_id, agent.info.hostname, state))
         leader = self._leader_check.leadership.leader
@@ -163,6 +166,7 @@ class StatusRoutes:
             backlog=self._admission.backlog,
             unresponsive=0 if leader is None else brake.count_unresponsive(leader.state),
             is_brake_engaged=leader is not None and leader.state.agents.is_brake_reported,
+            distrusted=distrusted,
         )
 
     def _state_of(self, agent: AgentRecord) -> str:

@@ -46,6 +46,7 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
     assert "claims_not_trusted" in log.read_text()
     secure = ("--name", "secure", "--constraint", "zone=secure", "--", "true")
     remedy = f"trimast agent trust {believed['id']}"
+    assert remedy in cluster.run("status", code=1)
     assert remedy in cluster.run("submit", *secure) + cluster.run("explain", "job", "secure")
     cluster.run("agent", "trust", believed["id"], "--resources", "cpus:3;mem:1000")
     some = only_agent(cluster)

@@ -161,6 +161,7 @@ class AgentSummary:
         unresponsive: The number of missing agents whose tasks may still be running.
         is_brake_engaged: Whether those outnumber the connected agents, so that the leader does
             not give up on their tasks.
+        distrusted: The claims that are not trusted, by agent id, for up to 20 connected agents.
     """
 
     states: dict[str, int]
@@ -169,6 +170,7 @@ class AgentSummary:
     backlog: int = 0
     unresponsive: int = 0
     is_brake_engaged: bool = False
+    distrusted: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

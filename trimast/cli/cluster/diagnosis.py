@@ -323,6 +323,13 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
     more = sum(agents.states.get(each, 0) for each in ("disconnected", "unreachable")) - NAMED_MAX
     if more > 0:
         yield Problem(f"{more + NAMED_MAX} agents in total are not connected", "trimast agents")
+    for agent_id, claims in list(agents.distrusted.items())[:NAMED_MAX]:
+        yield Problem(
+            f"agent {agent_id} has claims that the masters do not trust: {claims}",
+            f"if they are correct: trimast agent trust {agent_id}; otherwise correct its settings",
+        )
+    if len(agents.distrusted) > NAMED_MAX:
+        yield Problem("more agents have claims that the masters do not trust", "trimast agents")
 
 
 def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:

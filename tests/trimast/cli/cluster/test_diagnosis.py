@@ -196,3 +196,10 @@ def test_backlog_and_brake_have_a_remedy(
     assert problem in problems[0].problem
     assert remedy in problems[0].remedy
     assert len(problems) == count
+
+
+def test_an_agent_with_untrusted_claims_is_a_problem() -> None:
+    agents = replace(AGENTS, distrusted={"S7": "hostname b"})
+    [problem] = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    assert problem.problem == "agent S7 has claims that the masters do not trust: hostname b"
+    assert "trimast agent trust S7" in problem.remedy
