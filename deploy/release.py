@@ -60,6 +60,7 @@ def download_dependencies(directory: Path) -> None:
 
 def build_packages(output: Path, wheel: Path, dependencies: Path) -> None:
     """Build the Debian and RPM packages."""
+    _run(sys.executable, "-m", "tests.reference_pages")  # The packaged guides link to these pages.
     with tempfile.TemporaryDirectory(prefix="trimast-packages-") as name:
         directory = Path(name)
         _install_environment(directory / "environment", wheel, dependencies)
@@ -69,7 +70,7 @@ def build_packages(output: Path, wheel: Path, dependencies: Path) -> None:
 
 def pack(kind: str, directory: Path, output: Path) -> None:
     """Write a package of the kind `deb` or `rpm`, with `directory/environment` at `PREFIX`."""
-    generated = shutil.ignore_patterns("__pycache__", "*.py", "reference")
+    generated = shutil.ignore_patterns("__pycache__", "*.py")
     for name in ("deploy", "docs"):
         shutil.copytree(ROOT / name, directory / name, ignore=generated, dirs_exist_ok=True)
     shutil.copy(ROOT / "LICENSE", directory)
