@@ -1,6 +1,7 @@
 """Assembles an agent from its components and runs it until it is asked to stop."""
 
 import asyncio
+import os
 import signal
 from collections.abc import Callable
 from random import Random
@@ -45,7 +46,12 @@ from agent.server.journal import JournalUnusable, JournalWriter
 from agent.server.master_link import LinkEvent, MasterLink
 from agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
 from agent.server.routes import add_routes
-from agent.server.startup import RealStamps, ReconfigurationRefused, restore
+from agent.server.startup import (
+    RealStamps,
+    ReconfigurationRefused,
+    has_implicit_root_tasks,
+    restore,
+)
 from agent.server.task_sampler import TaskSampler
 from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
@@ -334,6 +340,12 @@ class RunningAgent:
         )
         if self._containerizer.no_isolation_reason:
             log.warning("tasks_not_isolated", reason=self._containerizer.no_isolation_reason)
+        if has_implicit_root_tasks(self._config, os.geteuid()):
+            log.warning(
+                "tasks_run_as_root",
+                reason="the agent and its masters use loopback addresses",
+                remedy="set --task-users to nobody, or to * if all users may be root",
+            )
         if self._config.recover == CLEANUP:
             self.submit(ev.StopRequested(end_tasks=True))
         self._write_ready_file(is_registered=False)
@@ -423,6 +435,7 @@ class RunningAgent:
                 http=self.http_address,
                 registered=is_registered,
                 distrusted=distrusted,
+                has_implicit_root_tasks=has_implicit_root_tasks(self._config, os.geteuid()),
             )
         except OSError as error:
             log.error("ready_file_not_written", path=str(path), error=str(error))

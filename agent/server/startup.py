@@ -131,6 +131,15 @@ def task_users(config: AgentConfig, own_uid: int) -> TaskUsers:
     return TaskUsers(allowed, default, per_client=not configured and bool(config.task_uids))
 
 
+def has_implicit_root_tasks(config: AgentConfig, own_uid: int) -> bool:
+    """Return whether an agent with a certificate runs tasks as root without being told to.
+
+    Such a cluster may have users who are not root, and their tasks can read the agent's key.
+    """
+    is_default = not config.task_users and _is_on_one_machine(config)
+    return is_default and own_uid == 0 and config.identity is not None
+
+
 def _is_on_one_machine(config: AgentConfig) -> bool:
     hosts = (config.http_host, *map(host_in, config.masters))
     return all(map(is_loopback, hosts))
