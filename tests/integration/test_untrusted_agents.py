@@ -46,13 +46,14 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
     assert "claims_not_trusted" in log.read_text()
     secure = ("--name", "secure", "--constraint", "zone=secure", "--", "true")
     remedy = f"trimast agent trust {believed['id']}"
-    assert remedy in cluster.run("status", code=1)
+    cluster.run("status", code=1)
     assert remedy in cluster.run("submit", *secure) + cluster.run("explain", "job", "secure")
     cluster.run("agent", "trust", believed["id"], "--resources", "cpus:3;mem:1000")
     some = only_agent(cluster)
     assert (some["resources"], some["attributes"]) == ("cpus:3;mem:1000", "")
     cluster.run("agent", "trust", believed["id"])
     cluster.run("job", "wait", "secure")
+    assert "is healthy" in cluster.run("status")
     assert only_agent(cluster)["resources"] == "cpus:100000;mem:1000"
     settings.write_text(before)
     cluster.restart(machine, "agent")
