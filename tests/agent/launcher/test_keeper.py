@@ -3,6 +3,7 @@
 import os
 import signal
 from collections.abc import Iterator
+from contextlib import suppress
 from glob import glob
 from pathlib import Path
 
@@ -135,7 +136,8 @@ def test_a_task_is_found_by_the_name_of_its_cgroup_after_that_was_removed(
     (kept.boxes / "go").touch()
     await_that(lambda: stat_of(pid) is None)
     for path in glob(f"/sys/fs/cgroup/**/{kept.root}/g-t", recursive=True):
-        os.rmdir(path)
+        with suppress(FileNotFoundError):  # Any launcher that starts removes abandoned cgroups.
+            os.rmdir(path)
     kept.begin()
     ended = kept.watch("t")
     assert (ended["phase"], ended["exit_code"]) == ("ended", 7)
