@@ -239,7 +239,7 @@ _add_action(
     "retry",
     "Retry failed and cancelled instances.\n\nUploaded files and Python functions stay as they "
     "were submitted. To use changed ones, submit a new job.",
-    "is being retried",
+    "is being retried; any uploaded code and files stay as they were submitted",
     "has no failed or cancelled instances, so nothing is retried; for lost results, add --lost",
 )
 _add_action(
