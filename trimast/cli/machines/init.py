@@ -134,7 +134,8 @@ def _require_no_master(here: Machine) -> None:
     if not is_unused:
         raise InvalidUsage(
             f"this machine has a master already; start it: {start_command(here)}. To let other "
-            "machines join, see: trimast token"
+            "machines join, see: trimast token. To create or restore another cluster here, first "
+            f"move {here.directory} away"
         )
     stop(here)
     here.set_aside(here.identity, here.data)
