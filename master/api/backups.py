@@ -244,7 +244,7 @@ def add_backup_metrics(
 ) -> None:
     Gauge(
         "trimast_master_last_backup_timestamp_seconds",
-        "When the cluster made its last complete backup, scheduled or requested, in seconds since "
+        "When the leader last wrote a scheduled backup or sent one to a user, in seconds since "
         "1970; 0 if it has made none since it was created or restored.",
         registry=prometheus,
     ).set_function(lambda: registry.backups.made_at_ms / 1000)
