@@ -113,6 +113,9 @@ def test_a_crashed_worker_and_its_scattered_data_are_replaced(shared_cluster: Cl
     with dask_on(shared_cluster, 1) as client:
         pid = client.submit(os.getpid, pure=False).result()
         data = client.scatter({"array": np.arange(10**7), "list": [1, "a"], "number": 3})
+        assert client.run_on_scheduler(
+            lambda dask_scheduler: dask_scheduler.tasks["array"].group.span_id
+        )
         os.kill(pid, signal.SIGKILL)
         assert client.submit(os.getpid, pure=False).result(60) != pid
         assert client.submit(np.sum, data["array"]).result() == np.arange(10**7).sum()

@@ -32,4 +32,7 @@ class RestoringScheduler(Scheduler):  # type: ignore[misc]
                 frames = [bytearray(frame) for frame in value.frames]
                 task.run_spec = Task(key, partial(merge_and_deserialize, value.header, frames))
                 task.priority = (0, 0, 0)
+                # A worker exits if its heartbeat reports on a task that has no span.
+                if spans := self.extensions.get("spans"):
+                    spans.observe_tasks([task], code=(), span_metadata={})
         return keys
