@@ -3,7 +3,7 @@
 import asyncio
 import secrets
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -37,12 +37,10 @@ class Record:
     Attributes:
         starts: The random id of each start.
         size: The bytes that it has written.
-        attempt: The highest attempt that wrote anything; 0 is the first.
     """
 
     starts: tuple[str, ...] = ()
     size: int = 0
-    attempt: int = 0
 
 
 Records = Mapping[int, Record]
@@ -89,12 +87,21 @@ def judge_long(first: Records, before: Records, after: Records, running: int) ->
     )
 
 
-def judge_short(records: Records, count: int, done: int) -> Damage:
-    """Judge instances that must have run once each, of which the masters report `done`."""
+def judge_short(
+    records: Records, count: int, done: int, attempts: Iterable[Mapping[str, Any]] = ()
+) -> Damage:
+    """Judge instances that must have run once each, of which the masters report `done`.
+
+    Args:
+        attempts: The job's attempts. One that never had a process does not count as a start.
+    """
+    runs = Counter(each["number"] for each in attempts if each["reason"] != "never_started")
     return Damage(
         lost=count - min(done, sum(bool(each.starts) for each in records.values())),
         duplicated=sum(len(each.starts) > 1 for each in records.values()),
-        restarted=sum(len(each.starts) == 1 and each.attempt > 0 for each in records.values()),
+        restarted=sum(
+            len(each.starts) == 1 and runs[number] > 1 for number, each in records.items()
+        ),
     )
 
 
@@ -193,7 +200,8 @@ class Canary:
             return Damage(lost=self._count)
         if job is None:
             raise await self._explain_failure(self._short)
-        damage = judge_short(await self._read(job), self._count, job["done"])
+        attempts = await asyncio.to_thread(self._client.attempts, self._short)
+        damage = judge_short(await self._read(job), self._count, job["done"], attempts)
         if not damage:
             await asyncio.to_thread(self._client.control, self._short, "forget")
             self._open.remove(self._short)
@@ -233,7 +241,7 @@ def _read(agent: HttpPeer, job: JobRow) -> Sequence[tuple[int, Record]]:
     """Read the records of one agent, since a listing of all agents would hide duplicates."""
     try:
         return [
-            (file.number, Record(tuple(b"".join(data).decode().split()), file.size, file.attempt))
+            (file.number, Record(tuple(b"".join(data).decode().split()), file.size))
             for file, data in read_from_agent(agent, job, RECORD_FILE)
             if file.path
         ]
@@ -245,6 +253,5 @@ def _merge(found: Iterable[tuple[int, Record]]) -> Records:
     records = defaultdict[int, Record](Record)
     for number, new in found:
         old = records[number]
-        attempt = max(old.attempt, new.attempt)
-        records[number] = Record(old.starts + new.starts, old.size + new.size, attempt)
+        records[number] = Record(old.starts + new.starts, old.size + new.size)
     return dict(records)

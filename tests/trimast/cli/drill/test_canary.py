@@ -27,7 +27,14 @@ def test_a_short_instance_counts_only_if_the_masters_and_its_own_record_agree() 
     assert judge_short(FIRST, 1, done=1) == Damage()
     assert judge_short({}, 1, done=1) == judge_short(FIRST, 1, done=0) == Damage(lost=1)
     assert judge_short({0: Record(("a", "b"))}, 1, done=1) == Damage(duplicated=1)
-    assert judge_short({0: Record(("b",), attempt=1)}, 1, done=1) == Damage(restarted=1)
+
+
+@pytest.mark.parametrize(("reason", "restarted"), [("lost", 1), ("never_started", 0)])
+def test_an_instance_was_restarted_only_if_its_earlier_attempt_had_started(
+    reason: str, restarted: int
+) -> None:
+    attempts = [{"number": 0, "reason": each} for each in (reason, "exited")]
+    assert judge_short(FIRST, 1, 1, attempts) == Damage(restarted=restarted)
 
 
 def test_a_percentile_is_one_of_the_values() -> None:
