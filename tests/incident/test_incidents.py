@@ -194,7 +194,7 @@ def test_a_rolling_upgrade_and_its_rollback_touch_no_task(site: Site, tmp_path: 
         before = site.status()["versions"]
         for machine in (*site.masters, *site.agents):
             machine.installation = installation
-            machine.run(updates.command("stop"))
+            machine.run(updates.command("start"))
             port = ":5050" if machine in site.masters else ":5051"
             machine.run(updates.command(port, HOST=machine.address))
             if machine is site.masters[0]:
