@@ -70,6 +70,7 @@ class AgentPresence:
             may not have answered.
         lost_at_ms: The listening time at which each disconnected agent becomes unreachable.
         awaited: Those of them that have not connected to this leader yet.
+        skipped: The number of overdue agents that the current pass over them has left unmarked.
         past_brake, confirmed_lost, next_give_up_ms: The state of `brake.py`.
         braking_since_ms: The listening time at which the brake engaged, or None.
         is_brake_reported: Whether operators are told that the brake is engaged.
@@ -89,6 +90,7 @@ class AgentPresence:
     next_give_up_ms: int = -(1 << 62)
     braking_since_ms: int | None = None
     is_brake_reported: bool = False
+    skipped: int = 0
     _last_ping_ms: int = -(1 << 62)
 
     def connect(self, link: AgentLink) -> AgentLink | None:

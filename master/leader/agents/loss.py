@@ -43,6 +43,8 @@ LOST_AT_ONCE_MAX: Final = 5
 MARKED_AGAIN_MS: Final = 25
 """Limits for marking agents as unreachable. A failed switch may disconnect a thousand agents at
 once. These let the leader work through a million tasks in a minute, without missing a heartbeat."""
+EXAMINED_MAX: Final = 1_000
+"""The most overdue agents to examine in one iteration. The brake may hold all agents."""
 
 
 def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[LeaderEffect]:
@@ -99,9 +101,12 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     messages = 0
     due_ms = now_ms + (MARKED_AGAIN_MS if state.agents.to_exclude else state.settings.tick_ms)
     is_held = brake.holds_marking(state)
-    for agent_id in state.agents.lost_by(state.listening_ms(now_ms)):
+    overdue = state.agents.lost_by(state.listening_ms(now_ms))[state.agents.skipped :]
+    skipped = 0
+    for agent_id in overdue[:EXAMINED_MAX]:
         tasks = state.registry.number_holding_on(agent_id)
         if tasks and (is_held or not brake.try_to_give_up(state, agent_id, now_ms)):
+            skipped += 1
             continue
         messages += tasks + len(state.frameworks.stream_of)
         if effects and (messages > MARKED_TASKS_MAX or len(effects) >= MARKED_AGENTS_MAX):
@@ -112,6 +117,10 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if agent_id in state.registry.agents:
             state.agents.marking.add(agent_id)
             effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
+    else:
+        is_more = len(overdue) > EXAMINED_MAX
+        state.agents.skipped = state.agents.skipped + skipped if is_more else 0
+        due_ms = now_ms + MARKED_AGAIN_MS if is_more else due_ms
     state.schedule_by(PeriodicTask.MARK_LOST_AGENTS, due_ms, now_ms)
     return [*brake.report_change(state, now_ms), *effects]
 

@@ -1,7 +1,9 @@
 """Overload and mass loss make the leader slower, and never make it give up on healthy agents."""
 
+import pytest
+
 from master.leader import effects as fx
-from master.leader.agents import brake
+from master.leader.agents import brake, loss
 from master.leader.events import BrakeReleased, FrameworkDisconnected
 from master.leader.settings import MS_PER_AGENT
 from master.registry.records import AgentState
@@ -92,6 +94,19 @@ def test_the_brake_holds_after_a_failover_until_an_operator_releases_it() -> Non
     cluster.wait(8_000)
     assert (unreachable(cluster), replaced(cluster)) == (11, 11)
     assert not brake.is_engaged(cluster.leader.state)
+
+
+def test_overdue_agents_behind_many_held_ones_are_examined(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(loss, "EXAMINED_MAX", 4)
+    cluster, agents = a_busy_cluster(14)
+    idle = cluster.connect("idle", an_agent(cpus=9))
+    for agent_id in (*agents, idle):
+        cluster.disconnect(agent_id)
+    cluster.wait(LONG_MS)
+    assert (unreachable(cluster), cluster.registry.agents[idle].state) == (1, "unreachable")
+    cluster.feed(BrakeReleased())
+    cluster.wait(8_000)
+    assert unreachable(cluster) == 15
 
 
 def test_a_large_minority_is_given_up_at_a_limited_rate() -> None:
