@@ -44,6 +44,7 @@ STOP_WITHIN_S: Final = 20.0
 PROBLEM: Final = re.compile(r"Z (warning|error|critical) |^ +\| ")
 EXPECTED: Final = re.compile(
     r"Z warning +(link_lost|signal_received|agent_disconnected|order_refused reason=stopping) "
+    r"|Z warning +master_unusable .*CANCELLED"  # A master has stopped during a call.
 )
 
 
