@@ -18,7 +18,7 @@ from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.gpus import detect_gpus
 
-SERVING_STATES: Final = {"active", "short_of_space"}
+SERVING_STATES: Final = {"active", "draining", "short_of_space"}
 LOG_LINES_SHOWN: Final = 8
 SETTINGS_NAME: Final = "settings.toml"
 _POLL_S: Final = 0.02

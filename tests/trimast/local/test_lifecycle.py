@@ -10,6 +10,7 @@ from random import Random
 
 import pytest
 
+from trimast.cli.connection import Masters
 from trimast.cli.local.commands import AGENTS_MAX, MASTERS_MAX
 from trimast.local import processes, startup
 from trimast.local.cluster_file import ClusterFile, plan_cluster, save
@@ -23,6 +24,7 @@ from trimast.local.lifecycle import (
     free_ports,
     is_free,
     kill_member,
+    revive,
     start_one,
 )
 from trimast.local.processes import ProcessIdentity, identify_process, is_alive
@@ -59,6 +61,17 @@ def test_a_stopped_cluster_can_get_other_agents(tmp_path: Path) -> None:
         cluster = asyncio.run(bring_up(tmp_path, agents=count))
         assert [agent.id for agent in cluster.agents] == ["a1", "a2", "a3"][:count]
         assert cluster.agents[0].agent_id == first.agents[0].agent_id
+        bring_down(tmp_path)
+
+
+def test_a_cluster_with_a_drained_agent_is_ready(tmp_path: Path) -> None:
+    cluster = asyncio.run(bring_up(tmp_path, masters=1, agents=1, resources="cpus:1;mem:64"))
+    try:
+        with Masters(tuple(cluster.master_addresses), 10).api() as api:
+            [agent] = api.list("/v1/agents")
+            api.write("POST", f"/v1/agents/{agent['id']}/drain", {})
+        assert asyncio.run(revive(tmp_path, timeout_s=10)) == []
+    finally:
         bring_down(tmp_path)
 
 
