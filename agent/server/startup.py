@@ -136,7 +136,7 @@ def has_implicit_root_tasks(config: AgentConfig, own_uid: int) -> bool:
 
     Such a cluster may have users who are not root, and their tasks can read the agent's key.
     """
-    is_default = not config.task_users and _is_on_one_machine(config)
+    is_default = not config.task_users and task_users(config, own_uid) is EVERY_USER
     return is_default and own_uid == 0 and config.identity is not None
 
 
