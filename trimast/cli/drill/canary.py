@@ -88,7 +88,7 @@ def judge_long(first: Records, before: Records, after: Records, running: int) ->
 
 
 def judge_short(
-    records: Records, count: int, done: int, attempts: Iterable[Mapping[str, Any]] = ()
+    records: Records, count: int, done: int, attempts: Iterable[Mapping[str, Any]]
 ) -> Damage:
     """Judge instances that must have run once each, of which the masters report `done`.
 

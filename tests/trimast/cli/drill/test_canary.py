@@ -24,9 +24,13 @@ def test_a_long_instance_must_go_on_writing_in_its_first_process(
 
 
 def test_a_short_instance_counts_only_if_the_masters_and_its_own_record_agree() -> None:
-    assert judge_short(FIRST, 1, done=1) == Damage()
-    assert judge_short({}, 1, done=1) == judge_short(FIRST, 1, done=0) == Damage(lost=1)
-    assert judge_short({0: Record(("a", "b"))}, 1, done=1) == Damage(duplicated=1)
+    assert judge_short(FIRST, 1, done=1, attempts=()) == Damage()
+    assert (
+        judge_short({}, 1, done=1, attempts=())
+        == judge_short(FIRST, 1, done=0, attempts=())
+        == Damage(lost=1)
+    )
+    assert judge_short({0: Record(("a", "b"))}, 1, done=1, attempts=()) == Damage(duplicated=1)
 
 
 @pytest.mark.parametrize(("reason", "restarted"), [("lost", 1), ("never_started", 0)])
