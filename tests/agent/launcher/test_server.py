@@ -6,8 +6,6 @@ import select
 import signal
 import socket
 import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -17,20 +15,13 @@ from agent.launcher.messages import LaunchPhase, TaskList, TaskReport
 from agent.launcher.processes import process_facts
 from agent.launcher.server import DELAY_S, LOCK_NAME, Outbox
 from agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader
-from tests.agent.launcher.rig import Plain, Rig, launch_id
+from tests.agent.launcher.rig import Plain, Rig, await_that, launch_id
 
 RSS_KIB_MAX = 25 * 1024
 
 
 def of(news: Plain) -> tuple[str, str, int | None, int | None]:
     return news["launch"], news["phase"], news["exit_code"], news["signal"]
-
-
-def wait_until(is_true: Callable[[], bool]) -> None:
-    end_s = time.monotonic() + 20
-    while not is_true():
-        assert time.monotonic() < end_s
-        time.sleep(0.005)
 
 
 def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
@@ -58,7 +49,7 @@ def test_nothing_is_sent_before_the_greeting(rig: Rig) -> None:
     former.close()
     (rig.boxes / "go").touch()
     journal = rig.directory / "journal"
-    wait_until(lambda: b"LaunchEnded" in journal.read_bytes())
+    await_that(lambda: b"LaunchEnded" in journal.read_bytes())
     rig.reader = FrameReader(REPORTS)
     rig.say(type="Hello", version=1)
     assert rig.next()["type"] == "Greeting"
@@ -130,7 +121,7 @@ def test_an_exit_without_an_agent_is_reported_to_the_next_one(rig: Rig) -> None:
     rig.connection.close()
     (rig.boxes / "go").touch()
     journal = rig.directory / "journal"
-    wait_until(lambda: b"LaunchEnded" in journal.read_bytes())
+    await_that(lambda: b"LaunchEnded" in journal.read_bytes())
     rig.connect()
     assert of(rig.watch("t")) == ("t", "ended", 9, None)
 
@@ -311,7 +302,7 @@ def test_an_agent_that_does_not_read_does_not_block_the_launcher(rig: Rig) -> No
         rig.say(type="WatchTask", launch="t", pid=0, start_ticks=0, boot_id="", directory="")
     (rig.boxes / "go").touch()
     journal = rig.directory / "journal"
-    wait_until(lambda: b"LaunchEnded" in journal.read_bytes())
+    await_that(lambda: b"LaunchEnded" in journal.read_bytes())
     assert rig.connection is not None
     assert select.select([rig.connection], [], [], 0)[0]
     log = [json.loads(line) for line in (rig.directory.parent / "log").read_text().splitlines()]
