@@ -21,9 +21,11 @@ _LABEL: Final = re.compile(
     rf"traefik\.(enable|nomad\.\w+|(http|tcp|udp|tls)\.[a-z]+\.{_NAME}(\.{_NAME}(\[\d\d?\])?)+)",
     re.ASCII | re.IGNORECASE,
 )
-_MATCHER: Final = r"!?\s*\w+\((?:\s*(?:`[^`]*`|\"[^\"\\]*\")\s*,?)*\)"
+# White space is matched possessively. Otherwise the space between two arguments could belong to
+# either of them, and a rule that does not match would be tried in every combination.
+_MATCHER: Final = r"!?\s*+\w+\((?:\s*+(?:`[^`]*`|\"[^\"\\]*\")\s*+,?)*\)"
 _HOST: Final = re.compile(r"(?:Host|HostSNI)\(\s*[`\"]([a-z0-9_.-]+?)\.?[`\"]\s*\)", re.I)
-_TOKEN: Final = re.compile(rf"\s*({_MATCHER}|&&|\|\||[()])")
+_TOKEN: Final = re.compile(rf"\s*+({_MATCHER}|&&|\|\||[()])")
 _REFERENCES: Final = {"service": "services", "middlewares": "middlewares"}
 _Labels = tuple[tuple[str, str], ...]
 

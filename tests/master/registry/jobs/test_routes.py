@@ -75,3 +75,8 @@ def test_developers_have_the_usual_labels_but_no_global_ones() -> None:
     )
     assert claim("user-b", dict.fromkeys(keys, "true")) is None
     assert "only operators" in str(claim("user-b", {"traefik.tls.stores.default.x": "1"}))
+
+
+def test_a_long_rule_without_its_closing_parenthesis_is_refused() -> None:
+    rule = "Host(" + " ".join(["`a`"] * 45)
+    assert "must be limited to host names" in str(claim("user-b", {RULE: rule}))
