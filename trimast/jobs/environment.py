@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from trimast.jobs.description import validate_utf8
-from trimast.model.jobs.threads import THREAD_VARIABLES
+from trimast.model.jobs.threads import OPENMP_LIMIT, THREAD_VARIABLES
 from trimast.model.strings import validate_argument
 
 _TERMINAL_VARIABLES: Final = frozenset(
@@ -100,6 +100,7 @@ def _environment() -> dict[str, str]:
         for name, value in os.environ.items()
         if name not in _TERMINAL_VARIABLES
         and name not in THREAD_VARIABLES  # They describe this shell, not the size of the job.
+        and name != OPENMP_LIMIT
         and not name.startswith(_EXCLUDED_PREFIXES)
         and not validate_utf8(name + value)
         and not validate_argument(f"{name}={value}")

@@ -42,4 +42,8 @@ def test_libraries_start_no_more_threads_than_the_task_has_cpus(cpus: float, thr
 def test_nothing_overrides_the_number_of_threads_that_the_job_sets() -> None:
     found = variables_of(env={"OMP_NUM_THREADS": "8", "GOMAXPROCS": "3"})
     assert (found["OMP_NUM_THREADS"], found["GOMAXPROCS"]) == ("8", "3")
-    assert not found.keys() & {"OMP_THREAD_LIMIT", "OPENBLAS_NUM_THREADS"}
+    assert "OPENBLAS_NUM_THREADS" not in found
+
+
+def test_a_program_may_ask_for_more_threads_than_the_default() -> None:
+    assert "OMP_THREAD_LIMIT" not in variables_of(cpus=1)

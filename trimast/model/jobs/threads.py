@@ -6,8 +6,13 @@ The command line needs them, so this file imports little.
 from typing import Final
 
 OPENMP_VARIABLE: Final = "OMP_NUM_THREADS"
+OPENMP_LIMIT: Final = "OMP_THREAD_LIMIT"
+"""A hard cap, which a task has only if its job sets it.
+
+A program that asks for more threads gets fewer without an error, and PyTorch then computes wrong
+results. The other variables are defaults that a program can change.
+"""
 OPENMP_OVERRIDES: Final = (
-    "OMP_THREAD_LIMIT",
     "OPENBLAS_NUM_THREADS",
     "MKL_NUM_THREADS",
     "NUMEXPR_NUM_THREADS",
