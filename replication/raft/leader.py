@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from replication.config import MIB, ReplicationConfig
-from replication.membership import is_majority
+from replication.membership import is_majority, majority_of
 from replication.raft.core import LogEntry, RaftCore
 from replication.raft.snapshot_sender import SnapshotSender
 from replication.storage.snapshot_store import SnapshotStore
@@ -120,6 +120,7 @@ class Replicator:
         self._quorum_timeout_s = config.election_timeout_min_ms / 1000
         self._sequence = 0
         self._voters = sorted(voters)
+        self._quorum_size = majority_of(len(voters) + 1)
         self._learners: set[str] = set()
         self._followers = {peer: Progress() for peer in self._voters}
         self.next_heartbeat_s = 0.0
@@ -316,8 +317,8 @@ class Replicator:
         if peer in self._learners:
             # Send what follows, but do not count what the learner has.
             self._core.receive_retry(peer, follower.matched_index + 1)
-        elif not self._count(peer, follower):
-            self._core.receive_alive(peer)
+        else:
+            self._count_acknowledgements()
 
     def on_retry(self, peer: str, echo: int, retry_from: int) -> None:
         follower = self._followers[peer]
@@ -347,11 +348,8 @@ class Replicator:
         self.snapshot_sender.on_progress(peer, echo, progress)
 
     def log_became_durable(self) -> None:
-        if not self._core.is_leader:
-            return
-        for peer, follower in self._followers.items():
-            if peer not in self._learners:
-                self._count(peer, follower)
+        if self._core.is_leader:
+            self._count_acknowledgements()
 
     def session_closed(self, peer: str) -> None:
         follower = self._followers[peer]
@@ -361,27 +359,41 @@ class Replicator:
         self.snapshot_sender.end(peer)
         if peer in self._learners and peer not in self._voters:
             del self._followers[peer]
+        elif peer in self._learners:
+            # What the learner's disk acknowledged must never count under the member's name.
+            self._followers[peer] = Progress()
         self._learners.discard(peer)
 
     def _counted(self) -> Iterator[Progress]:
         return (self._followers[peer] for peer in self._voters if peer not in self._learners)
 
-    def _count(self, peer: str, follower: Progress) -> bool:
-        """Let pysyncobj count what this follower has acknowledged.
+    def _count_acknowledgements(self) -> None:
+        """Let pysyncobj count what the followers have acknowledged, as far as that is safe."""
+        countable_index = self._countable_index()
+        for peer in self._voters:
+            follower = self._followers[peer]
+            index = min(follower.matched_index, countable_index)
+            if index <= follower.counted_index or peer in self._learners:
+                continue
+            follower.counted_index = index
+            if index > self._core.commit_index:
+                self.has_work = True
+            self._core.receive_matched(peer, index + 1)
 
-        pysyncobj also counts the leader itself for every entry in its log. The leader syncs its
-        disk while the entry is in flight (section 10.2.1), so acknowledgements beyond its own
-        durable index must wait. Otherwise a commit would count a disk that does not have the entry
-        (R7).
+    def _countable_index(self) -> int:
+        """Return the highest index for which pysyncobj may count acknowledgements.
+
+        pysyncobj counts the leader for every entry in its log, synced or not (R7). That is true up
+        to the leader's durable index. It is harmless for an entry that the followers alone have on
+        a majority of all disks, so a commit need not wait for the leader's disk (section 10.2.1).
         """
-        index = min(follower.matched_index, self._wal.durable_index)
-        if index <= follower.counted_index:
-            return False
-        follower.counted_index = index
-        if index > self._core.commit_index:
-            self.has_work = True
-        self._core.receive_matched(peer, index + 1)
-        return True
+        durable_index = self._wal.durable_index
+        if durable_index == self._wal.last_index:
+            return durable_index
+        matched = sorted(follower.matched_index for follower in self._counted())
+        if len(matched) < self._quorum_size:
+            return durable_index
+        return max(durable_index, matched[-self._quorum_size])
 
     def _record_contact(self, follower: Progress, echo: int) -> None:
         if echo <= self._sequence:

@@ -31,6 +31,8 @@ from replication.transport.outbox import Links, Outbox
 
 MESSAGE_BYTES: Final = 2 * MIB
 """The size at which an append takes no more entries. It exceeds the largest entry (S5)."""
+UNSYNCED_BYTES_MAX: Final = 64 * MIB
+"""How far a leader's log may run ahead of its disk. Flow control bounds that for followers."""
 _FROM_LEARNERS: Final = (
     msg.Matched,
     msg.Retry,
@@ -185,6 +187,8 @@ class RaftInstance:
     @property
     def is_holding(self) -> bool:
         """Whether appending to the log is suspended."""
+        if self._wal.unsynced_bytes > UNSYNCED_BYTES_MAX:
+            return True
         return self.transfer.is_holding or self.member_changer.is_holding
 
     @property
@@ -227,12 +231,13 @@ class RaftInstance:
     def is_seal_replicated(self, configuration: Configuration) -> bool:
         """Return whether a majority of the configuration's members has its base entry."""
         index = configuration.base_index
-        have = sum(
-            name == self._membership.replica_id
-            or self.replicator.follower(name).matched_index >= index
-            for name in configuration.members
-        )
+        have = sum(self._durable_index_of(name) >= index for name in configuration.members)
         return is_majority(have, len(configuration.members))
+
+    def _durable_index_of(self, name: str) -> int:
+        if name == self._membership.replica_id:
+            return self._wal.durable_index
+        return self.replicator.follower(name).matched_index
 
     def run_timers(self) -> None:
         self.replicator.run_timer()

@@ -86,6 +86,11 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         return self._durable_index
 
     @property
+    def unsynced_bytes(self) -> int:
+        """The size of the records that are not known to be on disk."""
+        return self._position - self._synced_position
+
+    @property
     def first_index(self) -> int:
         """The index of the oldest entry whose term is known; 1 if the log was never compacted."""
         return self._entries[0][1] if self._entries else 1

@@ -1,5 +1,7 @@
 """A leader counts only valid acknowledgements, and leads only with contact to a majority."""
 
+from dataclasses import replace
+
 import pytest
 
 from replication.raft.leader import Progress
@@ -13,13 +15,17 @@ from replication.replicated_log import (
 )
 from replication.storage import entry as storage_entry
 from replication.transport.messages import Append, Matched, Retry, Vote
-from tests.replication.lone_replica import LoneReplica, envelope_of, lone_replica
+from tests.replication.lone_replica import LoneReplica, envelope_of, info_of, lone_replica
+from tests.simulation.raft.replica import DISK_SYNC_S
 from tests.simulation.raft.world import simulated
 
 
-def lead(a: LoneReplica, voters: str) -> int:
-    """Elect this replica. Returns its term."""
+def lead(a: LoneReplica, voters: str, *, sync_s: float = DISK_SYNC_S) -> int:
+    """Elect this replica, whose syncs take `sync_s` from then on. Returns its term."""
     a.replica.engine._instance.elections._campaign()
+    a.replica._wake()
+    a.run(0.01)
+    a.replica.sync_s = sync_s
     term = a.replica.engine.status().term
     for voter in voters:
         a.receive(voter, term, Vote())
@@ -69,13 +75,36 @@ def test_without_the_defence_the_old_response_counts(monkeypatch: pytest.MonkeyP
 def test_a_leader_does_not_count_itself_before_its_own_sync() -> None:
     """R7."""
     with lone_replica("a") as a:
-        a.replica.sync_s = 0.2
-        term = lead(a, "b")
+        term = lead(a, "b", sync_s=0.2)
         a.receive("b", term, Matched(3), echo=last_sequence(a, "b"))
         a.run(0.05)
         assert a.replica.engine.status().commit_index == 1
         a.run(0.28)
         assert a.replica.engine.status().commit_index == 2
+
+
+@pytest.mark.parametrize(("names", "majority"), [("abc", "bc"), ("abcde", "bcd")])
+def test_a_majority_of_disks_commits_without_that_of_the_leader(names: str, majority: str) -> None:
+    with lone_replica("a", names) as a:
+        term = lead(a, majority, sync_s=60.0)
+        for peer in majority:
+            assert a.replica.engine.status().commit_index == 1
+            a.receive(peer, term, Matched(3), echo=last_sequence(a, peer))
+            a.run(0.01)
+        assert a.replica.engine.status().commit_index == 2
+        assert a.replica.wal.durable_index == 1
+
+
+def test_the_disk_of_a_learner_does_not_count_after_its_session_has_closed() -> None:
+    with lone_replica("a") as a:
+        term = lead(a, "b", sync_s=0.2)
+        a.replica.session_closed("c", by_peer=True)
+        a.replica.session_opened("c", replace(info_of("c"), disk_id="emptied"))
+        a.receive("c", term, Matched(3), echo=last_sequence(a, "c"))
+        a.replica.session_closed("c", by_peer=True)
+        a.run(0.33)
+        assert a.replica.wal.durable_index == 2
+        assert a.replica.engine.status().commit_index == 1
 
 
 def test_entries_are_sent_once_in_a_session() -> None:

@@ -111,15 +111,7 @@ def test_acknowledgements_before_the_sync_are_noticed(monkeypatch: pytest.Monkey
 def test_a_leader_that_counts_itself_before_its_sync_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def count(self: Replicator, peer: str, follower: object) -> bool:
-        index: int = follower.matched_index  # type: ignore[attr-defined]
-        if index <= follower.counted_index:  # type: ignore[attr-defined]
-            return False
-        follower.counted_index = index  # type: ignore[attr-defined]
-        self._core.receive_matched(peer, index + 1)
-        return True
-
-    monkeypatch.setattr(Replicator, "_count", count)
+    monkeypatch.setattr(Replicator, "_countable_index", lambda self: self._wal.last_index)
     assert is_noticed()
 
 
