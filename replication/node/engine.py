@@ -196,8 +196,6 @@ class Engine:
     @property
     def info(self) -> ReplicaInfo:
         """The replica's durable state, which is sent to a peer when a session opens."""
-        with self._fail_stop:
-            self._wal.make_term_durable()
         return self._participation.info
 
     def follower(self, peer: str) -> Progress | None:
@@ -271,7 +269,8 @@ class Engine:
         if self._has_stopped:
             return
         with self._fail_stop:
-            self._observer.log_synced(duration_s, flush.size_bytes)
+            if flush.size_bytes:
+                self._observer.log_synced(duration_s, flush.size_bytes)
             self._wal.flushed()
             self._instance.log_became_durable()
             is_quiet = self._instance.is_idle_leader or self._instance.is_following

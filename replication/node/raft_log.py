@@ -119,9 +119,7 @@ class RaftLog:
         self._flusher = Flusher(
             config.replica_id,
             engine=self._engine,
-            membership=membership,
             send_queue=self._send_queue,
-            is_busy=lambda: self._job_thread.is_busy,
             after_flush=self._step_now,
             on_failure=self._flush_failed,
         )

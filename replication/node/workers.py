@@ -1,18 +1,15 @@
-"""Worker threads that sync the log and run long file operations, and the choice where to sync."""
+"""Worker threads that sync the log and run long file operations."""
 
 import asyncio
 import os
 import threading
 import time
-from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
-from statistics import median_low
 from typing import Final
 
 from replication.node.engine import Engine
-from replication.reconfiguration.store import MembershipStore
 from replication.storage.job_queue import Job
 from replication.storage.wal_segments import Flush
 from replication.transport.send_queue import SendQueue
@@ -30,7 +27,6 @@ class Flusher:
     """Runs the engine's flushes.
 
     Args:
-        is_busy: Returns whether this process is writing other large files.
         after_flush: Called after a flush in the thread.
         on_failure: Called when a write or sync has failed, which leaves the disk's contents
             unknown.
@@ -41,39 +37,25 @@ class Flusher:
         replica_id: str,
         *,
         engine: Engine,
-        membership: MembershipStore,
         send_queue: SendQueue,
-        is_busy: Callable[[], bool],
         after_flush: Callable[[], None],
         on_failure: Callable[[Exception], None],
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._engine = engine
-        self._membership = membership
         self._send_queue = send_queue
-        self._is_busy = is_busy
         self._after_flush = after_flush
         self._on_failure = on_failure
         self._thread = DiskThread(f"raft-disk-{replica_id}", self._on_flush_done)
-        self._placement = SyncPlacement(replica_id)
         self._marker_timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
         """Write pending entries unless a flush is in progress, and send pending messages."""
         flush = self._engine.take_flush()
-        if flush is not None and not self._is_on_loop():
+        if flush is not None:
             self._thread.start(flush)
-            flush = None
         # These messages do not depend on the sync, so they are sent in parallel with it.
         self._send_queue.send_all()
-        if flush is None:
-            return
-        try:
-            duration_s = perform_flush(flush)
-        except Exception as error:
-            self._on_failure(error)
-        else:
-            self._flushed(flush, duration_s)
 
     def cancel(self) -> None:
         if self._marker_timer is not None:
@@ -84,12 +66,6 @@ class Flusher:
         """Stop after the current flush has finished."""
         self.cancel()
         await self._thread.stop()
-
-    def _is_on_loop(self) -> bool:
-        if self._is_busy():
-            return False  # Even small syncs are slow while large files are written.
-        engine, voters = self._engine, self._membership.configuration.members
-        return self._placement.is_on_loop(engine.leader_id, voters, engine.open_sessions)
 
     def _on_flush_done(self, flush: Flush, result: float | Exception) -> None:
         if isinstance(result, Exception):
@@ -102,7 +78,6 @@ class Flusher:
             self._after_flush()
 
     def _flushed(self, flush: Flush, duration_s: float) -> None:
-        self._placement.synced(duration_s)
         self._engine.flushed(flush, duration_s)
         self._send_queue.send_all()
         if self._marker_timer is None:
@@ -200,10 +175,6 @@ class JobThread:
         self._job: asyncio.Future[None] | None = None
         self._is_stopping = False
 
-    @property
-    def is_busy(self) -> bool:
-        return self._job is not None
-
     def start(self, job: Job) -> None:
         """Start a job. Only one job may run at a time."""
         self._job = self._loop.run_in_executor(self._thread, self._do_steps, job)
@@ -230,54 +201,3 @@ class JobThread:
         assert error is None or isinstance(error, Exception)
         if not self._is_stopping:
             self._on_end(job, error)
-
-
-_FAST_S: Final = 0.001
-_STALL_S: Final = 0.005
-_RECENT: Final = 15
-_FAST_SYNCS_AFTER_STALL: Final = 1_000
-
-
-class SyncPlacement:
-    """Decides whether the log is synced in a thread or on the event loop.
-
-    With a fast disk, two thread switches take longer than the sync itself. But a sync on the event
-    loop blocks heartbeats and elections, and any disk may hang. So only one follower may sync on
-    its event loop, and only while all replicas are connected: if it hangs, the leader still has a
-    quorum. One follower is enough for low latency, because together with the leader it forms a
-    quorum of three replicas.
-    """
-
-    def __init__(self, replica_id: str) -> None:
-        self._replica_id = replica_id
-        self._recent: deque[float] = deque(maxlen=_RECENT)
-        self._syncs_since_stall = _FAST_SYNCS_AFTER_STALL
-
-    @property
-    def is_fast(self) -> bool:
-        """Whether the median of 15 recent syncs is below 1 ms, and none of 1000 exceeded 5 ms."""
-        return (
-            self._syncs_since_stall >= _FAST_SYNCS_AFTER_STALL
-            and len(self._recent) == _RECENT
-            and median_low(self._recent) < _FAST_S
-        )
-
-    def synced(self, duration_s: float) -> None:
-        self._recent.append(duration_s)
-        self._syncs_since_stall = 0 if duration_s > _STALL_S else self._syncs_since_stall + 1
-
-    def is_on_loop(
-        self, leader_id: str | None, members: Collection[str], open_sessions: Collection[str]
-    ) -> bool:
-        """Return whether this replica should sync on its event loop.
-
-        Args:
-            leader_id: The leader that this replica follows.
-            members: The ids of all voters.
-            open_sessions: The peers that are connected.
-        """
-        if leader_id in (None, self._replica_id) or not self.is_fast:
-            return False
-        if not set(members) <= {self._replica_id, *open_sessions}:
-            return False
-        return self._replica_id == min(set(members) - {leader_id}, default=None)

@@ -139,7 +139,12 @@ class Elections:
         self.deadline_s = min(self.deadline_s, self._now_s() + delay_s)
 
     def run_timer(self) -> None:
-        if self._core.is_leader or self._now_s() < self.deadline_s:
+        if self._core.is_leader:
+            return
+        if not self._wal.is_ballot_durable and self._now_s() >= self.deadline_s:
+            # No peer can respond to what this replica has not sent yet.
+            self._restart_timer()
+        if self._now_s() < self.deadline_s:
             return
         if not self._may_campaign():
             self._restart_timer()
@@ -207,7 +212,7 @@ class Elections:
             # exempt, because the leader itself requested the election (section 3.10).
             return
         # pysyncobj grants one vote per term, and only to a candidate whose log is at least as up to
-        # date as this one (section 3.6.1). `Outbox.send` makes the vote durable before sending it.
+        # date as this one (section 3.6.1). The outbox sends the vote once it is durable.
         self._core.receive_vote_request(
             peer, term, last_index=request.last_index, last_term=request.last_term
         )

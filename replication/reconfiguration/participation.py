@@ -86,12 +86,13 @@ class Participation:
     @property
     def info(self) -> ReplicaInfo:
         """The description of this replica that is sent to a peer when a session opens."""
-        wal, config = self._parts.wal, self._parts.config
+        config = self._parts.config
+        ballot, last_index = self._parts.wal.durable_state()
         return replace(
             self._membership.info,
-            term=wal.term,
-            voted_for=wal.getVotedForNodeId() or "",
-            last_index=wal.durable_index,
+            term=ballot.term,
+            voted_for=ballot.voted_for or "",
+            last_index=last_index,
             command_version=config.command_version,
             address=config.advertised if config.announces else None,
             note=config.notes.get(config.replica_id, "") if config.announces else "",
@@ -164,6 +165,10 @@ class Participation:
 
     def session_opened(self, peer: str, info: ReplicaInfo) -> None:
         notice = self._handshake.opened(peer, info)
+        write = self._membership.take_pending_write()
+        if write is not None:
+            # The peer's start reaches this disk before any later vote or entry does.
+            self._parts.wal.add_small_write("starts", write)
         if notice is not None:
             self._links.send(peer, wire.encode_notice(notice))
         self._open_raft_session(peer)

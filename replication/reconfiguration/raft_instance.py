@@ -250,6 +250,7 @@ class RaftInstance:
         self.transfer.is_short_of_space = is_short
 
     def log_became_durable(self) -> None:
+        self._outbox.release()
         self._follower.log_became_durable()
         self.replicator.log_became_durable()
 
@@ -269,7 +270,7 @@ class RaftInstance:
     def session_closed(self, peer: str, *, by_peer: bool) -> None:
         if not self.has_session(peer):
             return
-        self._outbox.open_sessions.discard(peer)
+        self._outbox.session_closed(peer)
         self.replicator.session_closed(peer)
         self._follower.session_closed(peer)
         self.elections.session_closed(peer, by_peer=by_peer)

@@ -1,5 +1,8 @@
 """Stores the newest configuration, and how often each peer's disk was started when last seen."""
 
+from collections.abc import Callable
+from functools import partial
+
 import structlog
 from msgspec import convert
 
@@ -29,6 +32,7 @@ class MembershipStore:
         self._identity = identity
         self._incarnation = incarnation
         self._starts_seen = _read_starts_seen(directory)
+        self._has_new_starts = False
         self.configuration = load_configuration(directory)
 
     @property
@@ -69,13 +73,20 @@ class MembershipStore:
         return starts if info.starts < starts or is_copy else None
 
     def record_start(self, peer: str, info: ReplicaInfo) -> None:
-        """Durably record a peer's start, before any of its votes or acknowledgements count."""
+        """Remember a peer's start. See `take_pending_write`."""
         seen = (info.disk_id, info.starts, info.incarnation)
         if self._starts_seen.get(peer) == seen:
             return
         self._starts_seen[peer] = seen
+        self._has_new_starts = True
+
+    def take_pending_write(self) -> Callable[[], None] | None:
+        """Return a function that stores the starts in any thread, or None if none is new."""
+        if not self._has_new_starts:
+            return None
+        self._has_new_starts = False
         fields = {name: list(starts) for name, starts in self._starts_seen.items()}
-        write_checked(self._directory, STARTS_FILE, {"seen": fields})
+        return partial(write_checked, self._directory, STARTS_FILE, {"seen": fields})
 
 
 def _read_starts_seen(directory: Directory) -> dict[str, tuple[str, int, int]]:

@@ -1,9 +1,13 @@
 """The write-ahead log. It implements pysyncobj's journal with entries in memory and on disk.
 
 The event loop only encodes records. `Flush.perform` writes and syncs them, possibly in another
-thread. One flush runs at a time, and records that are added meanwhile go into the next one.
+thread. One flush runs at a time, and records that are added meanwhile go into the next one. The
+term, the vote and other small files are written by the same flushes, so that the event loop keeps
+running when the disk hangs.
 """
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from replication import pinned
@@ -20,7 +24,7 @@ from replication.storage.wal_format import (
     encode,
     encode_predecessor,
 )
-from replication.storage.wal_segments import SUFFIX, Flush, Segments, WalFile, chunks_of
+from replication.storage.wal_segments import SUFFIX, Chunk, Flush, Segments, WalFile, chunks_of
 
 _FORMAT_VERSION: Final = 1
 _TRIM_BATCH_ENTRIES: Final = 5_000
@@ -48,6 +52,9 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self._segment_bytes_max = segment_bytes_max
         self._term_file = TermFile.open(directory)
         self._ballot = self._term_file.ballot
+        self._durable_ballot = self._flushing_ballot = self._ballot
+        self._index_before_ballot = 0
+        self._small_writes: dict[str, Callable[[], None]] = {}
         self._entries: list[tuple[bytes, int, int]] = []
         self._file = WalFile(directory)
         self._position = 0
@@ -64,7 +71,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self._attach_snapshot(snapshot)
         self._durable_index = self.last_index
         if self.last_term > self._ballot.term:
-            self._ballot = Ballot(self.last_term, None)
+            self.setCurrentTerm(self.last_term, None)
 
     # Called by the engine.
 
@@ -129,8 +136,12 @@ class Wal(pinned.Journal):  # type: ignore[misc]
 
     @property
     def is_flushed(self) -> bool:
-        """Whether no records are pending or being written."""
-        return not self._pending and not self._is_flushing
+        """Whether nothing is pending or being written."""
+        return not self._has_pending_writes and not self._is_flushing
+
+    @property
+    def _has_pending_writes(self) -> bool:
+        return bool(self._pending or self._small_writes)
 
     def compact(self, keep_from: int) -> list[str]:
         """Gradually drop the entries before `keep_from`, which a durable snapshot must include.
@@ -146,25 +157,51 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     def term(self) -> int:
         return self._ballot.term
 
-    def make_term_durable(self) -> None:
-        """Sync the term and vote. Call this before a message reveals them to a peer."""
-        if self._term_file.ballot != self._ballot:
-            self._term_file.store(self._ballot)
+    @property
+    def is_ballot_durable(self) -> bool:
+        """Whether the term and the vote are on disk, so that a message may reveal them."""
+        return self._durable_ballot is self._ballot
+
+    def durable_state(self) -> tuple[Ballot, int]:
+        """Return the ballot on disk, and an index that covers all acknowledgements in its term.
+
+        A newer leader may have truncated the log in memory already. A peer that saw the shorter log
+        together with the older term would take this disk for a stale copy.
+        """
+        if self.is_ballot_durable:
+            return self._ballot, self._durable_index
+        return self._durable_ballot, self._index_before_ballot
+
+    def add_small_write(self, key: str, write: Callable[[], None]) -> None:
+        """Have the next flush call `write` first. It replaces a pending write with the same key."""
+        self._small_writes[key] = write
 
     def take_flush(self) -> Flush | None:
-        """Return the pending records, or None if there are none or a flush is in progress."""
+        """Return the pending writes, or None if there are none or a flush is in progress."""
         self._trim()
-        if self._is_flushing or not self._pending:
+        if self._is_flushing or not self._has_pending_writes:
             return None
+        chunks = self._take_records()
+        small_writes = list(self._small_writes.values())
+        self._small_writes.clear()
+        self._is_flushing = True
+        self._flushing_ballot = self._ballot
+        self._flushing_index = self.last_index
+        return Flush(self._file, chunks, small_writes=small_writes)
+
+    def _take_records(self) -> list[Chunk]:
+        if not self._pending:
+            # This flush will not sync the log file, so a marker in that file stays unsynced.
+            self._flushing_position = self._synced_position
+            return []
         if self._commit_index > self._commit_index_recorded:
             self._record_synced()
-        self._is_flushing = True
-        self._flushing_index = self.last_index
         self._flushing_position = self._position
+        self._is_marked = False
         chunks = chunks_of(self._pending, self._pending_new_segments)
         self._pending.clear()
         self._pending_new_segments.clear()
-        return Flush(self._file, chunks)
+        return chunks
 
     def flushed(self) -> None:
         """Record that the current flush is durable."""
@@ -172,7 +209,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self._is_flushing = False
         self._synced_position = self._flushing_position
         self._durable_index = self._flushing_index
-        self._is_marked = False
+        self._durable_ballot = self._flushing_ballot
 
     def take_marker(self) -> Flush | None:
         """Return a record that marks the last flush as synced, or None if none is needed.
@@ -238,7 +275,13 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         return self._commit_index
 
     def setCurrentTerm(self, term: int, vote: str | None) -> None:  # noqa: N802
-        self._ballot = Ballot(term, vote)
+        ballot = Ballot(term, vote)
+        if ballot == self._ballot:
+            return
+        if self.is_ballot_durable:
+            self._index_before_ballot = self._durable_index
+        self._ballot = ballot
+        self.add_small_write("ballot", partial(self._term_file.store, ballot))
 
     def getCurrentTerm(self) -> int:  # noqa: N802
         return self._ballot.term

@@ -1,6 +1,6 @@
 """The segment files of the write-ahead log: appends, flushes and removal."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -83,11 +83,23 @@ class Appender(Protocol):
 class Flush:
     """One write and sync of the log. The simulator calls `write` and `sync` separately.
 
+    Args:
+        small_writes: Write and sync other files. They run first, so that a term is on disk before
+            anything that its leader has changed in the log.
+
     Attributes:
         is_marker: Whether the flush holds only a sync marker, which needs no sync itself.
     """
 
-    def __init__(self, file: Appender, chunks: "list[Chunk]", *, is_marker: bool = False) -> None:
+    def __init__(
+        self,
+        file: Appender,
+        chunks: "list[Chunk]",
+        *,
+        small_writes: Sequence[Callable[[], None]] = (),
+        is_marker: bool = False,
+    ) -> None:
+        self.small_writes: Final = small_writes
         self._file = file
         self._chunks = chunks
         self.is_marker: Final = is_marker
@@ -99,11 +111,14 @@ class Flush:
             self.sync()
 
     def write(self) -> None:
+        for write in self.small_writes:
+            write()
         for chunk in self._chunks:
             self._file.write_chunk(chunk)
 
     def sync(self) -> None:
-        self._file.sync_file()
+        if self._chunks:
+            self._file.sync_file()
 
 
 class Flushable(Protocol):

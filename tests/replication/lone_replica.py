@@ -41,7 +41,20 @@ class LoneReplica:
         self._sequence = 0
 
     def receive(self, peer: str, term: int, body: Body, *, echo: int = 0) -> None:
+        """Deliver a message, and wait until a new term or vote allows a response."""
         self.replica.received(peer, wire.encode(Envelope(term, echo, body)))
+        self.store_ballot()
+
+    def store_ballot(self) -> None:
+        wal = self.replica.wal
+        if not wal.is_ballot_durable and not self.replica.is_disk_frozen:
+            self.replica._after()
+            self.world.run(10.0, until=lambda: wal.is_ballot_durable)
+
+    def campaign(self) -> None:
+        """Request votes without a pre-vote."""
+        self.replica.engine._instance.elections._campaign()
+        self.store_ballot()
 
     def receive_append(
         self,
@@ -84,5 +97,6 @@ def lone_replica(name: str = "b", names: str = "abc", **settings: Any) -> Iterat
             if other != name:
                 replica.session_closed(other, by_peer=False)
                 replica.session_opened(other, info_of(other))
+        world.run(0.1, until=lambda: replica.wal.is_flushed)
         world.network.on_send = note
         yield lone

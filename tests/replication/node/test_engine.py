@@ -22,7 +22,7 @@ from tests.simulation.raft.world import simulated
 
 def elect(a: LoneReplica) -> None:
     """With the vote of c; the first entry of the term is committed."""
-    a.replica.engine._instance.elections._campaign()
+    a.campaign()
     a.receive("c", 1, msg.Vote())
     a.run(0.005)
     a.receive("c", 1, msg.Matched(3), echo=last_sequence(a))
@@ -67,7 +67,7 @@ def test_a_deposed_leader_resolves_open_proposals_before_leadership_lost(
 def test_a_single_replica_commits_only_synced_entries() -> None:
     with simulated(3, "a") as world:
         a = world.replicas["a"]
-        assert world.run(1.0, until=lambda: a.engine.is_leading)
+        assert world.run(1.0, until=lambda: a.engine.is_leading and a.wal.is_flushed)
         a.sync_s = 0.5
         outcomes = world.propose(a, b"x")
         world.run(0.24)
@@ -203,7 +203,7 @@ def test_an_error_logged_about_another_replica_is_ignored() -> None:
 
 def test_two_leaders_of_one_term_stop_the_replica() -> None:
     with lone_replica("a") as a:
-        a.replica.engine._instance.elections._campaign()
+        a.campaign()
         a.receive("c", 1, msg.Vote())
         a.receive_append("b", 1, (1, 0), entries(1))
         assert [fatal.cause for _, fatal in a.world.ledger.fatal] == [FatalCause.ENGINE_BROKEN]
@@ -219,7 +219,7 @@ def test_leadership_is_announced_once_all_earlier_entries_are_applied() -> None:
     with lone_replica("a", apply_batch_commands_max=1) as a:
         a.receive_append("b", 1, (1, 0), entries(1, 1, 1, 1))
         a.run(0.01)
-        a.replica.engine._instance.elections._campaign()
+        a.campaign()
         a.receive("c", 2, Vote())
         a.run(0.01)
         assert a.replica.is_raft_leader
@@ -237,7 +237,7 @@ def test_leadership_is_announced_once_all_earlier_entries_are_applied() -> None:
 
 def test_a_proposal_before_the_announcement_is_refused() -> None:
     with lone_replica("a") as a:
-        a.replica.engine._instance.elections._campaign()
+        a.campaign()
         a.receive("c", 1, Vote())
         outcomes = a.world.propose(a.replica, b"x")
         a.run(0.01)

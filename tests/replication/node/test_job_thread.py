@@ -34,7 +34,6 @@ def test_a_job_runs_in_a_thread_and_its_completion_is_reported_on_the_loop() -> 
         ends, job = Completions(), job_of(steps())
         thread = JobThread("jobs", ends)
         thread.start(job)
-        assert thread.is_busy
         assert await ends.all.get() == (job, None, threading.get_ident())
         await thread.stop()
         assert len(at_work) == 3
@@ -51,7 +50,6 @@ def test_an_exception_in_a_step_is_reported() -> None:
         thread = JobThread("jobs", ends)
         thread.start(job_of(_raise_at_the_second(full)))
         assert (await ends.all.get())[1] is full
-        assert not thread.is_busy
         await thread.stop()
 
     asyncio.run(scenario())

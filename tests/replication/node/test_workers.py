@@ -1,14 +1,13 @@
-"""The log is synced in a thread, unless it is safe on the event loop."""
+"""The log is synced in a thread."""
 
 import asyncio
 import threading
-from itertools import product
 from pathlib import Path
 
 import pytest
 
 from replication.node.raft_log import RaftLog
-from replication.node.workers import DiskThread, SyncPlacement
+from replication.node.workers import DiskThread
 from replication.replicated_log import Committed
 from replication.storage.wal_format import RecordKind, decode
 from replication.storage.wal_segments import Chunk, Flush
@@ -17,48 +16,12 @@ from tests.replication.real_cluster import real_cluster, until
 WRITES = 5
 
 
-def watch_syncs(log: RaftLog, monkeypatch: pytest.MonkeyPatch) -> set[bool]:
-    """Whether each sync ran on the event loop."""
-    loop_thread, seen = threading.get_ident(), set[bool]()
-    sync = log._wal._file.sync_file
-
-    def watched() -> None:
-        seen.add(threading.get_ident() == loop_thread)
-        sync()
-
-    monkeypatch.setattr(log._wal._file, "sync_file", watched)
-    return seen
-
-
 async def write_some(leader: RaftLog) -> None:
     for _ in range(WRITES):
         outcomes: list[object] = []
         leader.propose(b"x", outcomes.append)
         await until(lambda outcomes=outcomes: bool(outcomes))  # type: ignore[misc]
         assert isinstance(outcomes[0], Committed)
-
-
-@pytest.mark.parametrize("is_busy", [False, True])
-def test_nothing_is_synced_on_the_loop_while_a_job_writes_much(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_busy: bool
-) -> None:
-    async def main() -> None:
-        async with real_cluster(tmp_path, "abc") as cluster:
-            leader = await cluster.wait_for_leader()
-            follower = cluster.logs[min(n for n, log in cluster.logs.items() if log is not leader)]
-            # As if its disk had been fast so far.
-            monkeypatch.setattr(type(follower._flusher._placement), "is_fast", True)
-            monkeypatch.setattr(follower._flusher, "_is_busy", lambda: is_busy)
-            # A sync that began before may still be under way in the thread.
-            await until(
-                lambda: follower._wal.is_flushed and len(follower._engine.open_sessions) == 2
-            )
-            seen = watch_syncs(follower, monkeypatch)
-            await write_some(leader)
-            await until(lambda: bool(seen))
-            assert seen == {not is_busy}
-
-    asyncio.run(main())
 
 
 def test_a_marker_is_written_after_the_last_flush(tmp_path: Path) -> None:
@@ -167,75 +130,3 @@ def test_an_unused_thread_stops_at_once() -> None:
         await DiskThread("disk", Completions()).stop()
 
     asyncio.run(main())
-
-
-FAST_S = 0.0003
-SLOW_S = 0.002
-HICCUP_S = 0.3
-NAMES = "abcde"
-
-
-def placement(name: str = "a") -> SyncPlacement:
-    return SyncPlacement(name)
-
-
-def after(*durations_s: float) -> SyncPlacement:
-    known = placement()
-    for duration_s in durations_s:
-        known.synced(duration_s)
-    return known
-
-
-@pytest.mark.parametrize("size", [1, 3, 5])
-def test_a_disk_that_hangs_forever_costs_no_leader_its_quorum(size: int) -> None:
-    """For every leader and all connections: the replicas that may hang do not include the leader,
-    and without them it still has a majority."""
-    names = NAMES[:size]
-    fast = {name: placement(name) for name in names}
-    for each in fast.values():
-        for _ in range(15):
-            each.synced(FAST_S)
-    for leader, are_up in product(names, product([False, True], repeat=size)):
-        up = {name for name, is_up in zip(names, are_up, strict=True) if is_up} | {leader}
-        may_hang = {name for name in up if fast[name].is_on_loop(leader, names, up - {name})}
-        assert leader not in may_hang
-        had_a_quorum = 2 * len(up) > size
-        assert not had_a_quorum or 2 * len(up - may_hang) > size
-
-
-def test_of_three_connected_replicas_one_follower_syncs_on_its_event_loop() -> None:
-    fast = {name: placement(name) for name in "abc"}
-    for each in fast.values():
-        for _ in range(15):
-            each.synced(FAST_S)
-    on_loop = {
-        leader: [
-            name for name in "abc" if fast[name].is_on_loop(leader, "abc", set("abc") - {name})
-        ]
-        for leader in "abc"
-    }
-    assert on_loop == {"a": ["b"], "b": ["a"], "c": ["a"]}
-
-
-def test_a_replica_without_a_leader_syncs_in_the_thread() -> None:
-    assert not after(*[FAST_S] * 15).is_on_loop(None, "abc", {"b", "c"})
-
-
-def test_a_disk_with_few_measurements_does_not_count_as_fast() -> None:
-    assert not after(*[FAST_S] * 14).is_fast
-    assert after(*[FAST_S] * 15).is_fast
-
-
-def test_occasional_slow_syncs_do_not_make_a_disk_slow() -> None:
-    assert not after(*[SLOW_S] * 2_000).is_fast
-    assert not after(*[FAST_S] * 2_000, *[SLOW_S] * 8).is_fast
-    assert after(*[FAST_S] * 2_000, *[SLOW_S] * 7).is_fast
-
-
-def test_one_very_slow_sync_is_remembered_for_long() -> None:
-    known = after(*[FAST_S] * 15, HICCUP_S)
-    for _ in range(999):
-        known.synced(FAST_S)
-        assert not known.is_fast
-    known.synced(FAST_S)
-    assert known.is_fast

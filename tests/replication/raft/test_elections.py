@@ -13,7 +13,7 @@ from tests.simulation.raft.world import World, simulated
 def test_a_vote_counts_once() -> None:
     """S11."""
     with lone_replica("a", "abcde") as a:
-        a.replica.engine._instance.elections._campaign()
+        a.campaign()
         term = a.replica.engine.status().term
         a.receive("b", term, msg.Vote())
         a.receive("b", term, msg.Vote())
@@ -25,7 +25,7 @@ def test_a_vote_counts_once() -> None:
 def test_a_vote_of_another_term_does_not_count() -> None:
     """S11."""
     with lone_replica("a") as a:
-        a.replica.engine._instance.elections._campaign()
+        a.campaign()
         term = a.replica.engine.status().term
         a.receive("b", term - 1, msg.Vote())
         assert not a.replica.is_raft_leader
@@ -178,3 +178,15 @@ def test_a_session_that_breaks_while_the_leader_lives_changes_nothing() -> None:
             world.network.reset("a", "c")
             world.run(0.7)
         assert len(world.ledger.leaders) == before
+
+
+def test_a_vote_waits_for_the_disk_and_does_not_outlive_its_term() -> None:
+    with lone_replica() as b:
+        b.replica.is_disk_frozen = True
+        b.receive("a", 1, msg.VoteRequest(1, 0))
+        b.receive("c", 2, msg.VoteRequest(1, 0))
+        b.run(5.0)
+        assert b.sent == []
+        b.replica.is_disk_frozen = False
+        b.store_ballot()
+        assert b.sent == [("c", msg.Envelope(2, 0, msg.Vote()))]

@@ -68,6 +68,7 @@ def test_entries_are_acknowledged_only_when_durable() -> None:
 
 def test_a_slow_disk_does_not_look_like_a_dead_replica() -> None:
     with lone_replica() as b:
+        b.receive_append("a", 1, (1, 0), ())
         b.replica.sync_s = 1.0
         b.receive_append("a", 1, (1, 0), entries(1))
         b.run(0.1)
@@ -79,11 +80,10 @@ def test_a_slow_disk_does_not_look_like_a_dead_replica() -> None:
 def test_entries_of_an_older_term_are_not_acknowledged_later() -> None:
     """Entry 2 was not durable in its own term, and is replaced later."""
     with lone_replica() as b:
-        b.replica.sync_s = 0.2
+        b.replica.is_disk_frozen = True
         b.receive_append("a", 1, (1, 0), entries(1))
         b.receive_append("c", 2, (1, 0), entries(2))
-        b.run(0.01)
-        b.sent.clear()
+        b.replica.is_disk_frozen = False
         b.run(1.0)
         assert msg.Matched(3) not in b.sent_to("a")
         assert msg.Matched(3) in b.sent_to("c")
@@ -134,3 +134,11 @@ def test_a_heartbeat_is_answered_with_its_sequence() -> None:
         receiver, envelope = b.sent[-1]
         assert (receiver, envelope.term, envelope.echo) == ("a", 3, 77)
         assert envelope.body == msg.HeartbeatResponse()
+
+
+def test_a_log_that_is_truncated_only_in_memory_does_not_look_like_a_stale_disk() -> None:
+    with lone_replica() as b:
+        b.receive_append("a", 1, (1, 0), entries(1, 1, 1))
+        b.replica.is_disk_frozen = True
+        b.receive_append("c", 2, (1, 0), entries(2))
+        assert (b.replica.info.term, b.replica.info.last_index) == (1, 4)

@@ -22,9 +22,7 @@ from tests.simulation.raft.world import simulated
 
 def lead(a: LoneReplica, voters: str, *, sync_s: float = DISK_SYNC_S) -> int:
     """Elect this replica, whose syncs take `sync_s` from then on. Returns its term."""
-    a.replica.engine._instance.elections._campaign()
-    a.replica._wake()
-    a.run(0.01)
+    a.campaign()
     a.replica.sync_s = sync_s
     term = a.replica.engine.status().term
     for voter in voters:

@@ -195,4 +195,5 @@ def test_later_elections_are_not_marked_as_transfers() -> None:
         b.sent.clear()
         elections: Elections = b.replica.engine._instance.elections
         elections._campaign()
+        b.store_ballot()
         assert b.sent_to("c") == [VoteRequest(1, 0)]

@@ -38,7 +38,7 @@ def disk_of_a_member(names: str = "abc") -> SimDisk:
     members = {name: Member(f"{name}1", PeerAddress("", 0)) for name in names}
     membership.adopt(Configuration(1, members))
     wal.setCurrentTerm(5, "b")
-    wal.make_term_durable()
+    flush_now(wal)
     for index in range(1, 4):
         wal.add(b"\x01%d" % index, index, 5)
         flush_now(wal)

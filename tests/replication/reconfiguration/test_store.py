@@ -33,6 +33,13 @@ def starts(number: int, incarnation: int = 1, disk_id: str = "b1") -> ReplicaInf
     return ReplicaInfo(1, disk_id, number, incarnation)
 
 
+def store_start(store: MembershipStore, info: ReplicaInfo) -> None:
+    store.record_start("b", info)
+    write = store.take_pending_write()
+    assert write is not None
+    write()
+
+
 def test_a_new_directory_knows_nothing_and_votes_nowhere() -> None:
     store = opened(new_disk())
     assert store.configuration == BLANK
@@ -90,7 +97,7 @@ def test_a_configuration_that_cannot_be_read_is_refused() -> None:
 )
 def test_an_older_state_of_a_disk_is_detected(met: ReplicaInfo, newest: int | None) -> None:
     disk = new_disk()
-    opened(disk).record_start("b", starts(3, 1))
+    store_start(opened(disk), starts(3, 1))
     assert opened(disk).newest_start_seen("b", met) == newest
 
 
@@ -100,9 +107,9 @@ def test_an_unknown_peer_is_not_rolled_back() -> None:
 
 def test_a_replica_starts_with_a_damaged_file_of_seen_starts() -> None:
     disk = new_disk()
-    opened(disk).record_start("b", starts(3))
+    store_start(opened(disk), starts(3))
     disk.overwrite(STARTS_FILE, b"X")
     again = opened(disk)
     assert again.newest_start_seen("b", starts(1)) is None
-    again.record_start("b", starts(4))
+    store_start(again, starts(4))
     assert opened(disk).newest_start_seen("b", starts(1)) == 4

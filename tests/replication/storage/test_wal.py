@@ -314,7 +314,7 @@ def test_it_works_on_a_real_disk(tmp_path: Path) -> None:
         add(wal, b"%d-" % number + bytes(30_000))
         sync(wal)
     wal.setCurrentTerm(9, "b")
-    wal.make_term_durable()
+    flush_now(wal)
     wal.close()
     again = open_wal(directory)
     assert len(again) == 5

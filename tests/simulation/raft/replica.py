@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 DISK_SYNC_S = 0.002
 STEP_DELAY_S = 0.0001
 NOTE_S = 0.0005
+THAW_POLL_S = 0.1
 
 
 class Replica(RecordedState):
@@ -40,6 +41,8 @@ class Replica(RecordedState):
         self.is_up = False
         self.is_paused = False
         self.sync_s = DISK_SYNC_S
+        self.is_disk_frozen = False
+        """Whether writes of the log hang. Snapshots continue, so they get ahead of the log."""
 
     def start(self) -> None:
         """A planned power failure may happen during the start."""
@@ -269,24 +272,46 @@ class Replica(RecordedState):
             self._later(max(1e-6, deadline_s - self.world.now_s), lambda: self._ring(deadline_s))
 
     def _begin(self, flush: Flush) -> None:
-        try:
-            flush.write()
-        except Exception as error:
-            self.engine._fail_stop.stop(error)
-            return
         began_s = self.world.now_s
 
-        def end() -> None:
-            try:
-                flush.sync()
-            except Exception as error:
-                self.engine._fail_stop.stop(error)
-                return
-            self.engine.flushed(flush, self.world.now_s - began_s)
-            self._after()
-            self._write_note()
+        def write() -> None:
+            if self._try_disk(flush.write):
+                self._after_disk(self._draw_sync_s() * bool(flush.size_bytes), sync)
 
-        self._later(self.sync_s * (0.5 + self.world.random.random()), end)
+        def sync() -> None:
+            if self._try_disk(flush.sync):
+                self.engine.flushed(flush, self.world.now_s - began_s)
+                self._after()
+                self._write_note()
+
+        if flush.small_writes or self.is_disk_frozen:
+            # Small files are durable as soon as they are written, so their time passes first.
+            self._after_disk(self._draw_sync_s(), write)
+        else:
+            write()
+
+    def _draw_sync_s(self) -> float:
+        return self.sync_s * (0.5 + self.world.random.random())
+
+    def _try_disk(self, operation: Callable[[], None]) -> bool:
+        """Return whether the operation succeeded. Its failure stops the replica."""
+        try:
+            operation()
+        except Exception as error:
+            self.engine._fail_stop.stop(error)
+            return False
+        return True
+
+    def _after_disk(self, delay_s: float, call: Callable[[], None]) -> None:
+        """Call after this delay, but not before the disk is thawed."""
+
+        def run() -> None:
+            if self.is_disk_frozen:
+                self._later(THAW_POLL_S, run)
+            else:
+                call()
+
+        self._later(delay_s, run)
 
     def _write_note(self) -> None:
         note = self.engine.take_marker()
@@ -294,15 +319,11 @@ class Replica(RecordedState):
             return
 
         def write() -> None:
-            try:
-                note.write()
-            except Exception as error:
-                self.engine._fail_stop.stop(error)
-                return
-            self.engine.marker_written()
-            self._after()
+            if self._try_disk(note.write):
+                self.engine.marker_written()
+                self._after()
 
-        self._later(NOTE_S, write)
+        self._after_disk(NOTE_S, write)
 
     def _do_step(self, job: Job) -> None:
         try:

@@ -71,8 +71,13 @@ def test_disks_that_do_not_sync_are_noticed() -> None:
     assert any(word in told(seed) for seed in range(10) for word in words)
 
 
+def forget_votes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Wal, "add_small_write", lambda self, key, write: None)
+    monkeypatch.setattr(Wal, "is_ballot_durable", True)
+
+
 def test_a_forgotten_vote_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Wal, "make_term_durable", lambda self: None)
+    forget_votes(monkeypatch)
     assert is_noticed(BALLOTS)
 
 
@@ -82,7 +87,7 @@ def test_a_vote_that_is_given_again_after_a_restart(
 ) -> None:
     """The same, step by step: b leads by the vote of c. c loses power, and a asks for its vote."""
     if is_forgotten:
-        monkeypatch.setattr(Wal, "make_term_durable", lambda self: None)
+        forget_votes(monkeypatch)
     with simulated(1) as world:
         a, b, c = world.replicas.values()
         world.run(0.01)
