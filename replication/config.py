@@ -99,12 +99,15 @@ class ReplicationConfig:
     election_timeout_min_ms: int = 450
     """How long followers wait for a heartbeat before they start an election.
 
-    A leader steps down if no quorum has responded for this long. Time in which this process could
-    not read its messages does not count. It must be at least 3 heartbeats.
+    Time in which this process could not read its messages does not count, and both timeouts grow
+    up to eightfold while delays are observed. It must be at least 3 heartbeats.
     """
 
     election_timeout_max_ms: int = 800
-    """The upper end of the followers' staggered election timeouts. It must exceed the minimum."""
+    """The upper end of the followers' staggered election timeouts. It must exceed the minimum.
+
+    A leader steps down if no quorum has responded for this long.
+    """
 
     heartbeat_ms: int = 100
     """How often a leader sends heartbeats. At least 10."""

@@ -1,10 +1,11 @@
 """The interface of a replicated log, and the meaning of each outcome to its user."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Protocol
 
+from replication.health import ElectionCause, HealthReport
 from replication.membership import ChangeListener, MembershipChange, MembershipStatus
 
 
@@ -58,6 +59,7 @@ class TransferOutcome(StrEnum):
     * UNKNOWN_REPLICA: no other replica has this id.
     * UNREACHABLE: the target is not connected, or no replica is.
     * SHORT_OF_SPACE: the disk of the target, or of every other replica, is nearly full.
+    * STALLED: the disk of the target is stalled.
     """
 
     TRANSFERRED = "transferred"
@@ -65,6 +67,7 @@ class TransferOutcome(StrEnum):
     UNKNOWN_REPLICA = "unknown_replica"
     UNREACHABLE = "unreachable"
     SHORT_OF_SPACE = "short_of_space"
+    STALLED = "stalled"
     IN_PROGRESS = "in_progress"
     TIMED_OUT = "timed_out"
 
@@ -132,6 +135,11 @@ class LogStatus:
         is_short_of_space: Whether the disk is nearly full, so that the log does not grow.
         last_index: The index of the last entry in the log, committed or not.
         election: None unless this replica leads and took over from another leader.
+        election_cause: Why this replica was elected. It has a meaning only while it leads.
+        election_timeout_s: The current minimum election timeout, which adapts to delays.
+        health: The result of this replica's last health check.
+        sync_age_s: The age of the oldest unfinished write or sync, or 0 if there is none.
+        can_commit: Whether there is a leader, and a majority that can write follows it.
     """
 
     replica_id: str
@@ -146,6 +154,11 @@ class LogStatus:
     leader_commit_index: int = 0
     is_short_of_space: bool = False
     election: ElectionTimes | None = None
+    election_cause: ElectionCause = ElectionCause.STARTUP
+    election_timeout_s: float = 0.0
+    health: HealthReport = field(default_factory=HealthReport)
+    sync_age_s: float = 0.0
+    can_commit: bool = True
 
 
 class LeadershipListener(Protocol):
@@ -189,12 +202,20 @@ class ReplicatedLog(Protocol):
         messages.
         """
 
-    def transfer_leadership(self, to: str | None, on_outcome: TransferListener) -> None:
-        """Transfer leadership to `to`, or to the most up-to-date replica with enough disk space.
+    def transfer_leadership(
+        self,
+        to: str | None,
+        on_outcome: TransferListener,
+        cause: ElectionCause = ElectionCause.REQUESTED,
+    ) -> None:
+        """Transfer leadership to `to`, or to the most up-to-date healthy replica.
 
         Proposals wait during the transfer, for at most one election timeout. They are refused if
         the transfer succeeds, and committed as usual otherwise. `on_outcome` is called exactly
         once, and never from within this call.
+
+        Args:
+            cause: The reason, which the next leader reports as `LogStatus.election_cause`.
         """
 
     def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None:

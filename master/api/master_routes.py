@@ -27,6 +27,7 @@ _TRANSFER_FAILURES: Final = {
     TransferOutcome.UNKNOWN_REPLICA: "there is no such master",
     TransferOutcome.UNREACHABLE: "the leader is not connected to that master",
     TransferOutcome.SHORT_OF_SPACE: "that master is short of disk space; see: trimast status",
+    TransferOutcome.STALLED: "the disk of that master is stalled; see: trimast status",
     TransferOutcome.IN_PROGRESS: "another transfer is in progress",
     TransferOutcome.TIMED_OUT: "that master did not take over in time; see: trimast status",
 }

@@ -2,20 +2,24 @@
 
 The engine never blocks or starts anything, so both an event loop and the simulator can drive it.
 After `wake`, the driver calls `step`, runs what `take_flush` and `take_job` return, and calls
-`step` again at `next_deadline_s`.
+`step` again at `next_deadline_s`. It also calls `cpu_sampled` several times per second.
 """
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 
 from replication.config import ReplicationConfig
+from replication.health import ElectionCause, HealthReport
 from replication.membership import ChangeListener, MembershipChange, MembershipStatus
 from replication.node.fail_stop import FailStop
 from replication.observer import LogObserver
 from replication.raft.applier import Applier
 from replication.raft.compaction import Compactor
+from replication.raft.health_monitor import HealthMonitor
 from replication.raft.leader import Progress
 from replication.raft.proposals import Proposals
+from replication.raft.timeouts import ElectionTimeouts
 from replication.reconfiguration.participation import Participation
 from replication.reconfiguration.raft_instance import RaftInstance, ReplicaParts
 from replication.reconfiguration.store import MembershipStore
@@ -28,6 +32,7 @@ from replication.replicated_log import (
 )
 from replication.state_machine import Restoration, StateMachine
 from replication.storage import entry
+from replication.storage.data_directory import probe_disk
 from replication.storage.files import Directory
 from replication.storage.job_queue import Job, JobQueue
 from replication.storage.snapshot_file import SnapshotInfo
@@ -47,6 +52,7 @@ class Engine:
         membership: The membership store in the same data directory as `wal` and `store`.
         files: The data directory.
         now_s: A `ListeningClock`, which excludes the time in which messages could not be read.
+        real_s: A monotonic clock that includes that time.
         wake: Asks the driver to call `step` soon. It is called often.
     """
 
@@ -63,6 +69,7 @@ class Engine:
         files: Directory,
         links: Links,
         now_s: Callable[[], float],
+        real_s: Callable[[], float],
         random: Random,
         wake: Callable[[], None],
         fail_stop: FailStop,
@@ -73,6 +80,10 @@ class Engine:
         self._membership = membership
         self._wake = wake
         self._fail_stop = fail_stop
+        self._files = files
+        self._links = links
+        self._health = HealthMonitor(config.replica_id, real_s=real_s, listening_s=now_s)
+        self._timeouts = ElectionTimeouts(config, now_s)
         self._jobs = JobQueue()
         self._compactor = Compactor(
             config,
@@ -119,6 +130,8 @@ class Engine:
             observer=observer,
             links=links,
             install=self._install,
+            health=self._health,
+            timeouts=self._timeouts,
             now_s=now_s,
             random=random,
         )
@@ -145,10 +158,15 @@ class Engine:
         self._instance.reads.add(on_outcome, is_leading=self.is_leading)
         self._wake()
 
-    def transfer_leadership(self, to: str | None, on_outcome: TransferListener) -> None:
+    def transfer_leadership(
+        self,
+        to: str | None,
+        on_outcome: TransferListener,
+        cause: ElectionCause = ElectionCause.REQUESTED,
+    ) -> None:
         if self._has_stopped:
             return
-        self._instance.transfer.begin(to, on_outcome, is_leading=self.is_leading)
+        self._instance.transfer.begin(to, on_outcome, cause=cause, is_leading=self.is_leading)
         self._wake()
 
     def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None:
@@ -174,6 +192,11 @@ class Engine:
             commands_committed=self._applier.commands_committed,
             is_short_of_space=self._participation.is_short_of_space,
             election=self._instance.elections.last_election(),
+            election_cause=self._instance.elections.cause,
+            election_timeout_s=self._timeouts.min_s,
+            health=self._health.report,
+            sync_age_s=self._health.sync_age_s,
+            can_commit=self._instance.can_commit,
         )
 
     @property
@@ -202,6 +225,10 @@ class Engine:
         """Return the leader's progress record of a peer, or None unless this replica leads."""
         return self._instance.replicator.follower(peer) if self._instance.core.is_leader else None
 
+    def health_of(self, peer: str) -> HealthReport | None:
+        """Return the peer's current health report, or None if there is none."""
+        return self._health.report_of(peer)
+
     # Called by the driver.
 
     def session_opened(self, peer: str, info: ReplicaInfo) -> None:
@@ -216,6 +243,7 @@ class Engine:
         if self._has_stopped:
             return
         with self._fail_stop:
+            self._health.forget(peer)
             self._participation.session_closed(peer, by_peer=by_peer)
             self._wake()
 
@@ -228,6 +256,9 @@ class Engine:
             match message:
                 case NewerConfiguration():
                     self._participation.on_newer_configuration(peer, message.configuration)
+                case HealthReport():
+                    self._health.record_report(peer, message)
+                    return
                 case StaleDisk():
                     self._participation.on_stale_disk(message)
                 case _:
@@ -260,10 +291,21 @@ class Engine:
     def space_changed(self, *, is_short: bool) -> None:
         """Record that the disk has run low on space, or has enough space again."""
         self._participation.is_short_of_space = is_short
-        self._wake()
+        if not self._has_stopped:
+            self._check_health()
+
+    def cpu_sampled(self, wait_s: float) -> None:
+        """Record how long the driver had to wait before it could run, and check the health."""
+        if self._has_stopped:
+            return
+        with self._fail_stop:
+            self._health.record_cpu_wait(wait_s)
+            self._timeouts.record_cpu_wait(wait_s)
+            if self._health.is_check_due:
+                self._check_health()
 
     def take_flush(self) -> Flush | None:
-        return None if self._has_stopped else self._wal.take_flush()
+        return None if self._has_stopped else self._start_write(self._wal.take_flush())
 
     def flushed(self, flush: Flush, duration_s: float) -> None:
         if self._has_stopped:
@@ -271,6 +313,7 @@ class Engine:
         with self._fail_stop:
             if flush.size_bytes:
                 self._observer.log_synced(duration_s, flush.size_bytes)
+            self._health.write_finished(sync_s=duration_s)
             self._wal.flushed()
             self._instance.log_became_durable()
             is_quiet = self._instance.is_idle_leader or self._instance.is_following
@@ -283,9 +326,10 @@ class Engine:
 
     def take_marker(self) -> Flush | None:
         """Return the sync marker to write after an idle period, and expect `marker_written`."""
-        return None if self._has_stopped else self._wal.take_marker()
+        return None if self._has_stopped else self._start_write(self._wal.take_marker())
 
     def marker_written(self) -> None:
+        self._health.write_finished(sync_s=None)
         self._wal.marker_written()
         if self._participation.is_between_configurations:
             self._wake()  # The next configuration begins once nothing is being written.
@@ -326,12 +370,35 @@ class Engine:
     def _instance(self) -> RaftInstance:
         return self._participation.instance
 
+    def _start_write(self, flush: Flush | None) -> Flush | None:
+        if flush is not None:
+            self._health.write_started()
+        return flush
+
+    def _check_health(self) -> None:
+        """Judge this replica, send the report to its peers, and probe the disk if it is idle."""
+        instance = self._instance
+        is_short_of_space = self._participation.is_short_of_space
+        self._health.check(
+            voters=instance.voters,
+            leader_id=self.leader_id,
+            is_short_of_space=is_short_of_space,
+            can_commit=not instance.core.is_leader or instance.can_commit,
+        )
+        frame = wire.encode_health_report(self._health.report)
+        for peer, info in self._participation.peer_infos.items():
+            if info.reads_health_reports:
+                self._links.send(peer, frame)
+        if self._health.is_disk_idle and not is_short_of_space:
+            self._wal.add_small_write("probe", partial(probe_disk, self._files))
+        self._wake()
+
     def _step(self) -> None:
         self._instance.run_timers()
+        self._instance.resignation.run(is_leading=self.is_leading)
         self._notifier.update()
         self._proposals.report_refusals()
         self._proposals.expire()
-        self._instance.transfer.transfer_if_low_on_space(is_leading=self.is_leading)
         self._instance.transfer.run(applied_index=self._applier.applied_index)
         commit_index, last_index = self._instance.core.commit_index, self._wal.last_index
         self._tick()

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 from replication.config import ReplicationConfig
+from replication.health import ElectionCause, HealthReport
 from replication.membership import ChangeListener, MembershipChange, MembershipStatus
+from replication.node.cpu_sampler import CpuSampler
 from replication.node.engine import Engine
 from replication.node.fail_stop import FailStop, Fatal
 from replication.node.listening_clock import ListeningClock
@@ -43,10 +45,11 @@ log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """Another replica, as this replica sees it. Only a leader knows the last three fields.
+    """Another replica, as seen from here. Only a leader knows the contact, lag and round trip.
 
     Attributes:
         connected: Whether a session with the peer is open.
+        health: The peer's current report about itself, or None if there is none.
         contact_ago_ms: The age of the newest message to which the peer has responded.
         lag_entries: The number of entries that the peer has not acknowledged.
         round_trip_ms: The smoothed round-trip time, or None before the first response.
@@ -59,6 +62,7 @@ class PeerStatus:
     contact_ago_ms: int | None = None
     lag_entries: int | None = None
     round_trip_ms: float | None = None
+    health: HealthReport | None = None
 
 
 class RaftLog:
@@ -112,10 +116,12 @@ class RaftLog:
             files=directory.files,
             links=self._send_queue,
             now_s=self._clock,
+            real_s=self._loop.time,
             random=random,
             wake=self._wake,
             fail_stop=self._fail_stop,
         )
+        self._cpu_sampler = CpuSampler(self._engine.cpu_sampled, random)
         self._flusher = Flusher(
             config.replica_id,
             engine=self._engine,
@@ -198,6 +204,7 @@ class RaftLog:
         try:
             started._net.start()
             started._space.start()
+            started._cpu_sampler.start()
         except BaseException:
             await started.stop()
             raise
@@ -211,8 +218,13 @@ class RaftLog:
     def read(self, on_outcome: ReadListener) -> None:
         self._engine.read(on_outcome)
 
-    def transfer_leadership(self, to: str | None, on_outcome: TransferListener) -> None:
-        self._engine.transfer_leadership(to, on_outcome)
+    def transfer_leadership(
+        self,
+        to: str | None,
+        on_outcome: TransferListener,
+        cause: ElectionCause = ElectionCause.REQUESTED,
+    ) -> None:
+        self._engine.transfer_leadership(to, on_outcome, cause)
 
     def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None:
         self._engine.change_members(change, on_outcome)
@@ -236,6 +248,7 @@ class RaftLog:
         ]
 
     def _peer_status(self, peer: PeerStatus) -> PeerStatus:
+        peer = replace(peer, health=self._engine.health_of(peer.replica_id))
         follower = self._engine.follower(peer.replica_id)
         if follower is None:
             return peer
@@ -261,6 +274,7 @@ class RaftLog:
         called.
         """
         self._engine.stop()
+        self._cpu_sampler.stop()
         self._space.stop()
         self._cancel_timer()
         await self._net.close()
@@ -341,6 +355,7 @@ class RaftLog:
 
     def _on_failure(self, fatal: Fatal) -> None:
         self._net.abort()
+        self._cpu_sampler.stop()
         self._space.stop()
         self._cancel_timer()
         self._flusher.cancel()

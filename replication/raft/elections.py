@@ -15,8 +15,11 @@ from random import Random
 from typing import Final
 
 from replication.config import ReplicationConfig
+from replication.health import ElectionCause
 from replication.membership import is_majority
 from replication.raft.core import RaftCore
+from replication.raft.health_monitor import HealthMonitor
+from replication.raft.timeouts import ElectionTimeouts
 from replication.replicated_log import ElectionTimes
 from replication.storage.wal import Wal
 from replication.transport import messages as msg
@@ -27,8 +30,9 @@ _EARLY_START_S: Final = 0.02
 _EARLY_RANK_S: Final = 0.05
 _EARLY_RETRY_S: Final = 0.15
 _EARLY_TRIES: Final = 3
-_LOW_SPACE_DELAY_TIMEOUTS: Final = 2
-"""The number of election timeouts by which a replica that is low on disk space waits longer."""
+_OUTAGE_TIMEOUTS: Final = 2
+_IMPAIRED_DELAY_TIMEOUTS: Final = 2
+"""The number of election timeouts by which an impaired replica waits longer."""
 
 
 class Elections:
@@ -43,7 +47,8 @@ class Elections:
 
     Attributes:
         is_short_of_space: Whether this replica could not write as a leader. It then starts an
-            election only if no other replica could be elected.
+            election only if no other replica could be elected, as with any other impairment.
+        cause: The reason for this replica's latest candidacy.
     """
 
     def __init__(
@@ -56,6 +61,8 @@ class Elections:
         core: RaftCore,
         wal: Wal,
         outbox: Outbox,
+        health: HealthMonitor,
+        timeouts: ElectionTimeouts,
         now_s: Callable[[], float],
         random: Random,
     ) -> None:
@@ -63,8 +70,9 @@ class Elections:
         self._peers = sorted(voters)
         self._may_vote = may_vote
         self._may_campaign = may_campaign
-        self._timeout_min_s = config.election_timeout_min_ms / 1000
-        self._timeout_max_s = config.election_timeout_max_ms / 1000
+        self._heartbeat_interval_s = config.heartbeat_ms / 1000
+        self._health = health
+        self._timeouts = timeouts
         self._core = core
         self._wal = wal
         self._outbox = outbox
@@ -83,6 +91,9 @@ class Elections:
         self._transfer_term = 0
         self._defers_until_s: float | None = None
         self.is_short_of_space = False
+        self._contact_term = 0
+        self._campaign_s: float | None = None
+        self.cause = self._next_cause = ElectionCause.STARTUP
         self.deadline_s = now_s()
         if self._peers:
             self._restart_timer()
@@ -92,7 +103,7 @@ class Elections:
         """The id of the leader, which may be this replica, or None without a recent heartbeat."""
         if self._core.is_leader:
             return self._replica_id
-        if self._now_s() - self._leader_contact_s > self._timeout_max_s:
+        if self._now_s() - self._leader_contact_s > self._timeouts.max_s:
             return None
         return self._core.leader_id
 
@@ -108,7 +119,14 @@ class Elections:
         is_handover = self._core.term == self._transfer_term
         return ElectionTimes(heartbeat_ms, candidate_ms, elected_ms, is_handover)
 
-    def record_leader_contact(self) -> None:
+    def record_leader_contact(self, term: int) -> None:
+        gap_s = self._now_s() - self._leader_contact_s
+        # A much longer gap was an outage, which says nothing about the next heartbeat.
+        if term == self._contact_term and gap_s < _OUTAGE_TIMEOUTS * self._timeouts.max_s:
+            self._timeouts.record_delay(gap_s - self._heartbeat_interval_s)
+        self._contact_term = term
+        self._campaign_s = None
+        self._next_cause = ElectionCause.HEARTBEAT_TIMEOUT
         self._leader_contact_s = self._heartbeat_s = self._now_s()
         self._candidate_s = self._elected_s = None
         self._defers_until_s = None
@@ -125,10 +143,12 @@ class Elections:
         if not by_peer or self._core.is_leader or self._core.leader_id != peer:
             return
         self._leader_contact_s = _LONG_AGO_S
+        self._next_cause = ElectionCause.CONNECTION_CLOSED
         self._start_early(self._rank_below[peer])
 
-    def start_early(self, *, first: bool) -> None:
+    def start_early(self, *, first: bool, cause: ElectionCause) -> None:
         """Start an election immediately, since a new configuration has no leader."""
+        self._next_cause = cause
         others = sorted({self._replica_id, *self._peers})
         self._start_early(0 if first else 1 + others.index(self._replica_id))
 
@@ -149,7 +169,12 @@ class Elections:
         if not self._may_campaign():
             self._restart_timer()
             return
-        if self.is_short_of_space and self._peers and self._should_defer():
+        if self._leader_is_alive():
+            # The timeouts have grown since the timer was set.
+            self._set_staggered_timer()
+            return
+        is_impaired = self.is_short_of_space or self._health.report.impairment is not None
+        if is_impaired and self._peers and self._should_defer():
             return
         if self._early_tries > 0:
             self._early_tries -= 1
@@ -160,6 +185,7 @@ class Elections:
         else:
             self._restart_timer()
         self._record_candidacy()
+        self._blame_impaired_leader()
         proposed_term = self._core.term + 1
         self._pre_votes = (proposed_term, {self._replica_id})
         if self._is_quorum(1):
@@ -217,13 +243,14 @@ class Elections:
             peer, term, last_index=request.last_index, last_term=request.last_term
         )
 
-    def on_timeout_now(self, peer: str, term: int) -> None:
+    def on_timeout_now(self, peer: str, term: int, request: msg.TimeoutNow) -> None:
         """Campaign without a pre-vote, because the leader is transferring leadership (3.10)."""
         if term != self._core.term or self._core.is_leader or self._core.leader_id != peer:
             return
         if self.is_short_of_space or not self._may_campaign():
             return
         self._transfer_term = term + 1
+        self._next_cause = request.cause
         self._record_candidacy()
         self._campaign()
 
@@ -261,6 +288,13 @@ class Elections:
             self._core.adopt_term(term)
 
     def _campaign(self) -> None:
+        if self._campaign_s is not None:
+            # The previous campaign had a majority of pre-votes, and still produced no leader.
+            self._timeouts.back_off()
+            self._early_tries = 0
+            self._restart_timer()
+        self._campaign_s = self._now_s()
+        self.cause = self._next_cause
         self._pre_votes = None
         self._core.start_election()
         self._core.tick()
@@ -271,20 +305,34 @@ class Elections:
             self._candidate_s = self._now_s()
 
     def _record_result(self) -> None:
-        if self._core.is_leader and self._elected_s is None:
+        if not self._core.is_leader or self._campaign_s is None:
+            return
+        if self._elected_s is None:
             self._elected_s = self._now_s()
+        # The responses to the first heartbeats may take as long as the votes did.
+        self._timeouts.record_delay(self._now_s() - self._campaign_s)
+        self._campaign_s = None
+        # If this replica campaigns again before it has followed another one, it was not replaced.
+        self._next_cause = ElectionCause.QUORUM_LOST
+        self._defers_until_s = None
+
+    def _blame_impaired_leader(self) -> None:
+        """Name the impairment of a leader whose heartbeats have stopped, if it has reported one."""
+        if self._next_cause is ElectionCause.HEARTBEAT_TIMEOUT:
+            impairment = self._health.impairment_of(self._core.leader_id)
+            self._next_cause = ElectionCause.from_impairment(impairment) or self._next_cause
 
     def _should_defer(self) -> bool:
         if self._defers_until_s is None:
             self._restart_timer()
-            self._defers_until_s = self.deadline_s + _LOW_SPACE_DELAY_TIMEOUTS * self._timeout_max_s
+            self._defers_until_s = self.deadline_s + _IMPAIRED_DELAY_TIMEOUTS * self._timeouts.max_s
         self.deadline_s = max(self.deadline_s, self._defers_until_s)
         return self._now_s() < self._defers_until_s
 
     def _leader_is_alive(self) -> bool:
         if self._core.is_leader:
             return True
-        return self._now_s() - self._leader_contact_s < self._timeout_min_s
+        return self._now_s() - self._leader_contact_s < self._timeouts.min_s
 
     def _is_quorum(self, count: int) -> bool:
         return is_majority(count, len(self._peers) + 1)
@@ -302,10 +350,10 @@ class Elections:
         if rank is None:
             self._restart_timer()
             return
-        slot_s = (self._timeout_max_s - self._timeout_min_s) / len(self._peers)
+        slot_s = (self._timeouts.max_s - self._timeouts.min_s) / len(self._peers)
         place = rank + 0.25 + 0.5 * self._random.random()
-        self.deadline_s = self._now_s() + self._timeout_min_s + slot_s * place
+        self.deadline_s = self._leader_contact_s + self._timeouts.min_s + slot_s * place
 
     def _restart_timer(self) -> None:
-        spread_s = self._timeout_max_s - self._timeout_min_s
-        self.deadline_s = self._now_s() + self._timeout_min_s + spread_s * self._random.random()
+        spread_s = self._timeouts.max_s - self._timeouts.min_s
+        self.deadline_s = self._now_s() + self._timeouts.min_s + spread_s * self._random.random()

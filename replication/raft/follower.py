@@ -179,7 +179,7 @@ class Follower:
             return False
         if term == self._core.term and self._core.is_leader:
             raise TwoLeaders(f"{peer} leads in term {term} too")
-        self._elections.record_leader_contact()
+        self._elections.record_leader_contact(term)
         return True
 
     def _has_space_for(self, term: int, append: msg.Append) -> bool:

@@ -8,7 +8,7 @@ win an election and overwrite it (Ongaro, "Consensus: Bridging Theory and Practi
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -16,6 +16,7 @@ from replication.config import MIB, ReplicationConfig
 from replication.membership import is_majority, majority_of
 from replication.raft.core import LogEntry, RaftCore
 from replication.raft.snapshot_sender import SnapshotSender
+from replication.raft.timeouts import ElectionTimeouts
 from replication.storage.snapshot_store import SnapshotStore
 from replication.storage.wal import Wal
 from replication.transport.messages import Append, Heartbeat, SnapshotProgress
@@ -110,14 +111,18 @@ class Replicator:
         wal: Wal,
         outbox: Outbox,
         store: SnapshotStore,
+        timeouts: ElectionTimeouts,
         now_s: Callable[[], float],
     ) -> None:
+        self._replica_id = config.replica_id
         self._core = core
         self._wal = wal
         self._outbox = outbox
         self._now_s = now_s
         self._heartbeat_s = config.heartbeat_ms / 1000
-        self._quorum_timeout_s = config.election_timeout_min_ms / 1000
+        self._timeouts = timeouts
+        self._quorum_contact_s = 0.0
+        self._quorum_delay_s = 0.0
         self._sequence = 0
         self._voters = sorted(voters)
         self._quorum_size = majority_of(len(voters) + 1)
@@ -156,6 +161,7 @@ class Replicator:
                 self._core.connected(peer)
             self._followers[peer] = Progress(contact_s=now_s)
         self.next_heartbeat_s = now_s + self._heartbeat_s
+        self._quorum_delay_s = 0.0
 
     def session_opened(self, peer: str, *, is_learner: bool) -> None:
         """Start replicating to a peer.
@@ -175,16 +181,21 @@ class Replicator:
     def is_learner(self, peer: str) -> bool:
         return peer in self._learners
 
-    def has_quorum(self) -> bool:
-        """Return whether a majority has followed this leader within the minimum election timeout.
+    def has_quorum(self, *, without: Container[str] = ()) -> bool:
+        """Return whether a majority has followed this leader within the maximum election timeout.
 
         This uses the time when the acknowledged messages were sent, not when the responses were
         read. Responses that waited in a socket while this process was stopped are stale (S6a).
+
+        Args:
+            without: The members that do not count, which may include this replica.
         """
-        since_s = self._now_s() - self._quorum_timeout_s
-        following = 1
+        since_s = self._now_s() - self._timeouts.max_s
+        following = int(self._replica_id not in without)
         for peer in self._voters:  # A plain loop is faster, and each step calls this often.
-            if self._followers[peer].contact_s > since_s and peer not in self._learners:
+            if peer in self._learners or peer in without:
+                continue
+            if self._followers[peer].contact_s > since_s:
                 following += 1
         return is_majority(following, len(self._voters) + 1)
 
@@ -233,6 +244,20 @@ class Replicator:
             if follower.is_paused:
                 self._outbox.send(peer, Heartbeat(self._next_sequence()))
         self.snapshot_sender.run_timer()
+        self._measure_quorum_delay()
+
+    def _measure_quorum_delay(self) -> None:
+        """Adapt the timeouts to the time in which a majority responds.
+
+        A delay counts only after the responses have arrived. Otherwise an isolated leader would
+        keep extending its own timeout.
+        """
+        contacts_s = sorted([self._now_s(), *(follower.contact_s for follower in self._counted())])
+        quorum_contact_s = contacts_s[-self._quorum_size]
+        if quorum_contact_s > self._quorum_contact_s:
+            self._timeouts.record_delay(self._quorum_delay_s)
+        self._quorum_contact_s = quorum_contact_s
+        self._quorum_delay_s = self._now_s() - quorum_contact_s - self._heartbeat_s
 
     def _send_commit_index(self) -> None:
         commit_index = self._core.commit_index

@@ -11,17 +11,20 @@ from dataclasses import dataclass
 from typing import Final
 
 from replication.config import ReplicationConfig
+from replication.health import ElectionCause, Impairment
 from replication.membership import is_majority
 from replication.raft.core import RaftCore
 from replication.raft.elections import Elections
+from replication.raft.health_monitor import HealthMonitor
 from replication.raft.leader import Replicator
+from replication.raft.timeouts import ElectionTimeouts
 from replication.replicated_log import TransferListener, TransferOutcome
 from replication.storage.wal import Wal
 from replication.transport.messages import TimeoutNow
 from replication.transport.outbox import Outbox
 
-_YIELD_EVERY_S: Final = 1.0
-"""The minimum time between two transfers for lack of disk space, since each blocks proposals."""
+_ELECTION_SYNCS: Final = 6
+"""The candidate and then a voter each finish a sync, and store two copies of their vote."""
 
 
 @dataclass(slots=True)
@@ -37,6 +40,7 @@ class _Transfer:
     term: int
     deadline_s: float
     on_outcome: TransferListener
+    cause: ElectionCause
     is_timeout_sent: bool = False
 
 
@@ -61,11 +65,14 @@ class LeadershipTransfer:
         outbox: Outbox,
         elections: Elections,
         replicator: Replicator,
+        health: HealthMonitor,
+        timeouts: ElectionTimeouts,
         now_s: Callable[[], float],
     ) -> None:
         self._replica_id = config.replica_id
         self._peers = sorted(voters)
-        self._timeout_s = config.election_timeout_min_ms / 1000
+        self._health = health
+        self._timeouts = timeouts
         self._core = core
         self._wal = wal
         self._outbox = outbox
@@ -75,7 +82,6 @@ class LeadershipTransfer:
         self._transfer: _Transfer | None = None
         self._outcomes: deque[tuple[TransferListener, TransferOutcome]] = deque()
         self._short_peers: set[str] = set()
-        self._next_yield_s = now_s()
         self.is_short_of_space = False
 
     @property
@@ -95,15 +101,26 @@ class LeadershipTransfer:
     def deadline_s(self) -> float:
         return float("inf") if self._transfer is None else self._transfer.deadline_s
 
-    def begin(self, to: str | None, on_outcome: TransferListener, *, is_leading: bool) -> None:
+    def begin(
+        self,
+        to: str | None,
+        on_outcome: TransferListener,
+        *,
+        cause: ElectionCause,
+        is_leading: bool,
+    ) -> None:
         target = self._most_advanced() if to is None else to
         refusal = self._refusal(target, is_leading=is_leading)
         if refusal is not None or target is None:
             self._outcomes.append((on_outcome, refusal or TransferOutcome.UNREACHABLE))
             return
         # Proposals wait no longer than they would for a new leader if this one had died.
-        deadline_s = self._now_s() + self._timeout_s
-        self._transfer = _Transfer(target, self._core.term, deadline_s, on_outcome)
+        deadline_s = self._now_s() + self._timeouts.min_s + self._election_syncs_s(target)
+        self._transfer = _Transfer(target, self._core.term, deadline_s, on_outcome, cause)
+
+    def _election_syncs_s(self, target: str) -> float:
+        report = self._health.report_of(target)
+        return 0.0 if report is None else _ELECTION_SYNCS * report.disk_delay_s
 
     def record_disk_space(self, peer: str, *, is_short: bool) -> None:
         if is_short:
@@ -120,20 +137,14 @@ class LeadershipTransfer:
         short = self.is_short_of_space + sum(peer in self._short_peers for peer in self._peers)
         return is_majority(members - short, members)
 
-    def transfer_if_low_on_space(self, *, is_leading: bool) -> None:
-        """Transfer leadership to a replica that has disk space, if this leader has none."""
-        if not self.is_short_of_space or not is_leading or self._transfer is not None:
-            return
-        if not self.has_quorum_with_space:
-            return
+    def find_successor(self) -> str | None:
+        """Return the best follower that is known to be able to write, or None."""
         target = self._most_advanced()
+        if target is None or self._refusal(target, is_leading=True) is not None:
+            return None
         # A follower with a matched index has responded to this leader, and so reported its disk
         # space.
-        if target is None or self._replicator.follower(target).matched_index == 0:
-            return
-        if self._now_s() >= self._next_yield_s:
-            self._next_yield_s = self._now_s() + _YIELD_EVERY_S
-            self.begin(target, lambda outcome: None, is_leading=True)
+        return target if self._replicator.follower(target).matched_index > 0 else None
 
     def run(self, *, applied_index: int) -> None:
         """Advance the transfer, if possible.
@@ -153,7 +164,7 @@ class LeadershipTransfer:
                 transfer.target, applied_index
             ):
                 transfer.is_timeout_sent = True
-                self._outbox.send(transfer.target, TimeoutNow())
+                self._outbox.send(transfer.target, TimeoutNow(transfer.cause))
         for _ in range(len(self._outcomes)):
             on_outcome, outcome = self._outcomes.popleft()
             on_outcome(outcome)
@@ -176,6 +187,8 @@ class LeadershipTransfer:
             return TransferOutcome.SHORT_OF_SPACE
         if target not in connected:
             return TransferOutcome.UNREACHABLE
+        if self._health.impairment_of(target) is Impairment.DISK_STALLED:
+            return TransferOutcome.STALLED
         return None
 
     def _outcome(self, transfer: _Transfer) -> TransferOutcome | None:
@@ -206,7 +219,7 @@ class LeadershipTransfer:
     def _most_advanced(self) -> str | None:
         """Return the connected follower with disk space that has the longest matching log.
 
-        Learners have no vote, so they cannot be elected.
+        Impaired followers come last. Learners have no vote, so they cannot be elected.
         """
         connected = [
             peer
@@ -218,6 +231,7 @@ class LeadershipTransfer:
         return max(
             connected,
             key=lambda peer: (
+                self._health.impairment_of(peer) is None,
                 self._replicator.follower(peer).matched_index,
                 self._replicator.follower(peer).contact_s,
             ),

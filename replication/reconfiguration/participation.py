@@ -6,6 +6,7 @@ from typing import Final
 
 import structlog
 
+from replication.health import ElectionCause
 from replication.membership import Configuration, MembershipStatus, NewMember
 from replication.reconfiguration.handshake import Handshake
 from replication.reconfiguration.raft_instance import RaftInstance, ReplicaParts
@@ -96,6 +97,7 @@ class Participation:
             command_version=config.command_version,
             address=config.advertised if config.announces else None,
             note=config.notes.get(config.replica_id, "") if config.announces else "",
+            reads_health_reports=True,
         )
 
     def record_message(self, peer: str, envelope: Envelope) -> None:
@@ -120,7 +122,9 @@ class Participation:
         if not self._switch.run():
             return False
         self._begin()
-        self.instance.elections.start_early(first=self._led_before)
+        is_new_cluster = self._membership.configuration.number == 1
+        cause = ElectionCause.STARTUP if is_new_cluster else ElectionCause.MEMBERS_CHANGED
+        self.instance.elections.start_early(first=self._led_before, cause=cause)
         return True
 
     def seal_applied(self, sealed: Configuration) -> None:

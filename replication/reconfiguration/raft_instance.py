@@ -16,10 +16,13 @@ from replication.raft.core import RaftCore
 from replication.raft.digests import Digester
 from replication.raft.elections import Elections
 from replication.raft.follower import Follower
+from replication.raft.health_monitor import HealthMonitor
 from replication.raft.leader import Replicator
 from replication.raft.leadership_transfer import LeadershipTransfer
 from replication.raft.reads import Reads
+from replication.raft.resignation import Resignation
 from replication.raft.snapshot_receiver import Install, SnapshotReceiver
+from replication.raft.timeouts import ElectionTimeouts
 from replication.reconfiguration.member_changes import MembershipChanger
 from replication.reconfiguration.store import MembershipStore
 from replication.state_machine import StateMachine
@@ -57,6 +60,8 @@ class ReplicaParts:
     observer: LogObserver
     links: Links
     install: Install
+    health: HealthMonitor
+    timeouts: ElectionTimeouts
     now_s: Callable[[], float]
     random: Random
 
@@ -72,6 +77,7 @@ class RaftInstance:
         config, wal, store, now_s = parts.config, parts.wal, parts.store, parts.now_s
         self._membership = parts.membership
         self._wal = wal
+        self._health = parts.health
         members = parts.membership.configuration.members
         self.voters: Final = tuple(sorted(set(members) - {parts.membership.replica_id}))
         self._outbox = outbox = Outbox(wal, parts.links)
@@ -90,6 +96,8 @@ class RaftInstance:
             core=self.core,
             wal=wal,
             outbox=outbox,
+            health=parts.health,
+            timeouts=parts.timeouts,
             now_s=now_s,
             random=parts.random,
         )
@@ -108,6 +116,7 @@ class RaftInstance:
             wal=wal,
             outbox=outbox,
             store=store,
+            timeouts=parts.timeouts,
             now_s=now_s,
         )
         self.core.set_senders(
@@ -142,6 +151,15 @@ class RaftInstance:
             outbox=outbox,
             elections=self.elections,
             replicator=self.replicator,
+            health=parts.health,
+            timeouts=parts.timeouts,
+            now_s=now_s,
+        )
+        self.resignation: Final = Resignation(
+            core=self.core,
+            elections=self.elections,
+            transfer=self.transfer,
+            health=parts.health,
             now_s=now_s,
         )
         self.reads: Final = Reads(config, core=self.core, replicator=self.replicator, now_s=now_s)
@@ -196,6 +214,20 @@ class RaftInstance:
         """Whether this replica, or a majority of replicas, lacks the disk space to append."""
         transfer = self.transfer
         return transfer.is_short_of_space or not transfer.has_quorum_with_space
+
+    @property
+    def can_commit(self) -> bool:
+        """See `LogStatus.can_commit`. A follower relies on its leader's report."""
+        if not self.core.is_leader:
+            leader_id = self.elections.known_leader
+            report = self._health.report_of(leader_id)
+            return leader_id is not None and (report is None or report.can_commit)
+        impairments = {peer: self._health.impairment_of(peer) for peer in self.voters}
+        impairments[self._membership.replica_id] = self._health.report.impairment
+        unwritable = [
+            name for name, found in impairments.items() if found and found.prevents_writes
+        ]
+        return not self.is_short_of_space and self.replicator.has_quorum(without=unwritable)
 
     @property
     def is_idle_leader(self) -> bool:
@@ -314,7 +346,7 @@ class RaftInstance:
             case msg.Stale():
                 self.elections.on_stale(term)
             case msg.TimeoutNow():
-                self.elections.on_timeout_now(peer, term)
+                self.elections.on_timeout_now(peer, term, body)
             case msg.StateDigest():
                 self.digester.on_digest(peer, body)
             case _:

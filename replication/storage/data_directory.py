@@ -1,5 +1,6 @@
 """Locks a data directory while a process uses it."""
 
+import errno
 import fcntl
 import os
 from collections.abc import Iterator
@@ -8,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from replication.storage.configuration_codec import CONFIGURATION_FILE
-from replication.storage.files import OsDirectory, SpaceReserve
+from replication.storage.files import Directory, OsDirectory, SpaceReserve
 from replication.storage.identity import (
     IDENTITY_FILE,
     LOCK_FILE,
@@ -93,6 +94,19 @@ class DataDirectory:
 
     def release(self) -> None:
         os.close(self._lock_descriptor)
+
+
+def probe_disk(directory: Directory) -> None:
+    """Write and sync one byte of the lock file, whose contents do not matter.
+
+    Raises:
+        OSError: The disk has failed. A lack of space or of file descriptors is no such failure.
+    """
+    try:
+        directory.overwrite(LOCK_FILE, b"\0")
+    except OSError as error:
+        if error.errno in (errno.EIO, errno.EROFS):
+            raise
 
 
 def is_in_use(path: Path) -> bool | None:

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from replication.config import PeerAddress
+from replication.health import ElectionCause
 from replication.membership import Configuration
 from replication.storage.snapshot_file import SnapshotInfo
 
@@ -20,6 +21,7 @@ class ReplicaInfo:
         last_index: The index of the last entry on its disk.
         command_version: See `ReplicationConfig`.
         address, note: What it announces, or None and ""; see `ReplicationConfig.announces`.
+        reads_health_reports: False for release 1.0, which would close the session on one.
     """
 
     configuration: int
@@ -32,6 +34,7 @@ class ReplicaInfo:
     command_version: int = 0
     address: PeerAddress | None = None
     note: str = ""
+    reads_health_reports: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,6 +163,8 @@ class SnapshotProgress:
 @dataclass(frozen=True, slots=True)
 class TimeoutNow:
     """Asks a follower that has the leader's whole log to start an election immediately."""
+
+    cause: ElectionCause = ElectionCause.REQUESTED
 
 
 @dataclass(frozen=True, slots=True)

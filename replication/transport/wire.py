@@ -7,6 +7,7 @@ from google.protobuf.message import DecodeError
 from protos.trimast.v1 import raft_link_pb2 as pb
 from replication import pinned
 from replication.config import STATE_FORMAT_CHARS_MAX, PeerAddress
+from replication.health import ElectionCause, HealthReport, Impairment
 from replication.storage import configuration_codec
 from replication.storage.snapshot_file import SnapshotInfo
 from replication.transport import messages as msg
@@ -16,6 +17,9 @@ FRAME_BYTES_MAX: Final = 4 * 1024 * 1024
 NUMBER_MAX: Final = 2**62
 _DIGEST_BYTES_MAX: Final = 64
 _TYPE_BYTE: Final = bytes((pinned.NO_OP,))
+# Other releases may send other names, which must not close the session.
+_IMPAIRMENTS: Final = {impairment.value: impairment for impairment in Impairment}
+_CAUSES: Final = {cause.value: cause for cause in ElectionCause}
 
 
 class MalformedFrame(Exception):
@@ -39,7 +43,7 @@ def encode(envelope: msg.Envelope) -> bytes:
     return frame.SerializeToString()
 
 
-def decode(data: bytes) -> msg.Envelope | msg.NewerConfiguration | msg.StaleDisk:
+def decode(data: bytes) -> msg.Envelope | msg.NewerConfiguration | msg.StaleDisk | HealthReport:
     frame = parse_frame(data)
     match frame.WhichOneof("content"):
         case "envelope":
@@ -54,8 +58,32 @@ def decode(data: bytes) -> msg.Envelope | msg.NewerConfiguration | msg.StaleDisk
             return msg.StaleDisk(
                 frame.stale_disk.disk_id, _check_number(frame.stale_disk.starts, 1)
             )
+        case "health_report":
+            return _get_health_report(frame.health_report)
         case other:
             raise MalformedFrame(f"{other} in an open session")
+
+
+def encode_health_report(report: HealthReport) -> bytes:
+    """Return the frame of a health report, without its length prefix."""
+    wire = pb.RaftHealthReport(
+        impairment=report.impairment or "",
+        disk_delay_us=round(report.disk_delay_s * 1e6),
+        cpu_wait_us=round(report.cpu_wait_s * 1e6),
+        unreachable=report.unreachable,
+        cannot_commit=not report.can_commit,
+    )
+    return pb.RaftFrame(health_report=wire).SerializeToString()
+
+
+def _get_health_report(wire: pb.RaftHealthReport) -> HealthReport:
+    return HealthReport(
+        impairment=_IMPAIRMENTS.get(wire.impairment),
+        disk_delay_s=wire.disk_delay_us / 1e6,
+        cpu_wait_s=wire.cpu_wait_us / 1e6,
+        unreachable=tuple(wire.unreachable),
+        can_commit=not wire.cannot_commit,
+    )
 
 
 def encode_notice(notice: msg.NewerConfiguration | msg.StaleDisk) -> bytes:
@@ -82,6 +110,7 @@ def info_to_proto(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
         command_version=info.command_version,
         address="" if info.address is None else join_host_port(*info.address),
         note=info.note,
+        reads_health_reports=info.reads_health_reports,
     )
 
 
@@ -97,6 +126,7 @@ def info_from_proto(wire: pb.RaftReplicaInfo) -> msg.ReplicaInfo:
         wire.command_version,
         _parse_address(wire.address) if wire.address else None,
         wire.note,
+        wire.reads_health_reports,
     )
 
 
@@ -159,7 +189,7 @@ def _put_body(wire: pb.RaftEnvelope, body: msg.Body) -> None:
             wire.snapshot_progress.received_bytes = body.received_bytes
             wire.snapshot_progress.resume = body.resume
         case msg.TimeoutNow():
-            wire.timeout_now.SetInParent()
+            wire.timeout_now.cause = body.cause
         case msg.StateDigest():
             wire.state_digest.index = body.index
             wire.state_digest.digest = body.digest
@@ -208,7 +238,7 @@ def _get_body(wire: pb.RaftEnvelope) -> msg.Body:
                 progress.resume,
             )
         case "timeout_now":
-            return msg.TimeoutNow()
+            return msg.TimeoutNow(_CAUSES.get(wire.timeout_now.cause, ElectionCause.REQUESTED))
         case "state_digest":
             return _get_state_digest(wire.state_digest)
         case other:

@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Callable
 
 from replication.config import PeerAddress
+from replication.health import ElectionCause
 from replication.membership import (
     ChangeListener,
     ChangeRefusalCause,
@@ -92,7 +93,12 @@ class InMemoryLog:
             self._reads.append(on_outcome)
         self._schedule_iteration()
 
-    def transfer_leadership(self, to: str | None, on_outcome: TransferListener) -> None:
+    def transfer_leadership(
+        self,
+        to: str | None,
+        on_outcome: TransferListener,
+        cause: ElectionCause = ElectionCause.REQUESTED,
+    ) -> None:
         """There is no other replica."""
         if not self._is_leading:
             outcome = TransferOutcome.NOT_LEADING

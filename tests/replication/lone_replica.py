@@ -23,6 +23,12 @@ def envelope_of(frame: bytes) -> Envelope:
     return message
 
 
+def body_of(frame: bytes) -> Body | None:
+    """Return the Raft message in a frame, or None for a notice or a health report."""
+    message = wire.decode(frame)
+    return message.body if isinstance(message, Envelope) else None
+
+
 def info_of(peer: str, *, configuration: int = 1) -> ReplicaInfo:
     """The info of a member of the first configuration."""
     return ReplicaInfo(configuration, f"{peer}1", starts=9, incarnation=9, term=1_000)

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!protos/trimast/v1/raft_link.proto\x12\ntrimast.v1\"\xed\x02\n\tRaftFrame\x12&\n\x05hello\x18\x01 \x01(\x0b\x32\x15.trimast.v1.RaftHelloH\x00\x12*\n\x07welcome\x18\x02 \x01(\x0b\x32\x17.trimast.v1.RaftWelcomeH\x00\x12*\n\x07refusal\x18\x03 \x01(\x0b\x32\x17.trimast.v1.RaftRefusalH\x00\x12,\n\x08\x65nvelope\x18\x04 \x01(\x0b\x32\x18.trimast.v1.RaftEnvelopeH\x00\x12\x41\n\x13newer_configuration\x18\x05 \x01(\x0b\x32\".trimast.v1.RaftNewerConfigurationH\x00\x12/\n\nstale_disk\x18\x06 \x01(\x0b\x32\x19.trimast.v1.RaftStaleDiskH\x00\x12\x33\n\x0c\x61nnouncement\x18\x07 \x01(\x0b\x32\x1b.trimast.v1.RaftReplicaInfoH\x00\x42\t\n\x07\x63ontent\"\xcb\x01\n\x0fRaftReplicaInfo\x12\x15\n\rconfiguration\x18\x01 \x01(\x04\x12\x0f\n\x07\x64isk_id\x18\x02 \x01(\t\x12\x0e\n\x06starts\x18\x03 \x01(\x04\x12\x13\n\x0bincarnation\x18\x04 \x01(\x06\x12\x0c\n\x04term\x18\x05 \x01(\x04\x12\x11\n\tvoted_for\x18\x06 \x01(\t\x12\x12\n\nlast_index\x18\x07 \x01(\x04\x12\x17\n\x0f\x63ommand_version\x18\x08 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\t \x01(\t\x12\x0c\n\x04note\x18\n \x01(\t\"/\n\x16RaftNewerConfiguration\x12\x15\n\rconfiguration\x18\x01 \x01(\x0c\"0\n\rRaftStaleDisk\x12\x0f\n\x07\x64isk_id\x18\x01 \x01(\t\x12\x0e\n\x06starts\x18\x02 \x01(\x04\"\xb5\x01\n\tRaftHello\x12\x18\n\x10protocol_version\x18\x01 \x01(\r\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x12\n\nreplica_id\x18\x03 \x01(\t\x12\x15\n\rto_replica_id\x18\x04 \x01(\t\x12\x13\n\x0bincarnation\x18\x05 \x01(\x06\x12\x0f\n\x07session\x18\x06 \x01(\x04\x12)\n\x04info\x18\x07 \x01(\x0b\x32\x1b.trimast.v1.RaftReplicaInfo\"L\n\x0bRaftWelcome\x12\x12\n\nreplica_id\x18\x01 \x01(\t\x12)\n\x04info\x18\x02 \x01(\x0b\x32\x1b.trimast.v1.RaftReplicaInfo\"\xdd\x01\n\x0bRaftRefusal\x12,\n\x05\x63\x61use\x18\x01 \x01(\x0e\x32\x1d.trimast.v1.RaftRefusal.Cause\x12\x0e\n\x06\x64\x65tail\x18\x02 \x01(\t\"\x8f\x01\n\x05\x43\x61use\x12\x15\n\x11\x43\x41USE_UNSPECIFIED\x10\x00\x12\x11\n\rOTHER_CLUSTER\x10\x01\x12\x13\n\x0fUNKNOWN_REPLICA\x10\x02\x12\x12\n\x0eOTHER_PROTOCOL\x10\x03\x12\x13\n\x0fWRONG_RECIPIENT\x10\x04\x12\x0f\n\x0bOLD_SESSION\x10\x05\x12\r\n\tNOT_ADDED\x10\x06\"\xea\x05\n\x0cRaftEnvelope\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0c\n\x04\x65\x63ho\x18\x02 \x01(\x04\x12(\n\x06\x61ppend\x18\x03 \x01(\x0b\x32\x16.trimast.v1.RaftAppendH\x00\x12\x39\n\x0f\x61ppend_response\x18\x04 \x01(\x0b\x32\x1e.trimast.v1.RaftAppendResponseH\x00\x12.\n\theartbeat\x18\x05 \x01(\x0b\x32\x19.trimast.v1.RaftHeartbeatH\x00\x12?\n\x12heartbeat_response\x18\x06 \x01(\x0b\x32!.trimast.v1.RaftHeartbeatResponseH\x00\x12\x33\n\x0cvote_request\x18\x07 \x01(\x0b\x32\x1b.trimast.v1.RaftVoteRequestH\x00\x12$\n\x04vote\x18\x08 \x01(\x0b\x32\x14.trimast.v1.RaftVoteH\x00\x12:\n\x10pre_vote_request\x18\t \x01(\x0b\x32\x1e.trimast.v1.RaftPreVoteRequestH\x00\x12+\n\x08pre_vote\x18\n \x01(\x0b\x32\x17.trimast.v1.RaftPreVoteH\x00\x12&\n\x05stale\x18\x0b \x01(\x0b\x32\x15.trimast.v1.RaftStaleH\x00\x12\x35\n\rsnapshot_part\x18\x14 \x01(\x0b\x32\x1c.trimast.v1.RaftSnapshotPartH\x00\x12=\n\x11snapshot_progress\x18\x15 \x01(\x0b\x32 .trimast.v1.RaftSnapshotProgressH\x00\x12\x31\n\x0btimeout_now\x18\x1e \x01(\x0b\x32\x1a.trimast.v1.RaftTimeoutNowH\x00\x12\x33\n\x0cstate_digest\x18( \x01(\x0b\x32\x1b.trimast.v1.RaftStateDigestH\x00\x12\x16\n\x0eshort_of_space\x18\x32 \x01(\x08\x42\x06\n\x04\x62ody\"\x83\x01\n\nRaftAppend\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x12\n\nprev_index\x18\x02 \x01(\x04\x12\x11\n\tprev_term\x18\x03 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x04\x12&\n\x07\x65ntries\x18\x05 \x03(\x0b\x32\x15.trimast.v1.RaftEntry\"*\n\tRaftEntry\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07payload\x18\x02 \x01(\x0c\"M\n\x12RaftAppendResponse\x12\x17\n\rmatched_below\x18\x01 \x01(\x04H\x00\x12\x14\n\nretry_from\x18\x02 \x01(\x04H\x00\x42\x08\n\x06result\"!\n\rRaftHeartbeat\x12\x10\n\x08sequence\x18\x01 \x01(\x04\"\x17\n\x15RaftHeartbeatResponse\"M\n\x0fRaftVoteRequest\x12\x12\n\nlast_index\x18\x01 \x01(\x04\x12\x11\n\tlast_term\x18\x02 \x01(\x04\x12\x13\n\x0bis_transfer\x18\x1e \x01(\x08\"\n\n\x08RaftVote\"R\n\x12RaftPreVoteRequest\x12\x15\n\rproposed_term\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\x12\x11\n\tlast_term\x18\x03 \x01(\x04\"$\n\x0bRaftPreVote\x12\x15\n\rproposed_term\x18\x01 \x01(\x04\"\x0b\n\tRaftStale\"\x84\x01\n\x10RaftSnapshotPart\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x0c\n\x04term\x18\x03 \x01(\x04\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\x12\x10\n\x08\x63hecksum\x18\x05 \x01(\x07\x12\r\n\x05start\x18\x06 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x07 \x01(\x0c\"P\n\x14RaftSnapshotProgress\x12\x10\n\x08\x63hecksum\x18\x01 \x01(\x07\x12\x16\n\x0ereceived_bytes\x18\x02 \x01(\x04\x12\x0e\n\x06resume\x18\x03 \x01(\x08\"\x10\n\x0eRaftTimeoutNow\"F\n\x0fRaftStateDigest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x14\n\x0cstate_format\x18\x03 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!protos/trimast/v1/raft_link.proto\x12\ntrimast.v1\"\xa4\x03\n\tRaftFrame\x12&\n\x05hello\x18\x01 \x01(\x0b\x32\x15.trimast.v1.RaftHelloH\x00\x12*\n\x07welcome\x18\x02 \x01(\x0b\x32\x17.trimast.v1.RaftWelcomeH\x00\x12*\n\x07refusal\x18\x03 \x01(\x0b\x32\x17.trimast.v1.RaftRefusalH\x00\x12,\n\x08\x65nvelope\x18\x04 \x01(\x0b\x32\x18.trimast.v1.RaftEnvelopeH\x00\x12\x41\n\x13newer_configuration\x18\x05 \x01(\x0b\x32\".trimast.v1.RaftNewerConfigurationH\x00\x12/\n\nstale_disk\x18\x06 \x01(\x0b\x32\x19.trimast.v1.RaftStaleDiskH\x00\x12\x33\n\x0c\x61nnouncement\x18\x07 \x01(\x0b\x32\x1b.trimast.v1.RaftReplicaInfoH\x00\x12\x35\n\rhealth_report\x18\x08 \x01(\x0b\x32\x1c.trimast.v1.RaftHealthReportH\x00\x42\t\n\x07\x63ontent\"\xe9\x01\n\x0fRaftReplicaInfo\x12\x15\n\rconfiguration\x18\x01 \x01(\x04\x12\x0f\n\x07\x64isk_id\x18\x02 \x01(\t\x12\x0e\n\x06starts\x18\x03 \x01(\x04\x12\x13\n\x0bincarnation\x18\x04 \x01(\x06\x12\x0c\n\x04term\x18\x05 \x01(\x04\x12\x11\n\tvoted_for\x18\x06 \x01(\t\x12\x12\n\nlast_index\x18\x07 \x01(\x04\x12\x17\n\x0f\x63ommand_version\x18\x08 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\t \x01(\t\x12\x0c\n\x04note\x18\n \x01(\t\x12\x1c\n\x14reads_health_reports\x18\x0b \x01(\x08\"~\n\x10RaftHealthReport\x12\x12\n\nimpairment\x18\x01 \x01(\t\x12\x15\n\rdisk_delay_us\x18\x02 \x01(\x04\x12\x13\n\x0b\x63pu_wait_us\x18\x03 \x01(\x04\x12\x13\n\x0bunreachable\x18\x04 \x03(\t\x12\x15\n\rcannot_commit\x18\x05 \x01(\x08\"/\n\x16RaftNewerConfiguration\x12\x15\n\rconfiguration\x18\x01 \x01(\x0c\"0\n\rRaftStaleDisk\x12\x0f\n\x07\x64isk_id\x18\x01 \x01(\t\x12\x0e\n\x06starts\x18\x02 \x01(\x04\"\xb5\x01\n\tRaftHello\x12\x18\n\x10protocol_version\x18\x01 \x01(\r\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x12\n\nreplica_id\x18\x03 \x01(\t\x12\x15\n\rto_replica_id\x18\x04 \x01(\t\x12\x13\n\x0bincarnation\x18\x05 \x01(\x06\x12\x0f\n\x07session\x18\x06 \x01(\x04\x12)\n\x04info\x18\x07 \x01(\x0b\x32\x1b.trimast.v1.RaftReplicaInfo\"L\n\x0bRaftWelcome\x12\x12\n\nreplica_id\x18\x01 \x01(\t\x12)\n\x04info\x18\x02 \x01(\x0b\x32\x1b.trimast.v1.RaftReplicaInfo\"\xdd\x01\n\x0bRaftRefusal\x12,\n\x05\x63\x61use\x18\x01 \x01(\x0e\x32\x1d.trimast.v1.RaftRefusal.Cause\x12\x0e\n\x06\x64\x65tail\x18\x02 \x01(\t\"\x8f\x01\n\x05\x43\x61use\x12\x15\n\x11\x43\x41USE_UNSPECIFIED\x10\x00\x12\x11\n\rOTHER_CLUSTER\x10\x01\x12\x13\n\x0fUNKNOWN_REPLICA\x10\x02\x12\x12\n\x0eOTHER_PROTOCOL\x10\x03\x12\x13\n\x0fWRONG_RECIPIENT\x10\x04\x12\x0f\n\x0bOLD_SESSION\x10\x05\x12\r\n\tNOT_ADDED\x10\x06\"\xea\x05\n\x0cRaftEnvelope\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0c\n\x04\x65\x63ho\x18\x02 \x01(\x04\x12(\n\x06\x61ppend\x18\x03 \x01(\x0b\x32\x16.trimast.v1.RaftAppendH\x00\x12\x39\n\x0f\x61ppend_response\x18\x04 \x01(\x0b\x32\x1e.trimast.v1.RaftAppendResponseH\x00\x12.\n\theartbeat\x18\x05 \x01(\x0b\x32\x19.trimast.v1.RaftHeartbeatH\x00\x12?\n\x12heartbeat_response\x18\x06 \x01(\x0b\x32!.trimast.v1.RaftHeartbeatResponseH\x00\x12\x33\n\x0cvote_request\x18\x07 \x01(\x0b\x32\x1b.trimast.v1.RaftVoteRequestH\x00\x12$\n\x04vote\x18\x08 \x01(\x0b\x32\x14.trimast.v1.RaftVoteH\x00\x12:\n\x10pre_vote_request\x18\t \x01(\x0b\x32\x1e.trimast.v1.RaftPreVoteRequestH\x00\x12+\n\x08pre_vote\x18\n \x01(\x0b\x32\x17.trimast.v1.RaftPreVoteH\x00\x12&\n\x05stale\x18\x0b \x01(\x0b\x32\x15.trimast.v1.RaftStaleH\x00\x12\x35\n\rsnapshot_part\x18\x14 \x01(\x0b\x32\x1c.trimast.v1.RaftSnapshotPartH\x00\x12=\n\x11snapshot_progress\x18\x15 \x01(\x0b\x32 .trimast.v1.RaftSnapshotProgressH\x00\x12\x31\n\x0btimeout_now\x18\x1e \x01(\x0b\x32\x1a.trimast.v1.RaftTimeoutNowH\x00\x12\x33\n\x0cstate_digest\x18( \x01(\x0b\x32\x1b.trimast.v1.RaftStateDigestH\x00\x12\x16\n\x0eshort_of_space\x18\x32 \x01(\x08\x42\x06\n\x04\x62ody\"\x83\x01\n\nRaftAppend\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x12\n\nprev_index\x18\x02 \x01(\x04\x12\x11\n\tprev_term\x18\x03 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x04\x12&\n\x07\x65ntries\x18\x05 \x03(\x0b\x32\x15.trimast.v1.RaftEntry\"*\n\tRaftEntry\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07payload\x18\x02 \x01(\x0c\"M\n\x12RaftAppendResponse\x12\x17\n\rmatched_below\x18\x01 \x01(\x04H\x00\x12\x14\n\nretry_from\x18\x02 \x01(\x04H\x00\x42\x08\n\x06result\"!\n\rRaftHeartbeat\x12\x10\n\x08sequence\x18\x01 \x01(\x04\"\x17\n\x15RaftHeartbeatResponse\"M\n\x0fRaftVoteRequest\x12\x12\n\nlast_index\x18\x01 \x01(\x04\x12\x11\n\tlast_term\x18\x02 \x01(\x04\x12\x13\n\x0bis_transfer\x18\x1e \x01(\x08\"\n\n\x08RaftVote\"R\n\x12RaftPreVoteRequest\x12\x15\n\rproposed_term\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\x12\x11\n\tlast_term\x18\x03 \x01(\x04\"$\n\x0bRaftPreVote\x12\x15\n\rproposed_term\x18\x01 \x01(\x04\"\x0b\n\tRaftStale\"\x84\x01\n\x10RaftSnapshotPart\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x0c\n\x04term\x18\x03 \x01(\x04\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\x12\x10\n\x08\x63hecksum\x18\x05 \x01(\x07\x12\r\n\x05start\x18\x06 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x07 \x01(\x0c\"P\n\x14RaftSnapshotProgress\x12\x10\n\x08\x63hecksum\x18\x01 \x01(\x07\x12\x16\n\x0ereceived_bytes\x18\x02 \x01(\x04\x12\x0e\n\x06resume\x18\x03 \x01(\x08\"\x1f\n\x0eRaftTimeoutNow\x12\r\n\x05\x63\x61use\x18\x01 \x01(\t\"F\n\x0fRaftStateDigest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x14\n\x0cstate_format\x18\x03 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,49 +32,51 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'protos.trimast.v1.raft_link
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_RAFTFRAME']._serialized_start=50
-  _globals['_RAFTFRAME']._serialized_end=415
-  _globals['_RAFTREPLICAINFO']._serialized_start=418
-  _globals['_RAFTREPLICAINFO']._serialized_end=621
-  _globals['_RAFTNEWERCONFIGURATION']._serialized_start=623
-  _globals['_RAFTNEWERCONFIGURATION']._serialized_end=670
-  _globals['_RAFTSTALEDISK']._serialized_start=672
-  _globals['_RAFTSTALEDISK']._serialized_end=720
-  _globals['_RAFTHELLO']._serialized_start=723
-  _globals['_RAFTHELLO']._serialized_end=904
-  _globals['_RAFTWELCOME']._serialized_start=906
-  _globals['_RAFTWELCOME']._serialized_end=982
-  _globals['_RAFTREFUSAL']._serialized_start=985
-  _globals['_RAFTREFUSAL']._serialized_end=1206
-  _globals['_RAFTREFUSAL_CAUSE']._serialized_start=1063
-  _globals['_RAFTREFUSAL_CAUSE']._serialized_end=1206
-  _globals['_RAFTENVELOPE']._serialized_start=1209
-  _globals['_RAFTENVELOPE']._serialized_end=1955
-  _globals['_RAFTAPPEND']._serialized_start=1958
-  _globals['_RAFTAPPEND']._serialized_end=2089
-  _globals['_RAFTENTRY']._serialized_start=2091
-  _globals['_RAFTENTRY']._serialized_end=2133
-  _globals['_RAFTAPPENDRESPONSE']._serialized_start=2135
-  _globals['_RAFTAPPENDRESPONSE']._serialized_end=2212
-  _globals['_RAFTHEARTBEAT']._serialized_start=2214
-  _globals['_RAFTHEARTBEAT']._serialized_end=2247
-  _globals['_RAFTHEARTBEATRESPONSE']._serialized_start=2249
-  _globals['_RAFTHEARTBEATRESPONSE']._serialized_end=2272
-  _globals['_RAFTVOTEREQUEST']._serialized_start=2274
-  _globals['_RAFTVOTEREQUEST']._serialized_end=2351
-  _globals['_RAFTVOTE']._serialized_start=2353
-  _globals['_RAFTVOTE']._serialized_end=2363
-  _globals['_RAFTPREVOTEREQUEST']._serialized_start=2365
-  _globals['_RAFTPREVOTEREQUEST']._serialized_end=2447
-  _globals['_RAFTPREVOTE']._serialized_start=2449
-  _globals['_RAFTPREVOTE']._serialized_end=2485
-  _globals['_RAFTSTALE']._serialized_start=2487
-  _globals['_RAFTSTALE']._serialized_end=2498
-  _globals['_RAFTSNAPSHOTPART']._serialized_start=2501
-  _globals['_RAFTSNAPSHOTPART']._serialized_end=2633
-  _globals['_RAFTSNAPSHOTPROGRESS']._serialized_start=2635
-  _globals['_RAFTSNAPSHOTPROGRESS']._serialized_end=2715
-  _globals['_RAFTTIMEOUTNOW']._serialized_start=2717
-  _globals['_RAFTTIMEOUTNOW']._serialized_end=2733
-  _globals['_RAFTSTATEDIGEST']._serialized_start=2735
-  _globals['_RAFTSTATEDIGEST']._serialized_end=2805
+  _globals['_RAFTFRAME']._serialized_end=470
+  _globals['_RAFTREPLICAINFO']._serialized_start=473
+  _globals['_RAFTREPLICAINFO']._serialized_end=706
+  _globals['_RAFTHEALTHREPORT']._serialized_start=708
+  _globals['_RAFTHEALTHREPORT']._serialized_end=834
+  _globals['_RAFTNEWERCONFIGURATION']._serialized_start=836
+  _globals['_RAFTNEWERCONFIGURATION']._serialized_end=883
+  _globals['_RAFTSTALEDISK']._serialized_start=885
+  _globals['_RAFTSTALEDISK']._serialized_end=933
+  _globals['_RAFTHELLO']._serialized_start=936
+  _globals['_RAFTHELLO']._serialized_end=1117
+  _globals['_RAFTWELCOME']._serialized_start=1119
+  _globals['_RAFTWELCOME']._serialized_end=1195
+  _globals['_RAFTREFUSAL']._serialized_start=1198
+  _globals['_RAFTREFUSAL']._serialized_end=1419
+  _globals['_RAFTREFUSAL_CAUSE']._serialized_start=1276
+  _globals['_RAFTREFUSAL_CAUSE']._serialized_end=1419
+  _globals['_RAFTENVELOPE']._serialized_start=1422
+  _globals['_RAFTENVELOPE']._serialized_end=2168
+  _globals['_RAFTAPPEND']._serialized_start=2171
+  _globals['_RAFTAPPEND']._serialized_end=2302
+  _globals['_RAFTENTRY']._serialized_start=2304
+  _globals['_RAFTENTRY']._serialized_end=2346
+  _globals['_RAFTAPPENDRESPONSE']._serialized_start=2348
+  _globals['_RAFTAPPENDRESPONSE']._serialized_end=2425
+  _globals['_RAFTHEARTBEAT']._serialized_start=2427
+  _globals['_RAFTHEARTBEAT']._serialized_end=2460
+  _globals['_RAFTHEARTBEATRESPONSE']._serialized_start=2462
+  _globals['_RAFTHEARTBEATRESPONSE']._serialized_end=2485
+  _globals['_RAFTVOTEREQUEST']._serialized_start=2487
+  _globals['_RAFTVOTEREQUEST']._serialized_end=2564
+  _globals['_RAFTVOTE']._serialized_start=2566
+  _globals['_RAFTVOTE']._serialized_end=2576
+  _globals['_RAFTPREVOTEREQUEST']._serialized_start=2578
+  _globals['_RAFTPREVOTEREQUEST']._serialized_end=2660
+  _globals['_RAFTPREVOTE']._serialized_start=2662
+  _globals['_RAFTPREVOTE']._serialized_end=2698
+  _globals['_RAFTSTALE']._serialized_start=2700
+  _globals['_RAFTSTALE']._serialized_end=2711
+  _globals['_RAFTSNAPSHOTPART']._serialized_start=2714
+  _globals['_RAFTSNAPSHOTPART']._serialized_end=2846
+  _globals['_RAFTSNAPSHOTPROGRESS']._serialized_start=2848
+  _globals['_RAFTSNAPSHOTPROGRESS']._serialized_end=2928
+  _globals['_RAFTTIMEOUTNOW']._serialized_start=2930
+  _globals['_RAFTTIMEOUTNOW']._serialized_end=2961
+  _globals['_RAFTSTATEDIGEST']._serialized_start=2963
+  _globals['_RAFTSTATEDIGEST']._serialized_end=3033
 # @@protoc_insertion_point(module_scope)

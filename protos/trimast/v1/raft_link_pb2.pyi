@@ -32,6 +32,7 @@ class RaftFrame(_message.Message):
     NEWER_CONFIGURATION_FIELD_NUMBER: _builtins.int
     STALE_DISK_FIELD_NUMBER: _builtins.int
     ANNOUNCEMENT_FIELD_NUMBER: _builtins.int
+    HEALTH_REPORT_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___RaftHello: ...
     @_builtins.property
@@ -50,6 +51,8 @@ class RaftFrame(_message.Message):
         connect to the sender, whom the certificate identifies.
         """
 
+    @_builtins.property
+    def health_report(self) -> Global___RaftHealthReport: ...
     def __init__(
         self,
         *,
@@ -60,12 +63,13 @@ class RaftFrame(_message.Message):
         newer_configuration: Global___RaftNewerConfiguration | None = ...,
         stale_disk: Global___RaftStaleDisk | None = ...,
         announcement: Global___RaftReplicaInfo | None = ...,
+        health_report: Global___RaftHealthReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["announcement", b"announcement", "content", b"content", "envelope", b"envelope", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["announcement", b"announcement", "content", b"content", "envelope", b"envelope", "health_report", b"health_report", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["announcement", b"announcement", "content", b"content", "envelope", b"envelope", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["announcement", b"announcement", "content", b"content", "envelope", b"envelope", "health_report", b"health_report", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["hello", "welcome", "refusal", "envelope", "newer_configuration", "stale_disk", "announcement"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["hello", "welcome", "refusal", "envelope", "newer_configuration", "stale_disk", "announcement", "health_report"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
@@ -87,6 +91,7 @@ class RaftReplicaInfo(_message.Message):
     COMMAND_VERSION_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     NOTE_FIELD_NUMBER: _builtins.int
+    READS_HEALTH_REPORTS_FIELD_NUMBER: _builtins.int
     configuration: _builtins.int
     """The number of its newest configuration, or 0 for none."""
     disk_id: _builtins.str
@@ -104,6 +109,8 @@ class RaftReplicaInfo(_message.Message):
     address: _builtins.str
     """The address (host:port) and the note that the configuration should have for it, or empty."""
     note: _builtins.str
+    reads_health_reports: _builtins.bool
+    """It understands RaftHealthReport. Release 1.0 closes the session on such a frame."""
     def __init__(
         self,
         *,
@@ -117,14 +124,57 @@ class RaftReplicaInfo(_message.Message):
         command_version: _builtins.int = ...,
         address: _builtins.str = ...,
         note: _builtins.str = ...,
+        reads_health_reports: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "last_index", b"last_index", "note", b"note", "starts", b"starts", "term", b"term", "voted_for", b"voted_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "last_index", b"last_index", "note", b"note", "reads_health_reports", b"reads_health_reports", "starts", b"starts", "term", b"term", "voted_for", b"voted_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RaftReplicaInfo: _TypeAlias = RaftReplicaInfo  # noqa: Y015
+
+@_typing.final
+class RaftHealthReport(_message.Message):
+    """From each replica to all others, once per second. It has no term, so a replica whose disk hangs
+    can still send it.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    IMPAIRMENT_FIELD_NUMBER: _builtins.int
+    DISK_DELAY_US_FIELD_NUMBER: _builtins.int
+    CPU_WAIT_US_FIELD_NUMBER: _builtins.int
+    UNREACHABLE_FIELD_NUMBER: _builtins.int
+    CANNOT_COMMIT_FIELD_NUMBER: _builtins.int
+    impairment: _builtins.str
+    """Why the quorum cannot rely on the sender, such as "disk_stalled", or empty."""
+    disk_delay_us: _builtins.int
+    """The usual time of its syncs, or the age of an unfinished sync if that is more."""
+    cpu_wait_us: _builtins.int
+    """How long its event loop usually waits before it can run."""
+    cannot_commit: _builtins.bool
+    """The sender leads, but a majority of the members cannot write."""
+    @_builtins.property
+    def unreachable(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The members from which it receives no reports."""
+
+    def __init__(
+        self,
+        *,
+        impairment: _builtins.str = ...,
+        disk_delay_us: _builtins.int = ...,
+        cpu_wait_us: _builtins.int = ...,
+        unreachable: _abc.Iterable[_builtins.str] | None = ...,
+        cannot_commit: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cannot_commit", b"cannot_commit", "cpu_wait_us", b"cpu_wait_us", "disk_delay_us", b"disk_delay_us", "impairment", b"impairment", "unreachable", b"unreachable"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RaftHealthReport: _TypeAlias = RaftHealthReport  # noqa: Y015
 
 @_typing.final
 class RaftNewerConfiguration(_message.Message):
@@ -672,12 +722,17 @@ class RaftTimeoutNow(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    CAUSE_FIELD_NUMBER: _builtins.int
+    cause: _builtins.str
+    """The reason for the transfer, such as "shutdown". Empty from release 1.0."""
     def __init__(
         self,
+        *,
+        cause: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -10,7 +10,7 @@ from replication.node.fail_stop import FatalCause
 from replication.raft import digests
 from replication.raft.digests import spacing_entries
 from replication.transport.messages import StateDigest
-from tests.replication.lone_replica import LoneReplica, entries, envelope_of, info_of, lone_replica
+from tests.replication.lone_replica import LoneReplica, body_of, entries, info_of, lone_replica
 from tests.replication.real_cluster import Recorder, real_cluster, surely_commit, until
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
@@ -82,7 +82,7 @@ def test_all_replicas_take_digests_at_the_same_entries(monkeypatch: pytest.Monke
     told: dict[str, list[int]] = {"a": [], "b": [], "c": []}
 
     def note(sender: str, receiver: str, frame: bytes) -> None:
-        match envelope_of(frame).body:
+        match body_of(frame):
             case StateDigest(index=index) if receiver == min(set("abc") - {sender}):
                 told[sender].append(index)
 

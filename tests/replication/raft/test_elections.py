@@ -162,7 +162,7 @@ def test_a_leader_whose_machine_dies_is_replaced_after_the_timeout() -> None:
             gone_s = world.now_s
             for replica in world.replicas.values():
                 if replica.is_up:
-                    replica.engine._instance.elections.record_leader_contact()
+                    replica.engine._instance.elections.record_leader_contact(term=1)
             assert world.run(10.0, until=lambda world=world: world.leader() is not None)  # type: ignore[misc]
             times.append(world.now_s - gone_s)
     assert sorted(times)[10] < 1.0

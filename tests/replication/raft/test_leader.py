@@ -15,7 +15,7 @@ from replication.replicated_log import (
 )
 from replication.storage import entry as storage_entry
 from replication.transport.messages import Append, Matched, Retry, Vote
-from tests.replication.lone_replica import LoneReplica, envelope_of, info_of, lone_replica
+from tests.replication.lone_replica import LoneReplica, body_of, info_of, lone_replica
 from tests.simulation.raft.replica import DISK_SYNC_S
 from tests.simulation.raft.world import simulated
 
@@ -209,7 +209,7 @@ def test_a_leader_without_responses_steps_down_after_one_timeout() -> None:
         outcomes = world.propose(a, b"nobody hears this")
         cut_s = world.now_s
         assert world.run(5.0, until=lambda: not a.engine.is_leading)
-        assert world.now_s - cut_s <= 0.45 + 0.1
+        assert world.now_s - cut_s <= 0.8 + 0.1
         world.run(0.2)
         assert outcomes == [OutcomeUnknown()]
         assert world.ledger.leadership[-1][1:3] in {("a", "lost"), ("b", "gained"), ("c", "gained")}
@@ -290,7 +290,7 @@ def test_a_follower_that_lacks_many_small_entries_gets_them_in_small_batches_one
         in_flight: list[int] = []
 
         def note(sender: str, receiver: str, frame: bytes) -> None:
-            body = envelope_of(frame).body
+            body = body_of(frame)
             if (sender, receiver) == ("a", "c") and isinstance(body, Append):
                 batches.append(len(body.entries))
                 inflight = a.engine._instance.replicator._followers["c"].inflight

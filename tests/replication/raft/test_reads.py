@@ -2,7 +2,7 @@
 
 from replication.replicated_log import ReadOutcome, ReadReady, ReadRefusalCause, ReadRefused
 from replication.transport.messages import Heartbeat
-from tests.replication.lone_replica import envelope_of
+from tests.replication.lone_replica import body_of
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
 
@@ -59,7 +59,7 @@ def test_reads_of_one_iteration_share_a_round_of_heartbeats() -> None:
         questions: list[str] = []
 
         def note(sender: str, receiver: str, frame: bytes) -> None:
-            if isinstance(envelope_of(frame).body, Heartbeat):
+            if isinstance(body_of(frame), Heartbeat):
                 questions.append(receiver)
 
         world.network.on_send = note

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from replication.transport.messages import Append, SnapshotPart
-from tests.replication.lone_replica import envelope_of
+from tests.replication.lone_replica import body_of
 from tests.simulation.raft.disk import failing
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
@@ -32,7 +32,7 @@ class Tap:
     def _note(self, _: str, receiver: str, frame: bytes) -> None:
         if receiver != self._receiver:
             return
-        match envelope_of(frame).body:
+        match body_of(frame):
             case SnapshotPart(data=data):
                 self.part_bytes += len(data)
             case Append():

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from replication.config import PeerAddress, ReplicationConfig
 from replication.membership import ChangeListener, MembershipChange
+from replication.node import cpu_sampler
 from replication.node.engine import Engine
 from replication.node.fail_stop import FailStop, Fatal
 from replication.node.listening_clock import ListeningClock
@@ -84,10 +85,12 @@ class Replica(RecordedState):
             files=self.disk,
             links=self,
             now_s=self.clock,
+            real_s=lambda: self.world.now_s,
             random=Random(self.world.random.random()),
             wake=self._wake,
             fail_stop=FailStop(self._died),
         )
+        self._sample_cpu(Random(f"{self.name}{self.starts}"))
         self._after()
 
     def open_disk(self) -> MembershipStore:
@@ -240,6 +243,16 @@ class Replica(RecordedState):
         self.world.ledger.leadership.append((self.world.now_s, self.name, "lost", term))
 
     # The driver.
+
+    def _sample_cpu(self, random: Random) -> None:
+        interval_s = random.uniform(*cpu_sampler.INTERVAL_S)
+        due_s = self.world.now_s + interval_s
+
+        def sample() -> None:
+            self.engine.cpu_sampled(self.world.now_s - due_s)
+            self._sample_cpu(random)
+
+        self._later(interval_s, sample)
 
     def _wake(self) -> None:
         if not self._step_is_due:

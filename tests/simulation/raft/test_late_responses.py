@@ -56,6 +56,7 @@ def lose_a_minority(world: World) -> None:
     for name in "ae":
         world.replicas[name].crash(power=False)
     world.network.mend_all()
+    world.run(1.0)  # A deposed leader may not have noticed yet.
     assert world.run(10.0, until=lambda: world.leader() is not None)
     leader = world.leader()
     assert leader is not None

@@ -3,6 +3,7 @@
 import pytest
 
 from replication.node.listening_clock import ListeningClock
+from replication.raft.timeouts import ElectionTimeouts
 from tests.simulation.raft.world import World, simulated
 
 
@@ -24,8 +25,8 @@ def hold_up_a_leader(world: World) -> None:
     world.run(1.0)
     for name in "bc":
         world.replicas[name].engine._instance.elections.deadline_s += 5.0
-    a.hold_up(0.7)
-    world.run(1.0)
+    a.hold_up(4.0)
+    world.run(4.3)
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -47,6 +48,7 @@ def test_timeouts_that_ignore_unread_messages_are_noticed(monkeypatch: pytest.Mo
         return self._polled_s
 
     monkeypatch.setattr(ListeningClock, "__call__", real_s)
+    monkeypatch.setattr(ElectionTimeouts, "_update_scale", lambda self: None)
     assert all(len(leaderships(seed)) > 1 for seed in range(5))
     with simulated(1) as world:
         hold_up_a_leader(world)

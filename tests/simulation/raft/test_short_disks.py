@@ -2,7 +2,8 @@
 
 import pytest
 
-from replication.raft.leadership_transfer import LeadershipTransfer
+from replication.raft.health_monitor import HealthMonitor
+from replication.raft.resignation import Resignation
 from replication.reconfiguration.raft_instance import RaftInstance
 from replication.replicated_log import Committed
 from tests.simulation.raft.replica import Replica
@@ -63,9 +64,8 @@ def test_a_candidate_without_disk_space_is_noticed(
         self.transfer.is_short_of_space = is_short
 
     monkeypatch.setattr(RaftInstance, "space_changed", only_stop_growing)
-    monkeypatch.setattr(
-        LeadershipTransfer, "transfer_if_low_on_space", lambda self, is_leading: None
-    )
+    monkeypatch.setattr(Resignation, "run", lambda self, is_leading: None)
+    monkeypatch.setattr(HealthMonitor, "_publish", lambda self, report: None)
     assert all(restarts_survived(seed) < 12 for seed in range(3))
 
 

@@ -1,0 +1,84 @@
+"""What a replica reports about its health, and why leaders change."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import assert_never
+
+
+class Impairment(StrEnum):
+    """The reason why the quorum cannot rely on a replica that is running.
+
+    "Slow" means far slower than a majority of the members, so only a minority is ever slow.
+    """
+
+    DISK_FULL = "disk_full"
+    DISK_STALLED = "disk_stalled"
+    DISK_SLOW = "disk_slow"
+    CPU_STARVED = "cpu_starved"
+    LINK_DOWN = "link_down"
+    """It cannot reach another follower, so the two could not elect the next leader together."""
+
+    @property
+    def prevents_writes(self) -> bool:
+        return self in (Impairment.DISK_FULL, Impairment.DISK_STALLED)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthReport:
+    """The health of one replica, which it sends to all others once per second.
+
+    Attributes:
+        impairment: The replica's own verdict, or None if it is healthy.
+        disk_delay_s: The usual time of its syncs, or the age of an unfinished one if that is more.
+        cpu_wait_s: How long its event loop usually waits before it can run.
+        unreachable: The members from which it receives no reports.
+        can_commit: False if it leads, but a majority of the members cannot write.
+    """
+
+    impairment: Impairment | None = None
+    disk_delay_s: float = 0.0
+    cpu_wait_s: float = 0.0
+    unreachable: tuple[str, ...] = ()
+    can_commit: bool = True
+
+    def describe_impairment(self) -> str | None:
+        """Return the impairment as a clause for people, or None if there is none."""
+        match self.impairment:
+            case None:
+                return None
+            case Impairment.DISK_FULL:
+                return "its disk is nearly full"
+            case Impairment.DISK_STALLED:
+                return f"its disk is stalled: a sync has not finished in {self.disk_delay_s:.0f} s"
+            case Impairment.DISK_SLOW:
+                return f"its disk is slow: a sync takes {self.disk_delay_s * 1000:.0f} ms"
+            case Impairment.CPU_STARVED:
+                return f"it is starved of CPU time: it waits {self.cpu_wait_s * 1000:.0f} ms to run"
+            case Impairment.LINK_DOWN:
+                return f"it cannot reach {', '.join(self.unreachable)}"
+            case _:
+                assert_never(self.impairment)
+
+
+class ElectionCause(StrEnum):
+    """The reason for an election, as far as its winner knows it."""
+
+    STARTUP = "startup"
+    MEMBERS_CHANGED = "members_changed"
+    CONNECTION_CLOSED = "connection_closed"
+    HEARTBEAT_TIMEOUT = "heartbeat_timeout"
+    QUORUM_LOST = "quorum_lost"
+    REQUESTED = "requested"
+    SHUTDOWN = "shutdown"
+    CLIENTS_PARTITIONED = "clients_partitioned"
+    DISK_FULL = "disk_full"
+    DISK_STALLED = "disk_stalled"
+    DISK_SLOW = "disk_slow"
+    CPU_STARVED = "cpu_starved"
+
+    @classmethod
+    def from_impairment(cls, impairment: Impairment | None) -> "ElectionCause | None":
+        """Return the cause that a leader's impairment is, or None if it causes no election."""
+        if impairment is None or impairment is Impairment.LINK_DOWN:
+            return None
+        return cls(impairment.value)

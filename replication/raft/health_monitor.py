@@ -1,0 +1,223 @@
+"""Measures this replica's disk and CPU, and compares them with those of its peers.
+
+Raft's heartbeats prove only that a leader runs, not that it makes progress (Huang et al., "Gray
+Failure", HotOS 2017). No constant can say what is too slow either, since another leader helps only
+if it is faster. So replicas exchange their measurements, and each one judges itself against the
+majority. Every other component reads that one verdict. Safety never depends on it.
+"""
+
+from collections import deque
+from collections.abc import Callable, Collection
+from statistics import fmean, median_low
+from typing import Final
+
+import structlog
+
+from replication.health import HealthReport, Impairment
+from replication.membership import majority_of
+
+log = structlog.get_logger(__name__)
+
+_CHECK_INTERVAL_S: Final = 1.0
+_REPORT_LIFETIME_S: Final = 3.0
+_WINDOW_CHECKS: Final = 5
+_CONFIRMATION_S: Final = 3.0
+"""How long a suspicion must last.
+
+If all disks become slow at once, an idle peer needs up to 2.5 s to notice and report it.
+"""
+_SLOWER_FACTOR: Final = 5
+_DISK_DELAY_FLOOR_S: Final = 0.1
+_CPU_WAIT_FLOOR_S: Final = 0.01
+"""Delays below these floors are not worth an election, however fast the peers are."""
+_STALL_MIN_S: Final = 3.0
+_STALL_MAX_S: Final = 10.0
+"""The bounds of the age at which a sync is stalled. Between them, it depends on earlier syncs."""
+
+
+class _TypicalDelay:
+    """The median over the last few checks of a mean delay, which a single pause does not change."""
+
+    def __init__(self) -> None:
+        self._samples_s: list[float] = []
+        self._means_s = deque([0.0] * _WINDOW_CHECKS, maxlen=_WINDOW_CHECKS)
+        self.value_s = 0.0
+
+    def record(self, delay_s: float) -> None:
+        self._samples_s.append(delay_s)
+
+    def close_interval(self) -> None:
+        """Finish the interval of one check. Without samples, the previous mean still applies."""
+        self._means_s.append(fmean(self._samples_s or [self._means_s[-1]]))
+        self._samples_s.clear()
+        self.value_s = median_low(self._means_s)
+
+
+class HealthMonitor:
+    """The health of this replica, and the latest reports of its peers.
+
+    Args:
+        real_s: A monotonic clock that keeps running while this process does not.
+        listening_s: A `ListeningClock`, so that reports do not expire while newer ones are unread.
+
+    Attributes:
+        report: The result of the last check.
+        is_outpaced: Whether a healthy majority has been far faster than this replica for a while.
+    """
+
+    def __init__(
+        self, replica_id: str, *, real_s: Callable[[], float], listening_s: Callable[[], float]
+    ) -> None:
+        self._replica_id = replica_id
+        self._real_s = real_s
+        self._listening_s = listening_s
+        self._sync_time = _TypicalDelay()
+        self._cpu_wait = _TypicalDelay()
+        self._sync_started_s: float | None = None
+        self._sync_finished_s = real_s()
+        self._next_check_s = real_s() + _CHECK_INTERVAL_S
+        self._suspected_since_s: dict[Impairment, float] = {}
+        self._peer_reports: dict[str, tuple[HealthReport, float]] = {}
+        self.report = HealthReport()
+        self.is_outpaced = False
+
+    @property
+    def sync_age_s(self) -> float:
+        """The age of the unfinished write or sync, or 0 if there is none."""
+        if self._sync_started_s is None:
+            return 0.0
+        return self._real_s() - self._sync_started_s
+
+    @property
+    def is_check_due(self) -> bool:
+        return self._real_s() >= self._next_check_s
+
+    @property
+    def is_disk_idle(self) -> bool:
+        """Whether only a probe would show the state of the disk at the next check."""
+        idle_s = self._real_s() - self._sync_finished_s
+        return self._sync_started_s is None and idle_s > _CHECK_INTERVAL_S / 2
+
+    def write_started(self) -> None:
+        self._sync_started_s = self._real_s()
+
+    def write_finished(self, *, sync_s: float | None) -> None:
+        """Record the end of a write, with its duration unless it was not synced."""
+        self._sync_started_s = None
+        if sync_s is not None:
+            self._sync_time.record(sync_s)
+            self._sync_finished_s = self._real_s()
+
+    def record_cpu_wait(self, wait_s: float) -> None:
+        self._cpu_wait.record(wait_s)
+
+    def record_report(self, peer: str, report: HealthReport) -> None:
+        self._peer_reports[peer] = (report, self._listening_s() + _REPORT_LIFETIME_S)
+
+    def forget(self, peer: str) -> None:
+        self._peer_reports.pop(peer, None)
+
+    def report_of(self, peer: str | None) -> HealthReport | None:
+        """Return the peer's current report, or None. Release 1.0 sends no reports."""
+        if peer not in self._peer_reports:
+            return None
+        report, expires_s = self._peer_reports[peer]
+        return report if self._listening_s() < expires_s else None
+
+    def impairment_of(self, peer: str | None) -> Impairment | None:
+        report = self.report_of(peer)
+        return None if report is None else report.impairment
+
+    def check(
+        self,
+        *,
+        voters: Collection[str],
+        leader_id: str | None,
+        is_short_of_space: bool,
+        can_commit: bool,
+    ) -> None:
+        """Judge this replica, and update `report` and `is_outpaced`.
+
+        Args:
+            voters: All other members.
+            can_commit: See `HealthReport`.
+        """
+        self._next_check_s = self._real_s() + _CHECK_INTERVAL_S
+        self._sync_time.close_interval()
+        self._cpu_wait.close_interval()
+        unreachable = tuple(peer for peer in voters if self.report_of(peer) is None)
+        suspicions = self._compare_with_peers(voters)
+        if self._has_broken_link(unreachable, leader_id):
+            suspicions.append(Impairment.LINK_DOWN)
+        impairment = self._confirm(suspicions)
+        self.is_outpaced = impairment in (Impairment.CPU_STARVED, Impairment.DISK_SLOW)
+        if self._is_disk_stalled():
+            impairment = Impairment.DISK_STALLED
+        elif is_short_of_space:
+            impairment = Impairment.DISK_FULL
+        self._publish(
+            HealthReport(
+                impairment=impairment,
+                disk_delay_s=self._disk_delay_s(),
+                cpu_wait_s=self._cpu_wait.value_s,
+                unreachable=unreachable,
+                can_commit=can_commit,
+            )
+        )
+
+    def _disk_delay_s(self) -> float:
+        return max(self._sync_time.value_s, self.sync_age_s)
+
+    def _is_disk_stalled(self) -> bool:
+        limit_s = max(_STALL_MIN_S, _SLOWER_FACTOR * self._sync_time.value_s)
+        return self.sync_age_s >= min(limit_s, _STALL_MAX_S)
+
+    def _compare_with_peers(self, voters: Collection[str]) -> list[Impairment]:
+        """Return the respects in which a healthy majority is far faster than this replica."""
+        reports = [self.report_of(peer) for peer in voters]
+        healthy = [report for report in reports if report and report.impairment is None]
+        quorum_size = majority_of(len(voters) + 1)
+        if len(healthy) < quorum_size:
+            return []
+        quorum_cpu_wait_s = sorted(report.cpu_wait_s for report in healthy)[quorum_size - 1]
+        quorum_disk_delay_s = sorted(report.disk_delay_s for report in healthy)[quorum_size - 1]
+        suspicions: list[Impairment] = []
+        # The CPU comes first, because the syncs of a starved process take long too.
+        if self._cpu_wait.value_s > max(_CPU_WAIT_FLOOR_S, _SLOWER_FACTOR * quorum_cpu_wait_s):
+            suspicions.append(Impairment.CPU_STARVED)
+        if self._disk_delay_s() > max(_DISK_DELAY_FLOOR_S, _SLOWER_FACTOR * quorum_disk_delay_s):
+            suspicions.append(Impairment.DISK_SLOW)
+        return suspicions
+
+    def _has_broken_link(self, unreachable: Collection[str], leader_id: str | None) -> bool:
+        """Return whether the leader reaches a member that this follower does not.
+
+        A broken link costs the quorum one member, not two. So only the higher id takes the blame.
+        """
+        leader_report = self.report_of(leader_id)
+        if leader_report is None:
+            return False
+        running = set(unreachable) - set(leader_report.unreachable)
+        return any(peer < self._replica_id for peer in running)
+
+    def _confirm(self, suspicions: list[Impairment]) -> Impairment | None:
+        """Return the first suspicion that has lasted long enough, or None."""
+        now_s = self._real_s()
+        self._suspected_since_s = {
+            suspicion: self._suspected_since_s.get(suspicion, now_s) for suspicion in suspicions
+        }
+        for suspicion, since_s in self._suspected_since_s.items():
+            if now_s - since_s >= _CONFIRMATION_S:
+                return suspicion
+        return None
+
+    def _publish(self, report: HealthReport) -> None:
+        previous = self.report.impairment
+        self.report = report
+        if report.impairment is previous:
+            return
+        if report.impairment is None:
+            log.info("replica_recovered", impairment=previous)
+        else:
+            detail = report.describe_impairment()
+            log.warning("replica_impaired", impairment=report.impairment, detail=detail)
