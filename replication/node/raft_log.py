@@ -95,6 +95,7 @@ class RaftLog:
         )
         self._step_handle: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._isolation_timer: asyncio.TimerHandle | None = None
         self._clock = ListeningClock(self._loop.time, poll_interval_s=config.heartbeat_ms / 1000)
         random = Random()
         self._net = Network(config, self, random=random, observer=observer, tls=tls)
@@ -259,6 +260,25 @@ class RaftLog:
             round_trip_ms=follower.round_trip_s * 1000 or None,
         )
 
+    def stall_disk(self, duration_s: float) -> None:
+        """Make all writes of the log and the vote hang for this long, as a drill."""
+        self._flusher.stall(duration_s)
+
+    def isolate(self, duration_s: float) -> None:
+        """Drop all frames from and to the peers for this long, as a drill."""
+        if self._isolation_timer is not None:
+            self._isolation_timer.cancel()
+        self._send_queue.is_dropping = True
+        self._isolation_timer = self._loop.call_later(duration_s, self._end_isolation)
+
+    def _end_isolation(self) -> None:
+        self._isolation_timer = None
+        self._send_queue.is_dropping = False
+        # Replication relies on sessions that lose no frame, so these sessions cannot continue.
+        for peer in self._engine.open_sessions:
+            self._net.close_session(peer)
+            self.session_closed(peer, by_peer=False)
+
     def close_revoked_sessions(self) -> None:
         """Close the sessions of peers with revoked certificates. See `TlsFiles.is_revoked`."""
         self._net.close_revoked()
@@ -299,7 +319,8 @@ class RaftLog:
         self._engine.session_closed(peer, by_peer=by_peer)
 
     def received(self, peer: str, frame: bytes) -> None:
-        self._engine.received(peer, frame)
+        if self._isolation_timer is None:
+            self._engine.received(peer, frame)
 
     def all_received(self) -> None:
         if not self._engine.is_leading:

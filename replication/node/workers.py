@@ -57,6 +57,9 @@ class Flusher:
         # These messages do not depend on the sync, so they are sent in parallel with it.
         self._send_queue.send_all()
 
+    def stall(self, duration_s: float) -> None:
+        self._thread.stalled_until_s = time.monotonic() + duration_s
+
     def cancel(self) -> None:
         if self._marker_timer is not None:
             self._marker_timer.cancel()
@@ -90,19 +93,15 @@ class Flusher:
             self._thread.start(marker)
 
 
-def perform_flush(flush: Flush) -> float:
-    """Write and sync, and return the duration in seconds. Raises `OSError` on failure."""
-    began_s = time.monotonic()
-    flush.perform()
-    return time.monotonic() - began_s
-
-
 class DiskThread:
     """Writes and syncs the log in a dedicated thread, with low latency.
 
     Every commit waits for this thread. An executor and a future would cost three event loop
     iterations and several locks. Instead, a queue carries requests to the thread, and an eventfd
     wakes the loop.
+
+    Attributes:
+        stalled_until_s: The monotonic time until which a drill makes flushes hang.
     """
 
     def __init__(self, name: str, on_end: Callable[[Flush, float | Exception], None]) -> None:
@@ -118,6 +117,8 @@ class DiskThread:
         self._done: Final[SimpleQueue[tuple[Flush, float | Exception]]] = SimpleQueue()
         self._wake_up = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._loop.add_reader(self._wake_up, self._collect)
+        self.stalled_until_s = 0.0
+        self._stopping = threading.Event()
         self._idle = asyncio.Event()
         self._idle.set()
         self._thread = threading.Thread(target=self._work, name=name, daemon=True)
@@ -130,6 +131,7 @@ class DiskThread:
 
     async def stop(self) -> None:
         """Stop the thread, after the current flush has finished and `on_end` was called."""
+        self._stopping.set()
         await self._idle.wait()
         self._requests.put(None)
         self._thread.join()
@@ -139,11 +141,19 @@ class DiskThread:
     def _work(self) -> None:
         while (flush := self._requests.get()) is not None:
             try:
-                result: float | Exception = perform_flush(flush)
+                result: float | Exception = self._perform(flush)
             except Exception as error:
                 result = error
             self._done.put((flush, result))
             os.eventfd_write(self._wake_up, 1)
+
+    def _perform(self, flush: Flush) -> float:
+        """Write and sync, and return the duration in seconds. Raises `OSError` on failure."""
+        began_s = time.monotonic()
+        if began_s < self.stalled_until_s:
+            self._stopping.wait(self.stalled_until_s - began_s)
+        flush.perform()
+        return time.monotonic() - began_s
 
     def _collect(self) -> None:
         os.eventfd_read(self._wake_up)

@@ -16,9 +16,12 @@ class SendQueue:
     def __init__(self, net: Network) -> None:
         self._net = net
         self._waiting: list[tuple[str, bytes]] = []
+        self.is_dropping = False
+        """Whether a drill discards all new frames."""
 
     def send(self, peer: str, frame: bytes) -> None:
-        self._waiting.append((peer, frame))
+        if not self.is_dropping:
+            self._waiting.append((peer, frame))
 
     def send_all(self) -> None:
         for peer, frame in sorted(self._waiting, key=_PEER):
