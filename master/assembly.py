@@ -194,9 +194,7 @@ async def run_master(config: MasterConfig) -> None:
     cluster = ClusterService(
         leader_check, registry_log, backup_sender, operator_requests, admission
     )
-    failovers = FailoverRecorder(
-        leadership, registry_log.state, lambda: replicated_log.status().election
-    )
+    failovers = FailoverRecorder(leadership, registry_log.state, replicated_log.status)
 
     on_epoch = [cluster.leader_watch.epoch_begun, failovers.epoch_begun]
 

@@ -76,6 +76,11 @@ class ElectionCause(StrEnum):
     DISK_SLOW = "disk_slow"
     CPU_STARVED = "cpu_starved"
 
+    @property
+    def is_impairment(self) -> bool:
+        """Whether the previous leader gave way because it was impaired."""
+        return self.name in Impairment.__members__
+
     @classmethod
     def from_impairment(cls, impairment: Impairment | None) -> "ElectionCause | None":
         """Return the cause that a leader's impairment is, or None if it causes no election."""

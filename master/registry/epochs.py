@@ -12,9 +12,14 @@ from trimast.model.refusal import RefusalReason
 
 
 class BeginEpoch(Command):
-    """First command of a new leader. From here on, commands of earlier leaders are refused."""
+    """First command of a new leader. From here on, commands of earlier leaders are refused.
+
+    Attributes:
+        cause: Why the epoch begins, for display only. Release 1.0 neither writes nor reads it.
+    """
 
     leader_id: MasterId
+    cause: str = ""
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
         state.epoch += 1

@@ -58,6 +58,8 @@ class RecordFailover(Command):
         duplicated: The number of tasks that the registry did not expect on their agents.
         restarted: The number of job instances that restarted elsewhere because their agent was
             lost.
+        cause: Why the election took place, or "" if a master of release 1.0 won it.
+        was_impaired: Whether the old leader gave way because of its disk or its CPU.
     """
 
     epoch: int
@@ -75,6 +77,8 @@ class RecordFailover(Command):
     lost: int = 0
     duplicated: int = 0
     restarted: int = 0
+    cause: str = ""
+    was_impaired: bool = False
 
     def apply(self, _state: RegistryState, _commit: Commit) -> Outcome:
         return APPLIED

@@ -12,9 +12,10 @@ from master.registry.command import Command
 from master.registry.failovers import Reconnections, RecordFailover
 from master.registry.outcome import Outcome
 from master.registry.state import RegistryState
+from master.server.election_causes import explain_election
 from master.server.leadership import Leadership
 from master.views.takeover import Takeover
-from replication.replicated_log import ElectionTimes
+from replication.replicated_log import LogStatus
 from trimast.model.ids import MasterId
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.clock import monotonic_ms, wall_ms
@@ -33,19 +34,18 @@ class FailoverRecorder:
     """A recorder of failovers.
 
     Args:
-        election: Returns the times of this master's election, or None if it did not take over from
-            another master.
+        log_status: Returns the status of the log, with the times and the cause of the election.
     """
 
     def __init__(
         self,
         leadership: Leadership,
         registry: RegistryState,
-        election: Callable[[], ElectionTimes | None],
+        log_status: Callable[[], LogStatus],
     ) -> None:
         self._leadership = leadership
         self._registry = registry
-        self._election = election
+        self._log_status = log_status
         self._known_leader = registry.leader_id
         self._takeover: Takeover | None = None
         self._reported: RecordFailover | None = None
@@ -73,7 +73,9 @@ class FailoverRecorder:
             self._takeover.decided(command, outcome)
 
     def _begin(self, old_leader: MasterId, epoch: int) -> None:
-        leader, times = self._leadership.leader, self._election()
+        leader = self._leadership.leader
+        status = self._log_status()
+        times = status.election
         if leader is None or leader.state.epoch != epoch or times is None:
             return  # This master is replaying its log, or it had no predecessor.
         self._heartbeat_ms = monotonic_ms() - times.heartbeat_ago_ms
@@ -91,6 +93,8 @@ class FailoverRecorder:
             agents=Reconnections(0),
             frameworks=Reconnections(0),
             tasks=sum(counts.get(state, 0) for state in _RUNNING),
+            cause=explain_election(status.election_cause, old_leader),
+            was_impaired=status.election_cause.is_impairment,
         )
         self._takeover = Takeover(self._registry, begun)
         self._takeover.connected(leader.state.agents.link_of, times.heartbeat_ago_ms)

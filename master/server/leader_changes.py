@@ -32,11 +32,11 @@ class LeaderChanges:
         self._changes = Counter(
             "trimast_master_leader_changes",
             "Changes of the leader, by cause. A transfer, which includes an orderly shutdown, and "
-            "a drill are planned; a failure is not.",
+            "a drill are planned; a failure and an impairment are not.",
             ["cause"],
             registry=registry,
         )
-        for cause in ("transfer", "drill", "failure"):
+        for cause in ("transfer", "drill", "failure", "impairment"):
             self._changes.labels(cause)
 
     def on_applied(self, entry: Entry) -> None:
@@ -50,8 +50,10 @@ class LeaderChanges:
                 self._changes.labels(self._cause_of(command)).inc()
 
     def _cause_of(self, failover: RecordFailover) -> str:
-        if failover.is_handover:
+        if failover.is_handover and not failover.was_impaired:
             return "transfer"
         is_next = self.drill is not None and failover.epoch == self._drill_epoch + 1
         is_soon = failover.began_at_ms - self.drill_at_ms < DRILL_BEGINS_WITHIN_MS
-        return "drill" if is_next and is_soon else "failure"
+        if is_next and is_soon:
+            return "drill"
+        return "impairment" if failover.was_impaired else "failure"

@@ -15,6 +15,7 @@ from master.server.grpc_status import abort
 from master.server.leadership import ActiveLeader, Leadership
 from master.server.peers import PeerDirectory
 from master.server.streams import IdleStreamError, SlowReader, Streams
+from replication.health import ElectionCause
 from replication.replicated_log import ReadReady, ReplicatedLog, TransferOutcome
 from trimast.net.messages import BadMessage
 
@@ -94,10 +95,13 @@ class LeaderCheck:
 
 
 async def transfer_leadership(
-    replicated_log: ReplicatedLog, *, to: str | None = None
+    replicated_log: ReplicatedLog,
+    *,
+    to: str | None = None,
+    cause: ElectionCause = ElectionCause.REQUESTED,
 ) -> TransferOutcome:
     """Transfer leadership. This returns within one election timeout, unless the log has failed."""
-    return await await_callback(partial(replicated_log.transfer_leadership, to))
+    return await await_callback(partial(replicated_log.transfer_leadership, to, cause=cause))
 
 
 async def transfer_before_shutdown(replicated_log: ReplicatedLog, *, within_s: float) -> str:
@@ -106,7 +110,7 @@ async def transfer_before_shutdown(replicated_log: ReplicatedLog, *, within_s: f
         return TransferOutcome.NOT_LEADING
     try:
         async with asyncio.timeout(within_s):
-            return await transfer_leadership(replicated_log)
+            return await transfer_leadership(replicated_log, cause=ElectionCause.SHUTDOWN)
     except TimeoutError:
         return TransferOutcome.TIMED_OUT
 

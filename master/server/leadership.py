@@ -32,6 +32,7 @@ from master.registry.command import Command, Entry
 from master.registry.epochs import BeginEpoch, RecordInternalError
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.versions import validate_supported
+from master.server.election_causes import explain_election
 from master.server.registry_codec import command_to_bytes
 from master.server.registry_log import RegistryLog
 from replication.replicated_log import (
@@ -239,10 +240,12 @@ class Leadership:
     def leadership_gained(self, term: int) -> None:
         assert self._log is not None
         self._elected_ms = monotonic_ms()
-        election = self._log.status().election
+        status = self._log.status()
+        election = status.election
         if election is not None:
             self._leaderless_since_ms = self._elected_ms - election.heartbeat_ago_ms
-        self._begin_epoch()
+        old_leader = self.registry_log.state.leader_id
+        self._begin_epoch(explain_election(status.election_cause, old_leader))
 
     def leadership_lost(self, term: int) -> None:
         self._attempt += 1
@@ -253,11 +256,11 @@ class Leadership:
         if self.leader is not None:
             self.leader.submit(event)
 
-    def _begin_epoch(self) -> None:
+    def _begin_epoch(self, cause: str) -> None:
         assert self._log is not None
         self._attempt += 1
         attempt = self._attempt
-        begin = Entry(self.registry_log.state.epoch, wall_ms(), BeginEpoch(self.master_id))
+        begin = Entry(self.registry_log.state.epoch, wall_ms(), BeginEpoch(self.master_id, cause))
 
         def begun(outcome: ProposalOutcome) -> None:
             if attempt != self._attempt:
@@ -266,14 +269,14 @@ class Leadership:
                 self._take_over()
             else:
                 log.warning("epoch_not_committed", outcome=str(outcome))
-                self._retry_begin_epoch(attempt)
+                self._begin_epoch_if_leading(cause)
 
         self._log.propose(command_to_bytes(begin), begun)
 
-    def _retry_begin_epoch(self, attempt: int) -> None:
+    def _begin_epoch_if_leading(self, cause: str) -> None:
         assert self._log is not None
-        if attempt == self._attempt and self._log.status().leading:
-            self._begin_epoch()
+        if self._log.status().leading:
+            self._begin_epoch(cause)
 
     def _take_over(self) -> None:
         started_ms = monotonic_ms()
@@ -362,7 +365,7 @@ class Leadership:
         self._stop_leading()
         if digest is not None:
             self._to_record.append(RecordInternalError(digest, self.master_id))
-        self._retry_begin_epoch(self._attempt)
+        self._begin_epoch_if_leading("the leader had an internal error")
 
     def _build_failure_response(
         self, event: ev.LeaderEvent, number: int, name: str
@@ -397,7 +400,7 @@ class Leadership:
         self._places_jobs = True
         if self.leader is not None:
             self._stop_leading()
-            self._retry_begin_epoch(self._attempt)
+            self._begin_epoch_if_leading("the leader resumed job placement")
 
     def _on_clock_step(self, state: LeaderState) -> None:
         """Begin a new epoch after a wall clock step, so time never jumps within an epoch."""
@@ -406,7 +409,7 @@ class Leadership:
         changed_ms = state.calendar_offset_ms - state.wall_offset_ms
         log.warning("clock_stepped", by_s=round(changed_ms / 1000))
         self._stop_leading()
-        self._retry_begin_epoch(self._attempt)
+        self._begin_epoch_if_leading("the clock of the leader was stepped")
 
     def _stop_leading(self) -> None:
         if self.leader is None:
@@ -445,7 +448,7 @@ class Leadership:
                 log.warning("outcome_unknown", command=type(effect.entry.command).__name__)
                 self._stop_leading()
                 self._elected_ms = monotonic_ms()
-                self._retry_begin_epoch(self._attempt)
+                self._begin_epoch_if_leading("a write timed out")
                 return
             self._decided(leader, effect, *_verdict(outcome))
 

@@ -17,6 +17,7 @@ from master.server.admission import Admission
 from master.server.leader_check import LeaderCheck, transfer_leadership
 from master.server.leadership import ActiveLeader
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from replication.health import ElectionCause
 from trimast.auth.principal import Principal
 from trimast.model.identity import IdentityKind
 from trimast.net.grpc_channel import open_channel
@@ -101,7 +102,9 @@ async def transfer_when_partitioned(leader_check: LeaderCheck, admission: Admiss
         checks = checks + 1 if found and found == better and reached <= before else 0
         better = found
         if checks >= CHECKS_MIN:
-            outcome = await transfer_leadership(leader_check.replicated_log, to=better)
+            outcome = await transfer_leadership(
+                leader_check.replicated_log, to=better, cause=ElectionCause.CLIENTS_PARTITIONED
+            )
             log.warning(
                 "agents_partitioned_from_leader", transferred_to=better, outcome=outcome.value
             )

@@ -121,6 +121,8 @@ def log_events(
             return [moved, *_backoff_events(at, registry, name)]
         case BeginEpoch():
             epoch = f"epoch {registry.epoch}"
+            if command.cause:
+                epoch += f": {command.cause}"
             return [LogEvent(*at, Subject.LEADER, command.leader_id, "leading", epoch)]
         case RecordInternalError():
             detail = f"search its log for {command.request.hex()[:8]}"

@@ -41,6 +41,7 @@ export function verdict(failover) {
     `${cause} `, h("strong", {}, `${new_leader} leads after ${committed_ms} ms.`),
     ` ${count(tasks, "task")} ran on: `,
     h("strong", { class: lost + duplicated ? "bad" : "good" }, `${lost} lost`), `, ${duplicated} duplicated, ${restarted} restarted.`,
+    failover.cause && ` Cause: ${failover.cause}.`,
     away > 0 && ` ${count(away, "agent")} not back yet.`);
 }
 
