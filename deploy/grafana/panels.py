@@ -221,6 +221,24 @@ DASHBOARDS: Final[Mapping[str, tuple[Panel, ...]]] = {
             "Every commit waits for the disks of a majority.",
         ),
         Panel(
+            "Oldest unfinished sync",
+            "s",
+            {"{{instance}}": "trimast_log_sync_age_seconds"},
+            "Grows while a disk hangs, which the durations of finished syncs cannot show.",
+        ),
+        Panel(
+            "Wait for a CPU",
+            "s",
+            {"{{instance}}": "trimast_log_cpu_wait_seconds"},
+            "A leader that waits far longer than its followers transfers its leadership.",
+        ),
+        Panel(
+            "Election timeout",
+            "s",
+            {"{{instance}}": "trimast_log_election_timeout_seconds"},
+            "Grows while the masters or the links between them are slow.",
+        ),
+        Panel(
             "Commands", "ops", {"committed": "max(rate(trimast_log_commands_committed_total[R]))"}
         ),
         Panel(

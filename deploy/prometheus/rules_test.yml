@@ -427,6 +427,32 @@ tests:
             exp_annotations:
               summary: "If one more master of c fails, quorum is lost."
               runbook_url: "docs/runbook.md#trimastquorumatrisk"
+  # The disks of two masters hang. The leader still has a quorum for its heartbeats.
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_log_has_leader{cluster="c", instance="h1"}', values: "1x20"}
+      - {series: 'trimast_log_can_commit{cluster="c", instance="h1"}', values: "1x5 0x15"}
+      - {series: 'trimast_master_member_healthy{cluster="c", instance="h1", master="m3"}', values: "1x5 0x15"}
+      - series: 'trimast_master_member_impaired{cluster="c", instance="h1", master="m3", reason="disk_stalled"}'
+        values: "0x5 1x15"
+    alert_rule_test:
+      - {eval_time: 5m, alertname: TrimastCannotCommit}
+      - {eval_time: 5m, alertname: TrimastMasterImpaired}
+      - {eval_time: 8m, alertname: TrimastMasterDown}
+      - eval_time: 8m
+        alertname: TrimastCannotCommit
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: c}
+            exp_annotations:
+              summary: "c has a leader, but too few masters can write: nothing is launched."
+              runbook_url: "docs/runbook.md#trimastcannotcommit"
+      - eval_time: 8m
+        alertname: TrimastMasterImpaired
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, master: m3, reason: disk_stalled}
+            exp_annotations:
+              summary: "Master m3 of c runs, but is impaired: disk_stalled."
+              runbook_url: "docs/runbook.md#trimastmasterimpaired"
   # A master was replaced, and Prometheus still has the old one as a target.
   - interval: 1m
     input_series:

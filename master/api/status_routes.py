@@ -127,6 +127,8 @@ class StatusRoutes:
             clock_ms=wall_ms(),
             certificates={n: round(1000 * at_s) for n, at_s in self._certificates().items()},
             members=self._health.members(),
+            impairment=status.health.impairment,
+            can_commit=status.can_commit,
         )
 
     @route("GET", CLUSTER_STATUS_PATH, Verb.VIEW, is_local=True)

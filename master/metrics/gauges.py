@@ -18,6 +18,7 @@ from master.views.pools import find_kept_results
 from master.views.roles import role_rows
 from replication.node.raft_log import PeerStatus
 from replication.replicated_log import LogStatus
+from trimast.model.impairment import Impairment
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING
 from trimast.model.status import MemberHealth, failure_tolerance
@@ -191,12 +192,19 @@ class QuorumCollector:
             "trimast_master_failure_tolerance",
             "How many more masters may fail without losing quorum. Only the leader reports it.",
         )
-        for each in members:
-            healthy.add_metric([each.id], not each.error)
+        impaired = GaugeMetricFamily(
+            "trimast_master_member_impaired",
+            "1 while a master runs, but is unhealthy for this reason. Only the leader reports it.",
+            labels=["master", "reason"],
+        )
+        for member in members:
+            healthy.add_metric([member.id], not member.error)
+            for reason in Impairment:
+                impaired.add_metric([member.id, reason], member.impairment == reason)
         if members:
             count = sum(not each.error for each in members)
             tolerance.add_metric([], failure_tolerance(count, len(members)))
-        yield from (healthy, tolerance)
+        yield from (healthy, impaired, tolerance)
 
 
 def _log_metrics(status: LogStatus) -> Iterator[Metric]:
@@ -208,6 +216,18 @@ def _log_metrics(status: LogStatus) -> Iterator[Metric]:
         ("applied_index", "Index of the last applied log entry.", status.applied_index),
         ("last_index", "Index of the last log entry.", status.last_index),
         ("entries_behind", "Committed entries that this master has not applied yet.", behind),
+        ("can_commit", "1 while a majority that can write follows a leader.", status.can_commit),
+        ("sync_age_seconds", "Age of the oldest unfinished sync, or 0.", status.sync_age_s),
+        (
+            "cpu_wait_seconds",
+            "Usual time for which this master waits for a CPU.",
+            status.health.cpu_wait_s,
+        ),
+        (
+            "election_timeout_seconds",
+            "Current minimum election timeout, which grows with observed delays.",
+            status.election_timeout_s,
+        ),
     ):
         yield _gauge(f"trimast_log_{name}", description, value)
 

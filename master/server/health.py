@@ -8,12 +8,13 @@ from aiohttp import web
 
 from master.server.leader_check import LeaderCheck
 from master.server.registry_log import RegistryLog
+from replication.health import HealthReport
 from replication.node.raft_log import PeerStatus
 from replication.replicated_log import LogStatus
 from trimast.mesos.facts import MASTER
 from trimast.mesos.legacy_routes import add_endpoint
 from trimast.model.ids import MasterId
-from trimast.model.status import MemberHealth
+from trimast.model.status import CANNOT_COMMIT, MemberHealth
 from trimast.net.http_server import json_error
 
 ENTRIES_BEHIND_MAX: Final = 1_000
@@ -42,24 +43,28 @@ class MasterHealth:
 
     def members(self) -> list[MemberHealth]:
         """Return the members of the quorum. Only a leader knows their health."""
-        directory, replicated_log = self.leader_check.directory, self.leader_check.replicated_log
-        membership, addresses = replicated_log.membership(), directory.masters
+        directory = self.leader_check.directory
+        status = self.leader_check.replicated_log.status()
+        membership = self.leader_check.replicated_log.membership()
         errors: dict[str, str] = {}
-        if replicated_log.status().leading:
-            errors = {
-                peer.replica_id: validate_follower(peer, membership.learners) or ""
-                for peer in self.peers()
-            }
-            errors[directory.own_id] = ""
-        names = membership.configuration.members or addresses
+        reports: dict[str, HealthReport] = {}
+        if status.leading:
+            errors[directory.own_id] = status.health.describe_impairment() or ""
+            reports[directory.own_id] = status.health
+            for peer in self.peers():
+                errors[peer.replica_id] = validate_follower(peer, membership.learners) or ""
+                if peer.health is not None:
+                    reports[peer.replica_id] = peer.health
+        addresses = directory.masters
         return [
             MemberHealth(
-                name,
-                addresses[MasterId(name)].http,
-                addresses[MasterId(name)].grpc,
-                errors.get(name),
+                id=name,
+                http=addresses[MasterId(name)].http,
+                grpc=addresses[MasterId(name)].grpc,
+                error=errors.get(name),
+                impairment=reports.get(name, HealthReport()).impairment,
             )
-            for name in sorted(names)
+            for name in sorted(membership.configuration.members or addresses)
         ]
 
 
@@ -67,6 +72,8 @@ def validate_follower(peer: PeerStatus, learners: Container[str]) -> str | None:
     """Return why the leader cannot rely on a follower, or None if it can."""
     if not peer.connected:
         return "it is not connected to the leader"
+    if peer.health is not None and peer.health.impairment is not None:
+        return peer.health.describe_impairment()
     if peer.contact_ago_ms is None or peer.contact_ago_ms > CONTACT_AGO_MAX_MS:
         return "it does not respond to the leader"
     if peer.replica_id in learners:
@@ -85,7 +92,7 @@ def add_health_routes(
 
     `/ready` returns 503 until this master votes and has all state, including the files of jobs.
     A rolling update that did not wait for it would stop the second of three masters while the first
-    is still catching up.
+    is still catching up. It also returns 503 while this master is impaired, or no write can commit.
     """
     leader_check = master_health.leader_check
 
@@ -119,6 +126,8 @@ def add_health_routes(
 
 
 def validate_ready(status: LogStatus, *, is_voter: bool) -> str | None:
+    if status.health.impairment is not None:
+        return status.health.describe_impairment()
     if not is_voter:
         return "this master is not a voter yet"
     if status.leader_id is None:
@@ -128,4 +137,6 @@ def validate_ready(status: LogStatus, *, is_voter: bool) -> str | None:
     behind = status.leader_commit_index - status.applied_index
     if behind > ENTRIES_BEHIND_MAX:
         return f"this master is {behind} log entries behind"
+    if not status.can_commit:
+        return CANNOT_COMMIT
     return None

@@ -13,8 +13,9 @@ from typing import Final
 
 import structlog
 
-from replication.health import HealthReport, Impairment
+from replication.health import HealthReport
 from replication.membership import majority_of
+from trimast.model.impairment import Impairment
 
 log = structlog.get_logger(__name__)
 

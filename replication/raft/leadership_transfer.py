@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from replication.config import ReplicationConfig
-from replication.health import ElectionCause, Impairment
+from replication.health import ElectionCause
 from replication.membership import is_majority
 from replication.raft.core import RaftCore
 from replication.raft.elections import Elections
@@ -22,6 +22,7 @@ from replication.replicated_log import TransferListener, TransferOutcome
 from replication.storage.wal import Wal
 from replication.transport.messages import TimeoutNow
 from replication.transport.outbox import Outbox
+from trimast.model.impairment import Impairment
 
 _ELECTION_SYNCS: Final = 6
 """The candidate and then a voter each finish a sync, and store two copies of their vote."""

@@ -7,6 +7,7 @@ from typing import Final
 CLUSTER_STATUS_PATH: Final = "/v1/status/cluster"
 RECENT_LOG_PATH: Final = "/v1/debug/log"
 TARGETS_PATH: Final = "/v1/prometheus/targets"
+CANNOT_COMMIT: Final = "no write can commit: fewer than a majority of the masters can write"
 BRAKE_REMEDY: Final = (
     "repair the network; if the machines are really lost: trimast agent release-brake"
 )
@@ -21,12 +22,14 @@ class MemberHealth:
         http, grpc: Its address, as `host:port`.
         error: Why it does not count towards the failure tolerance, or "" if it does. Only the
             leader knows this, so it is null in the reports of other masters.
+        impairment: The kind of that error, if the master runs and has reported it to the leader.
     """
 
     id: str
     http: str
     grpc: str
     error: str | None
+    impairment: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +53,8 @@ class MasterStatus:
         clock_ms: Its wall clock, in milliseconds since the Unix epoch.
         certificates: The expiry time of each certificate, in milliseconds since the Unix epoch.
         members: The members of the quorum.
+        impairment: `disk_full`, `disk_stalled`, `disk_slow`, `cpu_starved`, `link_down`, or null.
+        can_commit: Whether it knows a leader, and a majority that can write follows that leader.
     """
 
     id: str
@@ -68,6 +73,8 @@ class MasterStatus:
     clock_ms: int
     certificates: dict[str, int]
     members: list[MemberHealth]
+    impairment: str | None = None
+    can_commit: bool = True
 
 
 class FailureKind(StrEnum):

@@ -144,6 +144,7 @@ class WatchHub:
             "epoch": self._registry_log.state.epoch,
             "votes": membership.is_voter,
             "short_of_space": status.is_short_of_space,
+            "impairment": status.health.impairment,
             "peers": self._connected(),
         }
 

@@ -15,6 +15,15 @@ groups:
         annotations:
           summary: "No master of {{ $labels.cluster }} leads: nothing is launched. Running tasks continue."
           runbook_url: "docs/runbook.md#trimastnoleader"
+      - alert: TrimastCannotCommit
+        expr: >
+          max by (cluster) (trimast_log_can_commit) == 0
+          and max by (cluster) (trimast_log_has_leader) == 1
+        for: 15s
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.cluster }} has a leader, but too few masters can write: nothing is launched."
+          runbook_url: "docs/runbook.md#trimastcannotcommit"
       - alert: TrimastNoTargets
         expr: >
           absent(up{job="trimast", role="master"})
@@ -44,12 +53,22 @@ groups:
           runbook_url: "docs/runbook.md#trimastquorumatrisk"
       - alert: TrimastMasterDown
         # This is the leader's view. Prometheus may still have masters that were replaced as targets.
-        expr: max by (cluster, master) (trimast_master_member_healthy) == 0
+        expr: >
+          max by (cluster, master) (trimast_master_member_healthy) == 0
+          unless max by (cluster, master) (trimast_master_member_impaired) == 1
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} of {{ $labels.cluster }} is down, or does not keep up."
           runbook_url: "docs/runbook.md#trimastmasterdown"
+      - alert: TrimastMasterImpaired
+        # A full disk has its own alert, which fires earlier.
+        expr: max by (cluster, master, reason) (trimast_master_member_impaired{reason!="disk_full"}) == 1
+        for: 30s
+        labels: {severity: ticket}
+        annotations:
+          summary: "Master {{ $labels.master }} of {{ $labels.cluster }} runs, but is impaired: {{ $labels.reason }}."
+          runbook_url: "docs/runbook.md#trimastmasterimpaired"
       - alert: TrimastScrapesFail
         expr: >
           label_replace(sum by (cluster) (max by (cluster, master) (trimast_master_member_healthy))
@@ -90,7 +109,9 @@ groups:
           runbook_url: "docs/runbook.md#trimastinternalerrors"
       - alert: TrimastLeadershipFlaps
         # Transfers and drills are planned.
-        expr: max by (cluster) (increase(trimast_master_leader_changes_total{cause="failure"}[30m])) > 4
+        expr: >
+          max by (cluster) (sum without (cause)
+          (increase(trimast_master_leader_changes_total{cause=~"failure|impairment"}[30m]))) > 4
         labels: {severity: ticket}
         annotations:
           summary: "The leader of {{ $labels.cluster }} failed {{ $value | printf \"%.0f\" }} times in half an hour."

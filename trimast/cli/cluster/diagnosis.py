@@ -6,12 +6,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from trimast.cli.output import format_duration
+from trimast.model.impairment import Impairment
 from trimast.model.status import (
     BRAKE_REMEDY,
+    CANNOT_COMMIT,
     BackupSummary,
     ClusterSummary,
     FailureKind,
     MasterStatus,
+    MemberHealth,
     failure_tolerance,
     majority_of,
 )
@@ -25,6 +28,13 @@ JOB_WAIT_MAX_MS: Final = 3_600_000
 REVIVE: Final = "restart the stopped processes: trimast revive"
 NAMED_MAX: Final = 3
 """How many agents or jobs with the same problem are named, so that the output fits on a screen."""
+_IMPAIRMENT_REMEDIES: Final[Mapping[str, str]] = {
+    Impairment.DISK_FULL: "free space outside its data directory",
+    Impairment.DISK_STALLED: "on its machine, look for a frozen or failing disk: dmesg",
+    Impairment.DISK_SLOW: "on its machine, find what else uses the disk: iostat -x 1",
+    Impairment.CPU_STARVED: "raise its CPU limit, or move other work off its machine",
+    Impairment.LINK_DOWN: "check that these masters reach each other's Raft port",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +51,8 @@ class MasterRow:
         state: leading, following, no leader, or unreachable (from this machine).
         healthy: Whether the master counts towards the failure tolerance.
         version: None if it is unreachable.
+        error: Why it is not healthy, or "".
+        impairment: The kind of that error if the master runs, such as `disk_stalled`; or None.
     """
 
     id: str
@@ -48,6 +60,8 @@ class MasterRow:
     healthy: bool
     version: str | None
     http: str
+    error: str
+    impairment: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +77,7 @@ class Diagnosis:
     Attributes:
         healthy: Whether there are no problems.
         quorum: Whether a master leads, which requires a majority.
+        can_commit: Whether that majority can also write.
         failure_tolerance: How many more masters may fail without losing quorum.
         versions: The number of reachable masters and connected agents with each version.
         next_certificate: The certificate of a master or the authority that expires first, or None
@@ -73,6 +88,7 @@ class Diagnosis:
     cluster: str
     healthy: bool
     quorum: bool
+    can_commit: bool
     failure_tolerance: int
     leader: str | None
     masters: list[MasterRow]
@@ -105,30 +121,14 @@ def diagnose(
         is_local: Whether `trimast up` has started the cluster, which changes the remedies.
     """
     best = best_informed(reports)
-    members = {each.id: each for each in best.members}
-    reports = {name: report for name, report in reports.items() if name in members}
-    errors = {
-        name: member.error or _validate_master(reports.get(name), is_vouched=member.error == "")
-        for name, member in members.items()
-    }
-    masters = [
-        MasterRow(
-            name,
-            _state_of(report := reports.get(name)),
-            not errors[name],
-            None if report is None else report.version,
-            member.http,
-        )
-        for name, member in members.items()
-    ]
+    masters = judge_masters(reports)
+    reports = {master.id: reports[master.id] for master in masters if master.id in reports}
     versions = Counter(each.version for each in reports.values())
     versions.update({} if summary is None else summary.agents.versions)
     certificate = min(_certificates(reports), key=lambda each: each.expires_at_ms, default=None)
     problems = [
         *_quorum_problems(best, reports, is_local=is_local),
-        *_master_problems(
-            masters, errors, reports, has_leader=best.leader is not None, is_local=is_local
-        ),
+        *_master_problems(masters, reports, has_leader=best.leader is not None, is_local=is_local),
         *_clock_problems(reports, now_ms),
         *_certificate_problems(certificate, now_ms),
         *_version_problems(versions),
@@ -147,6 +147,7 @@ def diagnose(
         cluster=best.cluster,
         healthy=not problems,
         quorum=best.leader is not None,
+        can_commit=best.leader is not None and best.can_commit,
         failure_tolerance=failure_tolerance(healthy_masters, len(masters)) if best.leader else 0,
         leader=best.leader,
         masters=masters,
@@ -157,15 +158,36 @@ def diagnose(
     )
 
 
-def _validate_master(report: MasterStatus | None, *, is_vouched: bool) -> str:
-    """Return why a master is unhealthy, or "".
+def judge_masters(reports: Mapping[str, MasterStatus]) -> list[MasterRow]:
+    """Return the health of each member, given the reports of at least one master by id."""
+    members = best_informed(reports).members
+    return [_judge_master(member, reports.get(member.id)) for member in members]
 
-    Args:
-        is_vouched: Whether the leader considers it healthy.
-    """
+
+def _judge_master(member: MemberHealth, report: MasterStatus | None) -> MasterRow:
+    """Combine the leader's view of a master with that master's own report, if it has sent one."""
+    error = member.error
+    impairment = member.impairment
     if report is None:
-        return "" if is_vouched else "it does not respond"
-    return "its disk is nearly full" if report.is_short_of_space else report.error
+        if error is None:
+            error = "it does not respond"
+    elif report.impairment is not None:
+        error = report.error
+        impairment = report.impairment
+    elif report.is_short_of_space:  # Release 1.0 reports only this flag.
+        error = "its disk is nearly full"
+        impairment = Impairment.DISK_FULL
+    elif not error and report.error != CANNOT_COMMIT:  # That error is not this master's fault.
+        error = report.error
+    return MasterRow(
+        id=member.id,
+        state=_state_of(report),
+        healthy=not error,
+        version=None if report is None else report.version,
+        http=member.http,
+        error=error or "",
+        impairment=impairment,
+    )
 
 
 def _state_of(report: MasterStatus | None) -> str:
@@ -178,6 +200,8 @@ def _quorum_problems(
     best: MasterStatus, reports: Mapping[str, MasterStatus], *, is_local: bool
 ) -> Iterator[Problem]:
     if best.leader is not None:
+        if not best.can_commit:
+            yield Problem(CANNOT_COMMIT, "repair the masters below; running tasks continue")
         return
     needed = majority_of(len(best.members))
     voters = sorted(name for name, each in reports.items() if each.is_voter)
@@ -209,16 +233,18 @@ def _quorum_problems(
 
 def _master_problems(
     masters: list[MasterRow],
-    errors: Mapping[str, str],
     reports: Mapping[str, MasterStatus],
     *,
     has_leader: bool,
     is_local: bool,
 ) -> Iterator[Problem]:
     for master in masters:
-        report, error = reports.get(master.id), errors[master.id]
+        report = reports.get(master.id)
+        error = master.error
         name = f"master {master.id} ({master.http})"
-        if report is None and not error:
+        if master.impairment in _IMPAIRMENT_REMEDIES:
+            yield Problem(f"{name} is impaired: {error}", _IMPAIRMENT_REMEDIES[master.impairment])
+        elif report is None and not error:
             yield Problem(
                 f"{name} works, but this machine cannot reach it",
                 f"check the network: trimast health {master.http}",
@@ -228,10 +254,6 @@ def _master_problems(
             if has_leader:
                 remedy += f"; if that is lost, on a new one: trimast join --replace {master.id}"
             yield Problem(f"{name} is down: {error}", REVIVE if is_local else remedy)
-        elif report.is_short_of_space:
-            yield Problem(
-                f"the disk of {name} is nearly full", "free space outside its data directory"
-            )
         elif error and has_leader:
             yield Problem(
                 f"{name} is not ready: {error}",

@@ -4,11 +4,15 @@ from operator import itemgetter
 from pathlib import Path
 
 import click
+import msgspec
 
 from trimast.auth.identity_directory import masters_in
+from trimast.cli.cluster.diagnosis import judge_masters
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import LeaderMissing, cli_errors
 from trimast.cli.output import Row, json_option, print_rows
+from trimast.model.impairment import Impairment
+from trimast.model.status import MasterStatus
 
 COLUMNS = (
     "id",
@@ -22,7 +26,13 @@ COLUMNS = (
     "version",
     "grpc",
     "http",
+    "problem",
 )
+_DISK_STATES: dict[str | None, str] = {
+    Impairment.DISK_FULL: "nearly full",
+    Impairment.DISK_STALLED: "stalled",
+    Impairment.DISK_SLOW: "slow",
+}
 
 
 @click.command()
@@ -56,8 +66,13 @@ def master_rows(masters: Masters) -> list[Row]:
     by_id = {report["id"]: report for report in reports.values()}
     for name, report in by_id.items():  # A master that waits to be added is not a member yet.
         members = {each["id"]: each for each in report["members"] if each["id"] == name} | members
-    rows = [_row(name, member, by_id.get(name)) for name, member in members.items()]
-    return sorted(rows, key=lambda row: (row["state"] == "unreachable", row["id"]))
+    rows = {name: _row(name, member, by_id.get(name)) for name, member in members.items()}
+    if by_id:
+        for verdict in judge_masters(msgspec.convert(by_id, dict[str, MasterStatus])):
+            row = rows[verdict.id]
+            disk = _DISK_STATES.get(verdict.impairment, row["disk"])
+            rows[verdict.id] = {**row, "disk": disk, "problem": verdict.error or None}
+    return sorted(rows.values(), key=lambda row: (row["state"] == "unreachable", row["id"]))
 
 
 def _row(name: str, member: Row, report: Row | None) -> Row:
@@ -69,6 +84,7 @@ def _row(name: str, member: Row, report: Row | None) -> Row:
         "state": "leading" if is_leader else "following" if report["leader"] else "no leader",
         "leading": is_leader,
         "disk": "nearly full" if report["is_short_of_space"] else "ok",
+        "problem": None,
         **{
             key: report[key]
             for key in ("term", "epoch", "commit_index", "applied_index", "version")

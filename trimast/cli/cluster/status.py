@@ -49,7 +49,7 @@ def status(
         if as_json:  # Scripts get a document in any case.
             problem = {"problem": error.message, "remedy": "start the masters: trimast start"}
             unknown = {"healthy": False, "quorum": False, "failure_tolerance": 0, "leader": None}
-            print(json.dumps({**unknown, "problems": [problem]}, indent=2))
+            print(json.dumps({**unknown, "can_commit": False, "problems": [problem]}, indent=2))
         raise
     if as_json:
         print(json.dumps(diagnosis_to_json(diagnosis), indent=2))
@@ -120,9 +120,11 @@ def format_diagnosis(diagnosis: Diagnosis, now_ms: int) -> Iterator[str]:
 def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
     masters, summary = diagnosis.masters, diagnosis.summary
     healthy = f"{sum(each.healthy for each in masters)} of {len(masters)} masters healthy"
-    if diagnosis.quorum:
+    if diagnosis.can_commit:
         tolerance = f"failure tolerance {diagnosis.failure_tolerance}"
         yield "Quorum", f"{healthy}, {tolerance}, leader {diagnosis.leader}"
+    elif diagnosis.quorum:
+        yield "Quorum", f"{healthy}, no write can commit, leader {diagnosis.leader}"
     else:
         yield "Quorum", "lost: no leader. Running tasks continue, but nothing starts"
     id_width, http_width = (max(len(getattr(m, name)) for m in masters) for name in ("id", "http"))

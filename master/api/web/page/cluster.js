@@ -9,6 +9,14 @@ import { buttons, inCluster, killLeader, TRANSFER } from "./operations.js";
 import { badge, can, command, count, link, loaded, number, panel, RESOURCES, usage } from "./components.js";
 import { isRunning, leader, failureTolerance } from "./state.js";
 
+const IMPAIRMENTS = {
+  disk_full: "disk nearly full",
+  disk_stalled: "disk stalled",
+  disk_slow: "disk slow",
+  cpu_starved: "starved of CPU",
+  link_down: "cannot reach a follower",
+};
+
 export function cluster(state, actions) {
   const failover = state.failovers[0];
   return [
@@ -66,7 +74,7 @@ function card(master, newest, state, is_stream) {
         ["log index", number(master.commit_index)],
         ["behind", behind ? count(behind, "entry", "entries") : "no"],
         ["vote", master.votes ? "yes" : "not yet"],
-        ["disk", master.short_of_space ? "nearly full" : "ok"],
+        ["health", IMPAIRMENTS[master.impairment] ?? (master.short_of_space ? IMPAIRMENTS.disk_full : "ok")],
       ]
     : [];
   return h("article", { class: `card ${state === "leading" ? "leads" : ""} ${state.startsWith("no ") ? "absent" : ""}`, key: master.id },

@@ -96,7 +96,7 @@ export function isRunning(state, { id }) {
 /** How many more masters may fail before the cluster stops accepting changes. */
 export function failureTolerance(state) {
   const masters = Object.values(state.masters);
-  const running = masters.filter((each) => isRunning(state, each)).length;
+  const running = masters.filter((each) => isRunning(state, each) && !each.impairment).length;
   return running - (Math.floor(masters.length / 2) + 1);
 }
 
