@@ -161,6 +161,26 @@ class LogStatus:
     can_commit: bool = True
 
 
+@dataclass(frozen=True, slots=True)
+class PeerStatus:
+    """Another replica, as seen from here. Only a leader knows the contact, lag and round trip.
+
+    Attributes:
+        connected: Whether a session with the peer is open.
+        health: The peer's current report about itself, or None if there is none.
+        contact_ago_ms: The age of the newest message to which the peer has responded.
+        lag_entries: The number of entries that the peer has not acknowledged.
+        round_trip_ms: The smoothed round-trip time, or None before the first response.
+    """
+
+    replica_id: str
+    connected: bool
+    contact_ago_ms: int | None = None
+    lag_entries: int | None = None
+    round_trip_ms: float | None = None
+    health: HealthReport | None = None
+
+
 class LeadershipListener(Protocol):
     """Receives leadership changes in the event loop iteration that causes them."""
 

@@ -16,8 +16,7 @@ from master.views.cluster_counts import offered_resources, total_resources, used
 from master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
 from master.views.pools import find_kept_results
 from master.views.roles import role_rows
-from replication.node.raft_log import PeerStatus
-from replication.replicated_log import LogStatus
+from replication.replicated_log import LogStatus, PeerStatus
 from trimast.model.impairment import Impairment
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING

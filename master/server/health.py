@@ -9,8 +9,7 @@ from aiohttp import web
 from master.server.leader_check import LeaderCheck
 from master.server.registry_log import RegistryLog
 from replication.health import HealthReport
-from replication.node.raft_log import PeerStatus
-from replication.replicated_log import LogStatus
+from replication.replicated_log import LogStatus, PeerStatus
 from trimast.mesos.facts import MASTER
 from trimast.mesos.legacy_routes import add_endpoint
 from trimast.model.ids import MasterId

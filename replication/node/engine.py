@@ -6,6 +6,7 @@ After `wake`, the driver calls `step`, runs what `take_flush` and `take_job` ret
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from random import Random
 
@@ -17,7 +18,6 @@ from replication.observer import LogObserver
 from replication.raft.applier import Applier
 from replication.raft.compaction import Compactor
 from replication.raft.health_monitor import HealthMonitor
-from replication.raft.leader import Progress
 from replication.raft.proposals import Proposals
 from replication.raft.timeouts import ElectionTimeouts
 from replication.reconfiguration.participation import Participation
@@ -27,6 +27,7 @@ from replication.replicated_log import (
     LeadershipListener,
     LogStatus,
     OutcomeListener,
+    PeerStatus,
     ReadListener,
     TransferListener,
 )
@@ -80,6 +81,7 @@ class Engine:
         self._membership = membership
         self._wake = wake
         self._fail_stop = fail_stop
+        self._now_s = now_s
         self._files = files
         self._links = links
         self._health = HealthMonitor(config.replica_id, real_s=real_s, listening_s=now_s)
@@ -221,13 +223,21 @@ class Engine:
         """The replica's durable state, which is sent to a peer when a session opens."""
         return self._participation.info
 
-    def follower(self, peer: str) -> Progress | None:
-        """Return the leader's progress record of a peer, or None unless this replica leads."""
-        return self._instance.replicator.follower(peer) if self._instance.core.is_leader else None
-
-    def health_of(self, peer: str) -> HealthReport | None:
-        """Return the peer's current health report, or None if there is none."""
-        return self._health.report_of(peer)
+    def peer_status(self, peer: str) -> PeerStatus:
+        status = PeerStatus(
+            replica_id=peer,
+            connected=peer in self._participation.peer_infos,
+            health=self._health.report_of(peer),
+        )
+        if not self._instance.core.is_leader:
+            return status
+        follower = self._instance.replicator.follower(peer)
+        return replace(
+            status,
+            contact_ago_ms=max(0, round((self._now_s() - follower.contact_s) * 1000)),
+            lag_entries=max(0, self._wal.last_index - follower.matched_index),
+            round_trip_ms=follower.round_trip_s * 1000 or None,
+        )
 
     # Called by the driver.
 
@@ -385,6 +395,7 @@ class Engine:
             is_short_of_space=is_short_of_space,
             can_commit=not instance.core.is_leader or instance.can_commit,
         )
+        instance.resignation.health_checked()
         frame = wire.encode_health_report(self._health.report)
         for peer, info in self._participation.peer_infos.items():
             if info.reads_health_reports:

@@ -4,14 +4,13 @@ import asyncio
 import time
 import uuid
 from collections.abc import Callable
-from dataclasses import dataclass, replace
 from random import Random
 from typing import TYPE_CHECKING, Final
 
 import structlog
 
 from replication.config import ReplicationConfig
-from replication.health import ElectionCause, HealthReport
+from replication.health import ElectionCause
 from replication.membership import ChangeListener, MembershipChange, MembershipStatus
 from replication.node.cpu_sampler import CpuSampler
 from replication.node.engine import Engine
@@ -25,6 +24,7 @@ from replication.replicated_log import (
     LeadershipListener,
     LogStatus,
     OutcomeListener,
+    PeerStatus,
     ReadListener,
     TransferListener,
 )
@@ -41,28 +41,6 @@ if TYPE_CHECKING:
     from replication.transport.tls import LinkTls
 
 log = structlog.get_logger(__name__)
-
-
-@dataclass(frozen=True, slots=True)
-class PeerStatus:
-    """Another replica, as seen from here. Only a leader knows the contact, lag and round trip.
-
-    Attributes:
-        connected: Whether a session with the peer is open.
-        health: The peer's current report about itself, or None if there is none.
-        contact_ago_ms: The age of the newest message to which the peer has responded.
-        lag_entries: The number of entries that the peer has not acknowledged.
-        round_trip_ms: The smoothed round-trip time, or None before the first response.
-    """
-
-    replica_id: str
-    host: str
-    port: int
-    connected: bool
-    contact_ago_ms: int | None = None
-    lag_entries: int | None = None
-    round_trip_ms: float | None = None
-    health: HealthReport | None = None
 
 
 class RaftLog:
@@ -242,23 +220,7 @@ class RaftLog:
         return index, self._wal.term_at(index) or 0
 
     def peers(self) -> list[PeerStatus]:
-        sessions = self._engine.open_sessions
-        return [
-            self._peer_status(PeerStatus(peer, address.host, address.port, peer in sessions))
-            for peer, address in sorted(self._net.contacts.items())
-        ]
-
-    def _peer_status(self, peer: PeerStatus) -> PeerStatus:
-        peer = replace(peer, health=self._engine.health_of(peer.replica_id))
-        follower = self._engine.follower(peer.replica_id)
-        if follower is None:
-            return peer
-        return replace(
-            peer,
-            contact_ago_ms=max(0, round((self._clock() - follower.contact_s) * 1000)),
-            lag_entries=max(0, self._wal.last_index - follower.matched_index),
-            round_trip_ms=follower.round_trip_s * 1000 or None,
-        )
+        return [self._engine.peer_status(peer) for peer in sorted(self._net.contacts)]
 
     def stall_disk(self, duration_s: float) -> None:
         """Make all writes of the log and the vote hang for this long, as a drill."""

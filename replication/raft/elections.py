@@ -25,6 +25,8 @@ from replication.storage.wal import Wal
 from replication.transport import messages as msg
 from replication.transport.outbox import Outbox
 
+BALLOT_SYNCS: Final = 4
+"""The syncs before a vote is sent: one in progress, two copies of the vote, and the log."""
 _LONG_AGO_S: Final = float("-inf")
 _EARLY_START_S: Final = 0.02
 _EARLY_RANK_S: Final = 0.05
@@ -92,6 +94,7 @@ class Elections:
         self._defers_until_s: float | None = None
         self.is_short_of_space = False
         self._contact_term = 0
+        self._awaited_term = 0
         self._campaign_s: float | None = None
         self.cause = self._next_cause = ElectionCause.STARTUP
         self.deadline_s = now_s()
@@ -208,9 +211,20 @@ class Elections:
             and not self._leader_is_alive()
         ):
             self._outbox.send(peer, msg.PreVote(request.proposed_term))
+            self._wait_for_candidate(request.proposed_term)
         else:
             # The envelope carries this replica's term, which may be newer than the sender's.
             self._outbox.send(peer, msg.Stale())
+
+    def _wait_for_candidate(self, term: int) -> None:
+        """Give a candidate the time to store its own vote, in which slow disks would split votes.
+
+        This happens once per term, so that a peer that cannot win does not hold up the others.
+        """
+        if term > self._awaited_term:
+            self._awaited_term = term
+            stored_s = self._now_s() + BALLOT_SYNCS * self._health.sync_time_s
+            self.deadline_s = max(self.deadline_s, stored_s)
 
     def on_pre_vote(self, peer: str, term: int, response: msg.PreVote) -> None:
         if term > self._core.term:

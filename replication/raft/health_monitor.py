@@ -36,6 +36,10 @@ _STALL_MAX_S: Final = 10.0
 """The bounds of the age at which a sync is stalled. Between them, it depends on earlier syncs."""
 
 
+def _is_negligible(*, disk_delay_s: float, cpu_wait_s: float) -> bool:
+    return disk_delay_s <= _DISK_DELAY_FLOOR_S and cpu_wait_s <= _CPU_WAIT_FLOOR_S
+
+
 class _TypicalDelay:
     """The median over the last few checks of a mean delay, which a single pause does not change."""
 
@@ -43,6 +47,10 @@ class _TypicalDelay:
         self._samples_s: list[float] = []
         self._means_s = deque([0.0] * _WINDOW_CHECKS, maxlen=_WINDOW_CHECKS)
         self.value_s = 0.0
+
+    @property
+    def worst_s(self) -> float:
+        return max(self._means_s)
 
     def record(self, delay_s: float) -> None:
         self._samples_s.append(delay_s)
@@ -59,7 +67,8 @@ class HealthMonitor:
 
     Args:
         real_s: A monotonic clock that keeps running while this process does not.
-        listening_s: A `ListeningClock`, so that reports do not expire while newer ones are unread.
+        listening_s: A `ListeningClock`, so that a pause of this process makes no report expire,
+            and no sync look stalled.
 
     Attributes:
         report: The result of the last check.
@@ -87,7 +96,19 @@ class HealthMonitor:
         """The age of the unfinished write or sync, or 0 if there is none."""
         if self._sync_started_s is None:
             return 0.0
-        return self._real_s() - self._sync_started_s
+        return self._listening_s() - self._sync_started_s
+
+    @property
+    def sync_time_s(self) -> float:
+        """The usual duration of a sync."""
+        return self._sync_time.value_s
+
+    @property
+    def is_fast(self) -> bool:
+        """Whether none of the last few checks has found a delay worth mentioning."""
+        return _is_negligible(
+            disk_delay_s=self._sync_time.worst_s, cpu_wait_s=self._cpu_wait.worst_s
+        )
 
     @property
     def is_check_due(self) -> bool:
@@ -100,7 +121,7 @@ class HealthMonitor:
         return self._sync_started_s is None and idle_s > _CHECK_INTERVAL_S / 2
 
     def write_started(self) -> None:
-        self._sync_started_s = self._real_s()
+        self._sync_started_s = self._listening_s()
 
     def write_finished(self, *, sync_s: float | None) -> None:
         """Record the end of a write, with its duration unless it was not synced."""
@@ -129,6 +150,12 @@ class HealthMonitor:
         report = self.report_of(peer)
         return None if report is None else report.impairment
 
+    def rank_as_leader(self, peer: str) -> tuple[bool, bool]:
+        """Return a key that is highest for peers that are neither impaired nor about to be."""
+        report = self.report_of(peer) or HealthReport()
+        is_fast = _is_negligible(disk_delay_s=report.disk_delay_s, cpu_wait_s=report.cpu_wait_s)
+        return report.impairment is None, is_fast
+
     def check(
         self,
         *,
@@ -148,7 +175,8 @@ class HealthMonitor:
         self._cpu_wait.close_interval()
         unreachable = tuple(peer for peer in voters if self.report_of(peer) is None)
         suspicions = self._compare_with_peers(voters)
-        if self._has_broken_link(unreachable, leader_id):
+        if broken_links := self._find_broken_links(unreachable, leader_id):
+            unreachable = tuple(sorted({*unreachable, *broken_links}))
             suspicions.append(Impairment.LINK_DOWN)
         impairment = self._confirm(suspicions)
         self.is_outpaced = impairment in (Impairment.CPU_STARVED, Impairment.DISK_SLOW)
@@ -190,16 +218,19 @@ class HealthMonitor:
             suspicions.append(Impairment.DISK_SLOW)
         return suspicions
 
-    def _has_broken_link(self, unreachable: Collection[str], leader_id: str | None) -> bool:
-        """Return whether the leader reaches a member that this follower does not.
+    def _find_broken_links(self, unreachable: Collection[str], leader_id: str | None) -> list[str]:
+        """Return the running members with which this follower cannot exchange messages.
 
-        A broken link costs the quorum one member, not two. So only the higher id takes the blame.
+        A broken link between followers costs the quorum one member, not two. So only the higher id
+        takes the blame.
         """
         leader_report = self.report_of(leader_id)
-        if leader_report is None:
-            return False
+        if leader_id is None or leader_report is None:
+            return []
+        if self._replica_id in leader_report.unreachable:
+            return [leader_id]
         running = set(unreachable) - set(leader_report.unreachable)
-        return any(peer < self._replica_id for peer in running)
+        return [peer for peer in running if peer < self._replica_id]
 
     def _confirm(self, suspicions: list[Impairment]) -> Impairment | None:
         """Return the first suspicion that has lasted long enough, or None."""

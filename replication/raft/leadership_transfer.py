@@ -8,13 +8,12 @@ is alive (`on_timeout_now` and `on_vote_request` in `elections.py`).
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Final
 
 from replication.config import ReplicationConfig
 from replication.health import ElectionCause
 from replication.membership import is_majority
 from replication.raft.core import RaftCore
-from replication.raft.elections import Elections
+from replication.raft.elections import BALLOT_SYNCS, Elections
 from replication.raft.health_monitor import HealthMonitor
 from replication.raft.leader import Replicator
 from replication.raft.timeouts import ElectionTimeouts
@@ -23,9 +22,6 @@ from replication.storage.wal import Wal
 from replication.transport.messages import TimeoutNow
 from replication.transport.outbox import Outbox
 from trimast.model.impairment import Impairment
-
-_ELECTION_SYNCS: Final = 6
-"""The candidate and then a voter each finish a sync, and store two copies of their vote."""
 
 
 @dataclass(slots=True)
@@ -120,8 +116,9 @@ class LeadershipTransfer:
         self._transfer = _Transfer(target, self._core.term, deadline_s, on_outcome, cause)
 
     def _election_syncs_s(self, target: str) -> float:
+        """Estimate the time in which the target and then a voter store their votes."""
         report = self._health.report_of(target)
-        return 0.0 if report is None else _ELECTION_SYNCS * report.disk_delay_s
+        return 0.0 if report is None else 2 * BALLOT_SYNCS * report.disk_delay_s
 
     def record_disk_space(self, peer: str, *, is_short: bool) -> None:
         if is_short:
@@ -220,7 +217,7 @@ class LeadershipTransfer:
     def _most_advanced(self) -> str | None:
         """Return the connected follower with disk space that has the longest matching log.
 
-        Impaired followers come last. Learners have no vote, so they cannot be elected.
+        Slow followers come last. Learners have no vote, so they cannot be elected.
         """
         connected = [
             peer
@@ -232,7 +229,7 @@ class LeadershipTransfer:
         return max(
             connected,
             key=lambda peer: (
-                self._health.impairment_of(peer) is None,
+                self._health.rank_as_leader(peer),
                 self._replicator.follower(peer).matched_index,
                 self._replicator.follower(peer).contact_s,
             ),

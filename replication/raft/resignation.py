@@ -20,11 +20,13 @@ log = structlog.get_logger(__name__)
 _RETRY_INTERVAL_S: Final = 1.0
 """The minimum time between two transfers, since each blocks proposals."""
 _TRANSFERS_MAX: Final = 2
-_PROBATION_S: Final = 15.0
-_STAY_S: Final = 600.0
-"""If a leader is starved within `_PROBATION_S` after it replaced a starved one, it stays this long.
+_SLOW_CAUSES: Final = (ElectionCause.CPU_STARVED, ElectionCause.DISK_SLOW)
+_PROOF_MS: Final = 7_000
+"""A leader that is still fast after this time proves that its election has helped."""
+_STAY_MS: Final = 600_000
+"""How long a slow leader stays if it has replaced a slow one, and has never been fast.
 
-With equal CPU limits, whichever replica leads is starved, and the leadership would circle forever.
+With equal limits on CPU or I/O, whichever replica leads is slow, and the leadership would circle.
 """
 
 
@@ -47,7 +49,11 @@ class Resignation:
         self._now_s = now_s
         self._transfers = 0
         self._next_attempt_s = now_s()
-        self._stays_until_s = now_s()
+        self._fast_term = 0
+
+    def health_checked(self) -> None:
+        if self._health.is_fast and self._elected_ago_ms() >= _PROOF_MS:
+            self._fast_term = self._core.term
 
     def run(self, *, is_leading: bool) -> None:
         cause = self._find_cause() if is_leading else None
@@ -76,14 +82,15 @@ class Resignation:
         if not self._health.is_outpaced:
             return None
         cause = ElectionCause.from_impairment(self._health.report.impairment)
-        if cause is not ElectionCause.CPU_STARVED:
-            return cause
-        if self._is_on_probation():
-            self._stays_until_s = self._now_s() + _STAY_S
-        return None if self._now_s() < self._stays_until_s else cause
+        if cause in _SLOW_CAUSES and self._was_election_useless():
+            return None
+        return cause
 
-    def _is_on_probation(self) -> bool:
-        election = self._elections.last_election()
-        if election is None or self._elections.cause is not ElectionCause.CPU_STARVED:
+    def _was_election_useless(self) -> bool:
+        if self._elections.cause not in _SLOW_CAUSES or self._fast_term == self._core.term:
             return False
-        return election.elected_ago_ms < _PROBATION_S * 1000
+        return self._elected_ago_ms() < _STAY_MS
+
+    def _elected_ago_ms(self) -> int:
+        election = self._elections.last_election()
+        return 0 if election is None else election.elected_ago_ms

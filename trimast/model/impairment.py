@@ -14,7 +14,7 @@ class Impairment(StrEnum):
     DISK_SLOW = "disk_slow"
     CPU_STARVED = "cpu_starved"
     LINK_DOWN = "link_down"
-    """It cannot reach another follower, so the two could not elect the next leader together."""
+    """It cannot reach a running member, so the two could not elect the next leader together."""
 
     @property
     def prevents_writes(self) -> bool:

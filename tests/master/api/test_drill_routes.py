@@ -17,11 +17,11 @@ from master.registry.failovers import BeginDrill, Reconnections, RecordFailover
 from master.server.health import validate_follower
 from master.server.leader_changes import LeaderChanges
 from master.server.supervision import Supervision, is_restarted_by
-from replication.node.raft_log import PeerStatus
+from replication.replicated_log import PeerStatus
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.model.ids import JobName, MasterId
 
-PEER = PeerStatus("m2", "host", 5053, connected=True, contact_ago_ms=50, lag_entries=0)
+PEER = PeerStatus("m2", connected=True, contact_ago_ms=50, lag_entries=0)
 M1, M2 = MasterId("m1"), MasterId("m2")
 
 

@@ -15,11 +15,11 @@ from master.registry.outcome import Applied
 from master.registry.records import AgentRecord, AgentState, Drain, TaskRecord
 from master.registry.state import RegistryState
 from master.registry.tasks import UpdateTaskStatus
-from replication.node.raft_log import PeerStatus
 from replication.replicated_log import (
     Committed,
     LogStatus,
     OutcomeUnknown,
+    PeerStatus,
     ProposalRefused,
     RefusalCause,
 )
@@ -193,8 +193,8 @@ def test_a_follower_shows_how_much_it_lacks_and_whom_it_reaches() -> None:
                 "m1", "m2", False, 3, 40, 30, 50, 0, 0, leader_commit_index=100
             ),
             peers=lambda: [
-                PeerStatus("m2", "h", 1, True, contact_ago_ms=20, lag_entries=7, round_trip_ms=2.5),
-                PeerStatus("m3", "h", 1, connected=False),
+                PeerStatus("m2", True, contact_ago_ms=20, lag_entries=7, round_trip_ms=2.5),
+                PeerStatus("m3", connected=False),
             ],
             registry=RegistryState(),
             leader=lambda: None,
