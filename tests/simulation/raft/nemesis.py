@@ -5,6 +5,12 @@ from collections import Counter
 
 from tests.simulation.raft.clients import Clients
 from tests.simulation.raft.disk import PowerLoss, failing, losing_power_at
+from tests.simulation.raft.lasting_faults import (
+    LASTING_FAULTS,
+    RECOVERY_S,
+    check_progress,
+    write_for,
+)
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.profiles import PROFILES, Profile
 from tests.simulation.raft.replica import Replica
@@ -13,6 +19,8 @@ from tests.simulation.raft.world import World
 
 _MEMBERS_MIN = 3
 _MEMBERS_MAX = 5
+_CALM_S = 10.0
+"""The time in which the replicas forget most of the earlier delays."""
 _MENDING = frozenset({"mend", "start"})
 _FRAMES_A_SECOND_MAX = 1_500
 """Five replicas with clients send up to 700."""
@@ -52,6 +60,18 @@ class Story:
         self._check_convergence()
         self._check_acknowledged()
         self.clients.check()
+
+    def check_lasting_fault(self) -> None:
+        """After `tell`, leave one random fault in place, and check that the others go on."""
+        self.world.run(_CALM_S)
+        members = self._sound()
+        if len(members) < _MEMBERS_MIN:
+            return
+        fault = self._random.choice(list(LASTING_FAULTS.values()))
+        victim = self._random.choice(members)
+        fault.inject(victim)
+        write_for(self.world, RECOVERY_S)
+        check_progress(self.world, [victim], fault)
 
     def _write(self) -> None:
         if self.world.now_s >= self._end_s:
@@ -153,9 +173,18 @@ class Story:
                     each.hold_up(for_s + self._random.uniform(0.0, 0.05))
             case "slow_disk" if replica.is_up:
                 replica.sync_s = self._random.choice((0.0002, 0.002, 0.05, 0.7))
+            case "frozen_disk" if replica.is_up:
+                self._freeze_disk(self._random.choice((replica, self.world.leader() or replica)))
             case _:
                 return False
         return True
+
+    def _freeze_disk(self, replica: Replica) -> None:
+        def thaw() -> None:
+            replica.is_disk_frozen = False
+
+        replica.is_disk_frozen = True
+        self.world.at(self._random.uniform(0.2, 5.0), thaw)
 
     def _run_short_of_space(self, replica: Replica) -> None:
         starts = replica.starts
@@ -278,6 +307,7 @@ class Story:
         for replica in self.world.replicas.values():
             replica.disk.fault = None
             replica.sync_s = 0.002
+            replica.is_disk_frozen = False
             replica.resume()
             if not replica.is_up:
                 replica.start()

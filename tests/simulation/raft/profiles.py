@@ -64,7 +64,7 @@ PROFILES: Final = {
         (
             *("change", "change", "change", "partition", "one_way", *_MEND, "reset", "hold"),
             *("kill", "power", "power_in_write", *_START, "start", "pause", "transfer"),
-            *("blackout", "emptied", "old_copy", "take_copy", "slow_disk"),
+            *("blackout", "emptied", "old_copy", "take_copy", "slow_disk", "frozen_disk"),
         ),
     ),
     # Worse than TCP: frames of a session are reordered and duplicated.
@@ -85,6 +85,14 @@ PROFILES: Final = {
             *("kill", "power", *_START, "transfer", "transfer", "slow_disk"),
         ),
         strikes_per_s=6.0,
+    ),
+    # Disks hang, often the leader's, and machines lose power while their disks are behind.
+    "stalls": Profile(
+        (
+            *("frozen_disk", "frozen_disk", "power", "machine_death", "blackout", *_START),
+            *("partition", *_MEND, "reset", "transfer"),
+        ),
+        strikes_per_s=3.0,
     ),
     # Disks of a minority are damaged. These replicas must notice that, and recover with the help of
     # the others.

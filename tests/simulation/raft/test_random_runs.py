@@ -40,7 +40,9 @@ def test_a_cluster_under_random_faults_keeps_every_guarantee(seed: int) -> None:
             world.add_spares("de" if len(names) == 3 else "f")
         story = Story(world, trouble_s=15.0, profile=PROFILES[profile])
         story.tell()
-    leaders, acknowledged = len(world.ledger.leaders), len(world.ledger.acknowledged)
+        leaders = len(world.ledger.leaders)
+        acknowledged = len(world.ledger.acknowledged)
+        story.check_lasting_fault()
     runs.append((story.faults.total(), leaders, acknowledged, story.clients.reads_told))
 
 
