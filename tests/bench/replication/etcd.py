@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -47,14 +48,13 @@ class Etcd:
         await self.wait_until_whole()
 
     def start_one(self, name: str) -> None:
-        client, peer = f"http://{self.address(name)}", self._peer_url(name)
-        command = [
-            *("etcd", "--name", name, "--data-dir", str(self._directory / f"{name}.etcd")),
-            *("--listen-client-urls", client, "--advertise-client-urls", client),
-            *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
-            *("--initial-cluster", ",".join(f"{n}={self._peer_url(n)}" for n in NAMES)),
-            *("--initial-cluster-state", "new", "--log-level", "error"),
-        ]
+        command = member_command(
+            name,
+            data_directory=self._directory / f"{name}.etcd",
+            client_port=self._client_ports[name],
+            listen_port=self._peer_ports[name],
+            peer_ports=self._peer_ports,
+        )
         self._running[name] = processes.start(command, self._directory / f"{name}.etcd.log")
 
     async def leader(self) -> str | None:
@@ -98,8 +98,26 @@ class Etcd:
         for name in list(self._running):
             self.kill(name)
 
-    def _peer_url(self, name: str) -> str:
-        return f"http://127.0.0.1:{self._peer_ports[name]}"
+
+def member_command(
+    name: str,
+    *,
+    data_directory: Path,
+    client_port: int,
+    listen_port: int,
+    peer_ports: Mapping[str, int],
+) -> list[str]:
+    """Return the command of one member. `peer_ports` has the ports that members dial, by name."""
+    client_url = f"http://127.0.0.1:{client_port}"
+    peer_urls = {peer: f"http://127.0.0.1:{port}" for peer, port in peer_ports.items()}
+    return [
+        *("etcd", "--name", name, "--data-dir", str(data_directory)),
+        *("--listen-client-urls", client_url, "--advertise-client-urls", client_url),
+        *("--listen-peer-urls", f"http://127.0.0.1:{listen_port}"),
+        *("--initial-advertise-peer-urls", peer_urls[name]),
+        *("--initial-cluster", ",".join(f"{peer}={url}" for peer, url in peer_urls.items())),
+        *("--initial-cluster-state", "new", "--log-level", "error"),
+    ]
 
 
 def is_there() -> bool:

@@ -1,0 +1,1 @@
+"""Masters that hang or are slow, beside etcd."""
