@@ -31,6 +31,7 @@ _SLOWER_FACTOR: Final = 5
 _DISK_DELAY_FLOOR_S: Final = 0.1
 _CPU_WAIT_FLOOR_S: Final = 0.01
 """Delays below these floors are not worth an election, however fast the peers are."""
+_QUORUM_CPU_WAIT_MAX_S: Final = 0.025
 _STALL_MIN_S: Final = 3.0
 _STALL_MAX_S: Final = 10.0
 """The bounds of the age at which a sync is stalled. Between them, it depends on earlier syncs."""
@@ -210,6 +211,9 @@ class HealthMonitor:
             return []
         quorum_cpu_wait_s = sorted(report.cpu_wait_s for report in healthy)[quorum_size - 1]
         quorum_disk_delay_s = sorted(report.disk_delay_s for report in healthy)[quorum_size - 1]
+        if quorum_cpu_wait_s > _QUORUM_CPU_WAIT_MAX_S:
+            # All are starved. The leader suffers most, and so would its successor.
+            return []
         suspicions: list[Impairment] = []
         # The CPU comes first, because the syncs of a starved process take long too.
         if self._cpu_wait.value_s > max(_CPU_WAIT_FLOOR_S, _SLOWER_FACTOR * quorum_cpu_wait_s):

@@ -206,6 +206,26 @@ def test_timeouts_grow_while_all_are_starved_and_return_afterwards(names: str, s
         assert leader.engine.status().election_timeout_s == 0.45
 
 
+def test_a_leader_stays_if_its_followers_are_starved_too() -> None:
+    with simulated(1) as world:
+        settle(world).sync_s = 1.0
+        for replica in world.replicas.values():
+            throttle(replica)
+        world.run(2 * RECOVERY_S)
+        assert count_elections(world) == 0
+
+
+def test_a_successor_that_was_fast_gives_way_too() -> None:
+    with simulated(1, "abcde") as world:
+        settle(world)
+        for _ in range(2):
+            leader = world.leader()
+            assert leader is not None
+            throttle(leader)
+            world.run(2 * RECOVERY_S)
+        assert count_elections(world) == 2
+
+
 def test_leadership_does_not_circle_if_every_leader_is_throttled() -> None:
     with simulated(1) as world:
         settle(world)
