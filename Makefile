@@ -224,9 +224,10 @@ bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.beside_nomad
 	$(BIN)/python -m tests.bench.replication
 	$(BIN)/python -m tests.bench.scale
+	$(BIN)/python -m tests.bench.limping
 
 bench-setup: setup
-	apt-get update -q && apt-get install -qy --no-install-recommends etcd-server nghttp2-client
+	apt-get update -q && apt-get install -qy --no-install-recommends etcd-server nghttp2-client strace
 	@$(call install,hyperqueue)
 	@if command -v micromamba >/dev/null; then micromamba create -qy -p .venv/nomad -c conda-forge nomad; \
 	else echo "Nomad is not installed: micromamba is missing, which installs it from conda-forge."; fi

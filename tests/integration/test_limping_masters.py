@@ -1,0 +1,114 @@
+"""Real masters hang or are slow. Work goes on, and every view of their health is true."""
+
+import asyncio
+import json
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.bench.limping.faults import FAULTS
+from tests.bench.limping.quorums import Masters
+from tests.bench.replication import processes
+from tests.integration import joined_cluster
+from tests.integration.joined_cluster import JoinedCluster, until
+from tests.integration.loop_disk import LoopDisk, loop_disk, needs_loop_disks
+from trimast import jobs
+from trimast.model.status import CANNOT_COMMIT
+from trimast.process.modules import IMPORT_ROOT
+
+pytestmark = [needs_loop_disks, pytest.mark.long]
+
+INSTANCES = 24
+
+
+@contextmanager
+def running_agent(masters: list[str], directory: Path) -> Iterator[None]:
+    command = [
+        *(sys.executable, "-m", "agent", "--masters", ",".join(masters), "--http-port", "0"),
+        *("--work-dir", str(directory / "agent"), "--resources", "cpus:8;mem:8192"),
+    ]
+    with processes.start(command, directory / "agent.log") as agent:
+        try:
+            yield
+        finally:
+            agent.send_signal(signal.SIGUSR1)
+
+
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("fault_name", FAULTS)
+def test_a_job_array_runs_exactly_once_through_a_fault(tmp_path: Path, fault_name: str) -> None:
+    fault = FAULTS[fault_name]
+    ledger = tmp_path / "ledger"
+    # Three waves outlast the time in which a slow leader gives way.
+    command = f"echo {{}} >> {ledger}; sleep 5"
+
+    def has_started(count: int) -> bool:
+        return ledger.exists() and len(ledger.read_text().split()) >= count
+
+    async def run_array() -> None:
+        quorum = Masters("trimast", IMPORT_ROOT)
+        async with quorum.running(3, has_proxy=fault.has_proxy):
+            leader, _ = await quorum.await_leader()
+            masters = [f"127.0.0.1:{member.grpc_port}" for member in quorum.members]
+            with running_agent(masters, tmp_path):
+                job = await asyncio.to_thread(
+                    jobs.submit, command, count=INSTANCES, cpus=1, masters=masters
+                )
+                assert await asyncio.to_thread(until, lambda: has_started(1))
+                with fault.inject(quorum, leader):
+                    assert await asyncio.to_thread(until, lambda: has_started(INSTANCES), 300)
+                await asyncio.to_thread(job.wait)
+
+    asyncio.run(run_array())
+    assert sorted(map(int, ledger.read_text().split())) == list(range(INSTANCES))
+
+
+@pytest.fixture
+def disks(tmp_path: Path) -> Iterator[list[LoopDisk]]:
+    with ExitStack() as stack:
+        yield [stack.enter_context(loop_disk(tmp_path / f"machine-{n}")) for n in (1, 2)]
+
+
+@pytest.fixture
+def cluster(disks: list[LoopDisk], monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinedCluster]:
+    """Three masters with certificates. m1 leads, and all files of m1 and m2 are on the disks."""
+    monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.71")
+    cluster = JoinedCluster(disks[0].path.parent)
+    try:
+        cluster.set_up("init", "--cluster", "prod")
+        for _ in range(2):
+            cluster.set_up("join", cluster.token("master"))
+        cluster.run("master", "transfer", "--to", "m1")
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def read_status(cluster: JoinedCluster) -> Any:
+    output, _ = cluster.begin("status", "--json").communicate()
+    return json.loads(output)
+
+
+def test_all_views_name_a_frozen_disk(cluster: JoinedCluster, disks: list[LoopDisk]) -> None:
+    first, _, third = (f"{cluster.address(machine)}:5050" for machine in cluster.machines)
+    with disks[0].frozen():
+        assert until(lambda: read_status(cluster)["leader"] in ("m2", "m3"))
+        status = read_status(cluster)
+        assert (status["can_commit"], status["failure_tolerance"]) == (True, 0)
+        assert f"m1 ({first}) is impaired: its disk is stalled" in status["problems"][0]["problem"]
+        rows = json.loads(cluster.run("masters", "--json"))
+        assert [row["disk"] for row in rows] == ["stalled", "ok", "ok"]
+        assert "its disk is stalled" in cluster.run("health", first, code=1)
+        assert "the disk of m1 stalled" in cluster.run("events")
+        assert "is stalled" in cluster.run("master", "transfer", "--to", "m1", code=1)
+        cluster.run("master", "transfer", "--to", "m3")
+        with disks[1].frozen():
+            assert until(lambda: not read_status(cluster)["can_commit"])
+            assert read_status(cluster)["problems"][0]["problem"] == CANNOT_COMMIT
+            assert CANNOT_COMMIT in cluster.run("health", third, code=1)
+    assert until(lambda: read_status(cluster)["healthy"])
