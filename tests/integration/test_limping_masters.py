@@ -3,7 +3,6 @@
 import asyncio
 import json
 import signal
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -19,7 +18,7 @@ from tests.integration.joined_cluster import JoinedCluster, until
 from tests.integration.loop_disk import LoopDisk, loop_disk, needs_loop_disks
 from trimast import jobs
 from trimast.model.status import CANNOT_COMMIT
-from trimast.process.modules import IMPORT_ROOT
+from trimast.process.modules import IMPORT_ROOT, module_command
 
 pytestmark = [needs_loop_disks, pytest.mark.long]
 
@@ -29,7 +28,8 @@ INSTANCES = 24
 @contextmanager
 def running_agent(masters: list[str], directory: Path) -> Iterator[None]:
     command = [
-        *(sys.executable, "-m", "agent", "--masters", ",".join(masters), "--http-port", "0"),
+        *module_command("agent"),
+        *("--masters", ",".join(masters), "--http-port", "0"),
         *("--work-dir", str(directory / "agent"), "--resources", "cpus:8;mem:8192"),
     ]
     with processes.start(command, directory / "agent.log") as agent:

@@ -197,6 +197,21 @@ def test_commands() -> None:
     assert [command_from_bytes(data) for _, data in written] == ENTRIES
 
 
+def test_the_commands_of_release_1_0_have_only_gained_trailing_fields() -> None:
+    """Each release can then read what the other one writes."""
+    for line in (RECORDED / "commands-1.0.0").read_text(encoding="ascii").splitlines():
+        name, digits = line.split()
+        released = bytes.fromhex(digits)
+        current = command_to_bytes(command_from_bytes(released))
+        assert extends(msgpack.decode(current), msgpack.decode(released)), name
+
+
+def extends(current: object, released: object) -> bool:
+    if isinstance(current, list) and isinstance(released, list):
+        return len(current) >= len(released) and all(map(extends, current, released))
+    return current == released
+
+
 def test_orders_to_agents() -> None:
     sent: list[tuple[str, bytes]] = []
     for order in ORDERS:
