@@ -17,7 +17,7 @@ from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
-COMMAND_VERSION: Final = 1
+COMMAND_VERSION: Final = 2
 """A release that adds a command or a stored field, or changes a rule, raises this by one."""
 
 

@@ -18,6 +18,7 @@ from master.registry.epochs import BeginEpoch
 from master.registry.outcome import Outcome
 from master.registry.roles import change_from_fields
 from master.registry.state import RegistryState
+from master.registry.versions import COMMAND_VERSION
 from trimast.model import agent_link
 from trimast.model.agent import AgentInfo, HeldTask, inventory_digest
 from trimast.model.agent_link import LinkId, Ping, Pong, Welcome
@@ -100,6 +101,8 @@ class LedCluster:
     log: list[Entry] = field(default_factory=list)
 
     def __post_init__(self) -> None:
+        # Otherwise `AdoptRules` would appear among the proposals of every test.
+        self.registry.rules_version = COMMAND_VERSION
         self.elect()
 
     def elect(self, leader_id: str = "m1") -> None:

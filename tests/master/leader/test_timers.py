@@ -1,16 +1,12 @@
 """Periodic work of a leader that belongs to no other subject."""
 
-import pytest
-
 from master.registry.versions import AdoptRules
 from tests.master.led_cluster import LedCluster
 
 
-def test_the_newest_rules_are_adopted_once_every_master_knows_them(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr("master.leader.timers.COMMAND_VERSION", 2)
+def test_the_newest_rules_are_adopted_once_every_master_knows_them() -> None:
     cluster = LedCluster(holds_log=True)
+    cluster.registry.rules_version = 1
     cluster.wait(5_500)
     adoptions = [held for held in cluster.held_back if held.entry.command == AdoptRules(2)]
     assert len(adoptions) == 2, "until they are adopted, they are proposed again"

@@ -15,6 +15,7 @@ from trimast.model.task_lifecycle import TaskState
 def events_in(cluster: LedCluster) -> list[LogEvent]:
     """As a follower derives them from the log of this cluster."""
     follower = RegistryLog()
+    follower.state.rules_version = cluster.registry.rules_version
     for index, command in enumerate(cluster.log, 1):
         follower.apply(index, command_to_bytes(command))
     assert follower.state == cluster.registry
