@@ -437,6 +437,10 @@ class JobScheduler:
     def clear_lost_agent(self, agent_id: AgentId) -> None:
         """Stop tracking an agent that responds again or was removed."""
         self.lost_since_ms.pop(agent_id, None)
+        self.reexamine_agent(agent_id)
+
+    def reexamine_agent(self, agent_id: AgentId) -> None:
+        """Forget what was concluded from an agent's tasks. A start may commit after its loss."""
         self.replaced_at_ms.pop(agent_id, None)
         self.given_up.discard(agent_id)
 

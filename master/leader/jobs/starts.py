@@ -251,6 +251,7 @@ def on_instances_started(
         taken = (port for task in kept if on.ports for port in ports_in(task.info.resources))
         used = [port for port in taken if port in on.ports]
         if kept:
+            state.jobs.reexamine_agent(on.agent_id)
             state.ledger.commit_promise(on.agent_id, _times(needed, len(kept), used))
         if len(kept) < len(on.numbers):
             left = _times(needed, len(on.numbers) - len(kept), set(on.ports) - set(used))
