@@ -154,7 +154,7 @@ class StartTask(Value, tag=True):
 
 
 class CancelStart(Value, tag=True):
-    """Do not start a launch that still waits for another one."""
+    """Do not start a launch that still waits for its turn, or for another launch."""
 
     launch: LaunchId
 

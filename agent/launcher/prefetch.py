@@ -42,7 +42,7 @@ class PrefetchQueues:
         revoked: list[LaunchId] = []
         for launch in ended:
             if not has_succeeded(launch):
-                revoked += self._remove_successors(launch.name)
+                revoked += self.remove_successors(launch.name)
             elif launch.name in self._next_of:
                 due.append(self._waiting.pop(self._next_of.pop(launch.name)))
         return due, revoked
@@ -52,9 +52,10 @@ class PrefetchQueues:
         if launch not in self._waiting:
             return []
         [before] = [name for name, follower in self._next_of.items() if follower == launch]
-        return self._remove_successors(before)
+        return self.remove_successors(before)
 
-    def _remove_successors(self, launch: LaunchId) -> list[LaunchId]:
+    def remove_successors(self, launch: LaunchId) -> list[LaunchId]:
+        """Remove and return the launches that wait for this one."""
         removed: list[LaunchId] = []
         while launch in self._next_of:
             launch = self._next_of.pop(launch)

@@ -189,7 +189,7 @@ class Launcher:
             case msg.StartTask():
                 self._accept_start(order)
             case msg.CancelStart():
-                self._revoke(self._prefetched.cancel(order.launch))
+                self._cancel_start(order.launch)
             case msg.WatchTask():
                 self._report_state(order)
             case msg.SignalTask():
@@ -258,6 +258,16 @@ class Launcher:
             self._to_start.append(order)
         else:
             self._revoke([order.launch])
+
+    def _cancel_start(self, launch: LaunchId) -> None:
+        """Revoke a launch that has not started. After a hang, it may have run elsewhere already."""
+        if launch in self._supervisor.launches:
+            return
+        if any(order.launch == launch for order in self._to_start):
+            self._to_start = [order for order in self._to_start if order.launch != launch]
+            self._revoke([launch, *self._prefetched.remove_successors(launch)])
+        else:
+            self._revoke(self._prefetched.cancel(launch))
 
     def _start_successors(self, ended: list[Launch]) -> None:
         """Record these exits, and start the tasks that were waiting for them."""

@@ -113,6 +113,13 @@ def test_a_launcher_returns_a_cancelled_task_only_if_it_has_not_started(rig: Rig
     assert (rig.next()["phase"], rig.next()["phase"]) == ("running", "ended")
 
 
+def test_a_launcher_that_hung_starts_no_task_that_was_cancelled_meanwhile(rig: Rig) -> None:
+    rig.connect()
+    starts = [rig.order("a", "exit 0"), rig.order("b", "exit 0", predecessor="a")]
+    rig.say_all([*starts, {"type": "CancelStart", "launch": "a"}])
+    assert (rig.next()["phase"], rig.next()["phase"]) == ("revoked", "revoked")
+
+
 def test_a_task_of_a_line_that_keeps_running_is_reported_without_another_event(rig: Rig) -> None:
     rig.start("a", "until test -e $BOX/go; do sleep 0.01; done")
     rig.start("b", "sleep 60", predecessor="a")
