@@ -46,6 +46,8 @@ from agent.server.journal import JournalUnusable, JournalWriter
 from agent.server.master_link import LinkEvent, MasterLink
 from agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
 from agent.server.routes import add_routes
+from agent.server.self_tests import list_components
+from agent.server.stall_monitor import StallMonitor
 from agent.server.startup import (
     RealStamps,
     ReconfigurationRefused,
@@ -227,6 +229,10 @@ class RunningAgent:
             all_records=lambda: records_of(self._state),
             on_written=self._on_written,
         )
+        components = list_components(
+            work_dir, self._checkpoints, self._containerizer, self._disk_space.is_short
+        )
+        self._stall_monitor = StallMonitor(components, self.submit)
         self._performer = EffectPerformer(
             self._state,
             link=self._link,
@@ -314,6 +320,7 @@ class RunningAgent:
         self._containerizer.end_unknown()
         self._background_tasks = [
             start_critical_task(self._disk_space.run_checks()),
+            start_critical_task(self._stall_monitor.run()),
             start_critical_task(self._gpus.keep_checking()),
             start_critical_task(self._collector.keep_collecting(held)),
             start_critical_task(self._logs.keep_rotating()),

@@ -65,6 +65,8 @@ class EffectPerformer:
                     tasks=effect.tasks,
                     reason=effect.reason,
                 )
+            case fx.LogAgentStall():
+                _log_stall(effect)
             case fx.RunHook():
                 self.hooks.start(effect)
             case fx.LogBrake():
@@ -115,6 +117,14 @@ class EffectPerformer:
         self.operator_requests.fail_all()
         self.watch.close_all()
         self.hooks.stop_all()
+
+
+def _log_stall(effect: fx.LogAgentStall) -> None:
+    agent = {"agent_id": effect.agent_id, "hostname": effect.hostname}
+    if effect.reason:
+        log.warning("agent_stalled", **agent, reason=effect.reason)
+    else:
+        log.info("agent_recovered", **agent)
 
 
 def _log_brake(effect: fx.LogBrake) -> None:

@@ -24,7 +24,7 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
     state.link = Link(event.link_id, last_message_ms=now_ms, link_timeout_ms=link_timeout_ms)
     state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), now_ms + link_timeout_ms)
     digest = inventory_digest(inventory(state))
-    is_short = bool(state.disk_shortage)
+    is_short = bool(state.launch_obstacle)
     return [
         agent_link.Hello(
             event.link_id,
@@ -36,6 +36,7 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
             can_bridge=state.rules.can_bridge,
             volume_roots=state.rules.volume_roots,
             broken_gpus=state.broken_gpus,
+            stall=state.stall,
         )
     ]
 

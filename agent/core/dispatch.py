@@ -177,6 +177,8 @@ class Agent:
                 return on_gpus_checked(state, event)
             case ev.DiskSpaceChanged():
                 return on_disk_space_changed(state, event)
+            case ev.StallChanged():
+                return on_stall_changed(state, event)
             case ev.VolumesGone():
                 return on_volumes_gone(state, event)
             case ev.VolumesLinked():
@@ -269,7 +271,18 @@ def on_disk_space_changed(state: AgentState, event: DiskSpaceChanged) -> list[Ag
     state.disk_shortage = event.shortage
     if state.link is None:
         return []  # The next hello contains it.
-    return [DiskSpace(state.link.link_id, is_short=bool(event.shortage))]
+    return [DiskSpace(state.link.link_id, is_short=bool(state.launch_obstacle))]
+
+
+def on_stall_changed(state: AgentState, event: ev.StallChanged) -> list[AgentEffect]:
+    state.stall = event.reason
+    if state.link is None:
+        return []  # The next hello contains it.
+    return [
+        agent_link.Stall(state.link.link_id, event.reason),
+        # Masters of release 1.0 know no other reason to withhold tasks from a connected agent.
+        DiskSpace(state.link.link_id, is_short=bool(state.launch_obstacle)),
+    ]
 
 
 def on_keep_volumes(order: KeepVolumes) -> list[AgentEffect]:
@@ -302,7 +315,10 @@ def on_order_received(
     if event.epoch > state.epoch_seen:
         state.epoch_seen = event.epoch
         effects.append(write(state, [EpochSeen(event.epoch)], [EpochWritten(event.epoch)]))
-    if event.epoch == state.epoch_written and not state.held_orders:
+    is_next = event.epoch == state.epoch_written and not state.held_orders
+    # A ping changes nothing. If it waited for a hung disk, a new leader would keep dropping the
+    # link on which the agent reports that disk.
+    if is_next or isinstance(event.order, Ping):
         return effects + _execute(state, event, stamps, now_ms)
     if len(state.held_orders) >= state.rules.held_orders_max:
         return effects + close_link(state, "too many orders arrived while the disk was busy")

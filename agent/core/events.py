@@ -114,12 +114,14 @@ class StartFailed(Value):
 
     Attributes:
         is_revoked: True if the start was cancelled or the task's predecessor did not succeed.
+        is_declined: True if the agent could not have started any task, so this one is not at fault.
     """
 
     key: TaskKey
     fence: int
     reason: str
     is_revoked: bool = False
+    is_declined: bool = False
 
 
 class MemoryExceeded(Value):
@@ -205,6 +207,16 @@ class DiskSpaceChanged(Value):
     """
 
     shortage: str
+
+
+class StallChanged(Value):
+    """A component that launches need has stopped working, or all of them work again.
+
+    Attributes:
+        reason: Why tasks cannot start, or "" if they can.
+    """
+
+    reason: str
 
 
 class GpusChecked(Value):
@@ -313,6 +325,7 @@ AgentEvent = (
     | ProcessMissing
     | DiskExceeded
     | DiskSpaceChanged
+    | StallChanged
     | GpusChecked
     | VolumesGone
     | VolumesLinked

@@ -148,6 +148,7 @@ class AgentState:
         executors: Each executor, from its first task until its process exits.
         frameworks: The frameworks that sent tasks since the agent started, newest last.
         disk_shortage: Why new tasks are rejected, or "" if the disk has enough space.
+        stall: Why tasks cannot start at all, or "" if they can.
         broken_gpus: The GPUs that get no new tasks.
         gpu_topology: The topology path of each GPU, where known.
         endpoint: The `ip:port` at which executors reach the agent, or "" until it listens.
@@ -175,6 +176,7 @@ class AgentState:
     executors: dict[ExecutorKey, Executor] = field(default_factory=dict)
     frameworks: dict[FrameworkId, FrameworkInfo] = field(default_factory=dict, compare=False)
     disk_shortage: str = ""
+    stall: str = ""
     broken_gpus: tuple[BrokenGpu, ...] = ()
     gpu_topology: dict[str, tuple[str, ...]] = field(default_factory=dict)
     endpoint: str = ""
@@ -196,6 +198,11 @@ class AgentState:
     def is_registered(self) -> bool:
         """The agent is connected to a leader that has registered it."""
         return self.link is not None and self.link.master_id is not None
+
+    @property
+    def launch_obstacle(self) -> str:
+        """Why the agent accepts no new tasks, or "" if it does."""
+        return self.stall or self.disk_shortage
 
     def record_framework(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
         self.frameworks.pop(framework_id, None)

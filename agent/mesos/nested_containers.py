@@ -252,6 +252,8 @@ class Parents:
             raise Refusal(403, denial)
         try:
             user = user_of(as_task)
+        except OSError as error:
+            raise Refusal(503, str(error)) from None
         except CannotStart as error:
             raise Refusal(400, str(error)) from None
         program, arguments = program_and_arguments(command)

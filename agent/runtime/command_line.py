@@ -62,7 +62,10 @@ def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[s
 
 
 def user_of(order: StartProcess) -> User | None:
-    """Return the Unix user to run the task as, or None for the agent's own. Raises CannotStart."""
+    """Return the Unix user to run the task as, or None for the agent's own.
+
+    Raises CannotStart, OSError.
+    """
     name = order.task.command.user or order.user
     if not name:
         return None
@@ -71,6 +74,8 @@ def user_of(order: StartProcess) -> User | None:
     try:
         entry = pwd.getpwnam(name)
     except (KeyError, ValueError):
+        # A lookup also finds nothing if no file can be opened. This raises the true error then.
+        os.close(os.open(os.devnull, os.O_RDONLY))
         raise CannotStart(f"user {name!r} does not exist on this machine") from None
     if entry.pw_uid == os.geteuid():
         return None

@@ -1,6 +1,7 @@
 """The stages of a launch: prepare in worker threads, fetch URIs, and report the outcome."""
 
 import asyncio
+import errno
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -31,6 +32,8 @@ from trimast.process.fatal import start_critical_task
 BATCH_SIZE_MAX: Final = 32
 """The number of tasks that a thread prepares before the first of them is launched."""
 _THREADS: Final = 2
+_AGENT_ERRNOS: Final = {errno.EMFILE, errno.ENFILE, errno.EROFS}
+"""Errors that every launch would meet. They must not use up retries until the stall is detected."""
 
 
 class LaunchPreparerPool:
@@ -38,6 +41,9 @@ class LaunchPreparerPool:
 
     Args:
         on_prepared: Called for each order, in the event loop's thread.
+
+    Attributes:
+        prepared_count: Grows with each order, also in the middle of a batch.
     """
 
     def __init__(
@@ -45,6 +51,7 @@ class LaunchPreparerPool:
         preparer: LaunchPreparer,
         on_prepared: Callable[[StartProcess, Prepared | StartFailed], None],
     ) -> None:
+        self.prepared_count = 0
         self._preparer = preparer
         self._on_prepared = on_prepared
         self._waiting: deque[StartProcess] = deque()
@@ -59,6 +66,12 @@ class LaunchPreparerPool:
             self._idle -= 1
             # Wait for the next event loop iteration, so that all orders of this one share a batch.
             asyncio.get_running_loop().call_soon(self._start_next_batch)
+
+    async def run_in_turn(self, function: Callable[[], None]) -> None:
+        """Call a function in a worker thread, after all batches that are in progress."""
+        if self._in_progress:
+            await asyncio.wait(self._in_progress)
+        await asyncio.get_running_loop().run_in_executor(self._pool, function)
 
     async def close(self) -> None:
         """Finish the current batches, without calling `on_prepared`."""
@@ -93,10 +106,13 @@ class LaunchPreparerPool:
             try:
                 outcomes.append(self._preparer.prepare(order))
             except (CannotStart, VolumeMissing, OSError, ValueError) as error:
-                outcomes.append(start_failed(LaunchId(order.key, order.fence), str(error)))
+                is_declined = isinstance(error, OSError) and error.errno in _AGENT_ERRNOS
+                run = LaunchId(order.key, order.fence)
+                outcomes.append(start_failed(run, str(error), is_declined=is_declined))
             except Exception as error:
                 reason = report_internal_error(order.key, order.fence, error)
                 outcomes.append(start_failed(LaunchId(order.key, order.fence), reason))
+            self.prepared_count += 1
         return outcomes
 
 
@@ -230,5 +246,5 @@ def revoked_event(run: LaunchId) -> ev.StartFailed:
     return ev.StartFailed(*run, "Revoked before it was started", is_revoked=True)
 
 
-def start_failed(run: LaunchId, reason: str) -> ev.StartFailed:
-    return ev.StartFailed(*run, f"Cannot start the task: {reason}"[:1000])
+def start_failed(run: LaunchId, reason: str, *, is_declined: bool = False) -> ev.StartFailed:
+    return ev.StartFailed(*run, f"Cannot start the task: {reason}"[:1000], is_declined=is_declined)

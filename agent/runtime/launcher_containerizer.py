@@ -79,6 +79,8 @@ class LauncherContainerizer:
 
     Attributes:
         link: The connection to the launcher.
+        podman: The client for podman.
+        preparer_pool: The threads that create sandboxes.
         exec_processes: Runs commands in tasks.
         terminals: The terminals of tasks that have one.
     """
@@ -97,9 +99,9 @@ class LauncherContainerizer:
     ) -> None:
         self._isolation = isolation
         self._sandboxes = sandboxes
-        podman_program = Podman(podman)
+        self.podman = Podman(podman)
         podman_orders = PodmanOrders(
-            podman_program,
+            self.podman,
             podman,
             ContainerRecords(directory / RECORDS),
             directory,
@@ -108,7 +110,7 @@ class LauncherContainerizer:
             new_privileges=isolation.new_privileges,
         )
         self._containers = Containers(
-            podman_program,
+            self.podman,
             directory,
             on_event,
             end_launch=lambda run: self.kill(*run),
@@ -128,7 +130,7 @@ class LauncherContainerizer:
             volumes,
             lambda: self.link.can_close_devices,
         )
-        self._preparer_pool = LaunchPreparerPool(preparer, self._on_prepared)
+        self.preparer_pool = LaunchPreparerPool(preparer, self._on_prepared)
         self._on_event = on_event
         self._held: dict[LaunchId, HeldTask] = {}
         self._cancelled: set[LaunchId] = set()
@@ -177,7 +179,7 @@ class LauncherContainerizer:
         self._prefetch_queue.begin(LaunchId(order.key, order.fence))
         if order.secrets:
             self._secrets.expect(LaunchId(order.key, order.fence))
-        self._preparer_pool.add(order)
+        self.preparer_pool.add(order)
 
     def cancel_start(self, key: TaskKey, fence: int) -> None:
         run = LaunchId(key, fence)
@@ -188,7 +190,7 @@ class LauncherContainerizer:
             self._fail(revoked_event(run))
         elif held is None:
             self._cancelled.add(run)
-        elif isinstance(held.order, msg.StartTask) and held.order.predecessor:
+        elif isinstance(held.order, msg.StartTask):
             self.link.send(msg.CancelStart(run))
 
     def find(self, order: FindProcess) -> None:
@@ -265,7 +267,7 @@ class LauncherContainerizer:
         self._send_forget()
         self.exec_processes.on_launcher_lost()
         await self._fetches.close()
-        await self._preparer_pool.close()
+        await self.preparer_pool.close()
         await self.link.close(msg.Shutdown() if end else msg.Detach())
         await self._containers.close(end=end)
         await self._bridges.close(end=end)

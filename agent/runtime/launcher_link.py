@@ -13,6 +13,7 @@ from agent.launcher import messages as msg
 from agent.launcher.cgroups.interface import PROCESS
 from agent.launcher.server import peer_pid
 from agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader, to_frame
+from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.fatal import start_critical_task
 from trimast.process.modules import isolated_module_command
 from trimast.process.system_calls import pidfd_open, spawn_session
@@ -28,6 +29,15 @@ BACKOFF_MAX_S: Final = 5.0
 SHORT_CONNECTION_S: Final = 0.5
 """After a connection that lasted less than this, the next attempt is delayed by this time."""
 _READ_BYTES: Final = 256 * 1024
+_PING: Final = msg.WatchTask(
+    LaunchId(TaskKey(FrameworkId(""), TaskId("")), 0),
+    pid=0,
+    start_ticks=0,
+    boot_id="",
+    directory="",
+)
+"""A query for a task that cannot exist. A launcher outlives upgrades of its agent, and those of all
+releases respond to this in constant time."""
 _INCOMPATIBLE_REMEDY: Final = (
     "Its tasks keep running. Start the agent of the launcher's version, with --recover cleanup if"
     " you want to stop them"
@@ -79,6 +89,7 @@ class LauncherLink:
         self._running: asyncio.Task[None] | None = None
         self._unsent: list[bytes] = []
         self._keepers: dict[int, int] = {}
+        self._has_responded = asyncio.Event()
 
     async def open(self) -> None:
         """Connect to the launcher, starting one if necessary. Raises LauncherUnusable."""
@@ -93,6 +104,12 @@ class LauncherLink:
                 # Each write wakes the launcher, so the orders of one iteration share a write.
                 asyncio.get_running_loop().call_soon(self._flush)
             self._unsent.append(to_frame(order))
+
+    async def ping(self) -> None:
+        """Wait until the launcher, or its successor, sends any report. There is no timeout."""
+        self._has_responded.clear()
+        self.send(_PING)
+        await self._has_responded.wait()
 
     def _flush(self) -> None:
         frames, self._unsent = self._unsent, []
@@ -139,6 +156,7 @@ class LauncherLink:
         """Forward reports until the connection closes, and return why it closed."""
         try:
             while data := await reader.read(_READ_BYTES):
+                self._has_responded.set()
                 for report in messages.feed(data):
                     self._on_report(report)
         except (OSError, msg.BadMessage) as error:

@@ -102,6 +102,7 @@ class EffectPerformer:
             case (
                 agent_link.Inventory()
                 | agent_link.DiskSpace()
+                | agent_link.Stall()
                 | agent_link.BrokenGpus()
                 | agent_link.Pong()
                 | agent_link.Goodbye()

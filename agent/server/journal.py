@@ -27,7 +27,7 @@ from trimast.process.fatal import abort_process, start_critical_task
 log = structlog.get_logger()
 
 FULL_DISK_WAIT_S: Final = 1.0
-_DISK_FULL_ERRNOS: Final = {errno.ENOSPC, errno.EDQUOT}
+DISK_FULL_ERRNOS: Final = {errno.ENOSPC, errno.EDQUOT}
 _NEW_SUFFIX: Final = ".new"
 
 
@@ -102,6 +102,10 @@ class JournalWriter:
             self._is_busy = True
             asyncio.get_running_loop().call_soon(self._write_pending)
 
+    async def run_in_turn(self, function: Callable[[], None]) -> None:
+        """Call a function in the journal's thread, after the write that is in progress."""
+        await asyncio.get_running_loop().run_in_executor(self._pool, function)
+
     async def close(self) -> None:
         """Close the journal after the current write, or without it if the disk is full."""
         self._is_closed = True
@@ -148,7 +152,7 @@ class JournalWriter:
             try:
                 write_all(self._file, data)
             except OSError as error:
-                if error.errno not in _DISK_FULL_ERRNOS:
+                if error.errno not in DISK_FULL_ERRNOS:
                     raise
                 # A failed write can be retried once the partial data is truncated; a failed fsync
                 # cannot.
@@ -173,7 +177,7 @@ class JournalWriter:
             try:
                 write_all(new_file, data)
             except OSError as error:
-                if error.errno not in _DISK_FULL_ERRNOS:
+                if error.errno not in DISK_FULL_ERRNOS:
                     raise
                 os.close(new_file)
                 new_path.unlink()

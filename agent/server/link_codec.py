@@ -41,6 +41,7 @@ from trimast.model.agent_link import (
     MessageFromExecutor,
     Pong,
     RunTask,
+    Stall,
     StatusReports,
     TaskSecret,
     VolumesDestroyed,
@@ -145,6 +146,8 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
             yield pb.AgentMessage(pong=pb.Pong(samples=samples))
         case DiskSpace():
             yield pb.AgentMessage(disk_space=pb.DiskSpace(is_short=message.is_short))
+        case Stall():
+            yield pb.AgentMessage(stall=pb.Stall(reason=message.reason))
         case BrokenGpus():
             yield pb.AgentMessage(broken_gpus=pb.BrokenGpus(gpus=map(_broken_gpu, message.gpus)))
         case Inventory():
@@ -174,6 +177,7 @@ def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
                 can_bridge=message.can_bridge,
                 volume_roots=message.volume_roots,
                 broken_gpus=map(_broken_gpu, message.broken_gpus),
+                stall=message.stall,
             )
             yield pb.AgentMessage(hello=hello)
 

@@ -121,6 +121,11 @@ class _Gauges(Collector):
             value=float(state.is_registered),
         )
         yield GaugeMetricFamily(
+            "trimast_agent_stalled",
+            "1 while the agent cannot start tasks. Its /ready and trimast agents give the reason.",
+            value=float(bool(state.stall)),
+        )
+        yield GaugeMetricFamily(
             "trimast_agent_reports_unacknowledged",
             "Task reports that no master has acknowledged yet.",
             value=len(state.by_uuid),

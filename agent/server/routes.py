@@ -179,6 +179,8 @@ def add_health_routes(app: web.Application, state: AgentState) -> None:
     async def ready(_request: web.Request) -> web.Response:
         if state.stopping is not None:
             return json_error(503, "stopping")
+        if state.stall:
+            return json_error(503, f"this agent is stalled: {state.stall}")
         if not state.is_registered:
             return json_error(503, "this agent is not registered with a leader")
         return web.json_response({"agent_id": state.agent_id})

@@ -10,8 +10,9 @@ from master.leader.agents.drain import validate_activation
 from master.leader.events import BrakeReleased
 from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.records import AgentRecord, Drain
+from master.views.cluster_counts import agent_state_of
 from master.views.details import ReservationRow, VolumeRow, reservation_rows, volume_rows
-from master.views.rows import AgentRow, agent_row, agent_state_of
+from master.views.rows import AgentRow, agent_row
 from trimast.model.access import Verb
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text, format_attributes
@@ -21,7 +22,7 @@ from trimast.model.resource_syntax import resources_from_text
 from trimast.model.status import BRAKE_REMEDY
 from trimast.process.clock import wall_ms
 
-_State = Literal["active", "draining", "short_of_space", "disconnected", "unreachable"]
+_State = Literal["active", "draining", "short_of_space", "stalled", "disconnected", "unreachable"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +108,7 @@ class AgentRoutes:
         return Listing(
             list(call.registry.agents.values()),
             key=lambda agent: f"{len(agent.agent_id):04}{agent.agent_id}",
-            row=lambda agent: agent_row(call.registry, agent, state_of(agent)),
+            row=lambda agent: agent_row(call.registry, agent, state_of(agent), call.state),
             matches=matches,
         )
 
@@ -120,7 +121,7 @@ class AgentRoutes:
         """
         agent, registry = _find(call, agent_id), call.registry
         return AgentDetails(
-            agent_row(registry, agent, agent_state_of(call.state)(agent)),
+            agent_row(registry, agent, agent_state_of(call.state)(agent), call.state),
             reservation_rows(registry, agent.agent_id),
             volume_rows(registry, agent.agent_id),
             registry.jobs.count_unstored(agent.agent_id),
@@ -167,7 +168,7 @@ class AgentRoutes:
     async def show_brake(self, call: Call) -> Brake:
         """Show whether the brake against mass loss is engaged."""
         state = call.leader.state
-        unresponsive, connected = brake.count_unresponsive(state), len(state.agents.link_of)
+        unresponsive, connected = brake.count_unresponsive(state), state.agents.working_count
         return Brake(brake.is_engaged(state), unresponsive, connected)
 
     @route("POST", "/v1/brake/release", Verb.OPERATE)

@@ -14,10 +14,11 @@ from master.api.router import ApiError, Call, route
 from master.config import MasterConfig
 from master.discovery.catalog import AddressReader, StaleRegistry
 from master.leader.agents import brake
-from master.registry.records import AgentRecord, AgentState
+from master.registry.records import AgentRecord
 from master.server.admission import Admission
 from master.server.health import MasterHealth
 from master.server.leader_check import LeaderCheck
+from master.views.cluster_counts import agent_state_of
 from master.views.job_health import summarize_jobs
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
@@ -151,16 +152,22 @@ class StatusRoutes:
         states, versions = Counter[str](), Counter[str]()
         missing: list[MissingAgent] = []
         distrusted: dict[str, str] = {}
+        leader = self._leader_check.leadership.leader
+        leader_state = None if leader is None else leader.state
+        stalls = {} if leader_state is None else leader_state.agents.stalled
+        state_of = agent_state_of(leader_state)
         async for agent in self._agents():
-            state = self._state_of(agent)
+            state = state_of(agent)
+            if agent.drain is not None:  # Nobody relies on it, whatever else is wrong with it.
+                state = "retired" if agent.is_retired else "draining"
             states[state] += 1
             if state in {"active", "draining"}:
                 versions[agent.info.version] += 1
                 if len(distrusted) < MISSING_AGENTS_MAX and (claims := agent.distrusted):
                     distrusted[agent.agent_id] = claims
             elif state != "retired" and len(missing) < MISSING_AGENTS_MAX:
-                missing.append(MissingAgent(agent.agent_id, agent.info.hostname, state))
-        leader = self._leader_check.leadership.leader
+                stall = stalls.get(agent.agent_id, "")
+                missing.append(MissingAgent(agent.agent_id, agent.info.hostname, state, stall))
         return AgentSummary(
             dict(states),
             dict(versions),
@@ -170,15 +177,6 @@ class StatusRoutes:
             is_brake_engaged=leader is not None and leader.state.agents.is_brake_reported,
             distrusted=distrusted,
         )
-
-    def _state_of(self, agent: AgentRecord) -> str:
-        if agent.state is AgentState.UNREACHABLE:
-            return "retired" if agent.is_retired else "unreachable"
-        leader = self._leader_check.leadership.leader
-        if agent.drain is not None:
-            return "draining"
-        is_disconnected = leader is not None and agent.agent_id not in leader.state.agents.link_of
-        return "disconnected" if is_disconnected else "active"
 
     @route("GET", TARGETS_PATH, Verb.VIEW, is_local=True)
     async def list_targets(

@@ -9,6 +9,7 @@ from master.leader.agents.capacity import on_broken_gpus, on_disk_pressure_chang
 from master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
 from master.leader.agents.registration import on_agent_connected, on_inventory_received
 from master.leader.agents.reports import on_agent_reported, on_report_acknowledged
+from master.leader.agents.stalls import on_stall_reported
 from master.leader.decisions import on_command_decided, on_command_requested
 from master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
 from master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
@@ -101,6 +102,8 @@ class Leader:
                 return on_inventory_received(state, event, now_ms)
             case agent_link.DiskSpace():
                 return on_disk_pressure_changed(state, event, now_ms)
+            case agent_link.Stall():
+                return on_stall_reported(state, event, now_ms)
             case agent_link.BrokenGpus():
                 return on_broken_gpus(state, event, now_ms)
             case agent_link.MessageFromExecutor():

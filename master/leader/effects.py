@@ -176,6 +176,14 @@ class LogAgentLoss(Value):
     is_unreachable: bool = False
 
 
+class LogAgentStall(Value):
+    """Log why an agent cannot start tasks, or with the reason "" that it has recovered."""
+
+    agent_id: AgentId
+    hostname: str
+    reason: str
+
+
 class LogBrake(Value):
     """Log that the brake has engaged or let go, with the numbers of agents that it compares."""
 
@@ -233,6 +241,7 @@ LeaderEffect = (
     | CountOffers
     | LogOperation
     | LogAgentLoss
+    | LogAgentStall
     | LogBrake
 )
 

@@ -68,7 +68,8 @@ class AgentPresence:
         links: All connected agents, in the order of their next pings.
         unanswered: The monotonic time and the listening time of the first ping that each link
             may not have answered.
-        lost_at_ms: The listening time at which each disconnected agent becomes unreachable.
+        lost_at_ms: The listening time at which each disconnected or stalled agent becomes
+            unreachable.
         awaited: Those of them that have not connected to this leader yet.
         skipped: The number of overdue agents that the current pass over them has left unmarked.
         past_brake, confirmed_lost, next_give_up_ms: The state of `brake.py`.
@@ -76,6 +77,9 @@ class AgentPresence:
         is_brake_reported: Whether operators are told that the brake is engaged.
         to_exclude: Unreachable agents whose tasks still count in the fair shares.
         marking: Agents with a pending `MarkAgentUnreachable` proposal.
+        stalled: The connected agents that cannot start tasks, each with the reason.
+        announced_stalls: The reasons that operators were last told. They survive a reconnection.
+        stalls_held_until_ms: The listening time until which the brake protects stalled agents.
     """
 
     links: OrderedDict[LinkId, AgentLink] = field(default_factory=OrderedDict)
@@ -91,6 +95,9 @@ class AgentPresence:
     braking_since_ms: int | None = None
     is_brake_reported: bool = False
     skipped: int = 0
+    stalled: dict[AgentId, str] = field(default_factory=dict)
+    announced_stalls: dict[AgentId, str] = field(default_factory=dict)
+    stalls_held_until_ms: int = -(1 << 62)
     _last_ping_ms: int = -(1 << 62)
 
     def connect(self, link: AgentLink) -> AgentLink | None:
@@ -100,11 +107,13 @@ class AgentPresence:
             del self.links[former.link_id]
         self.links[link.link_id] = link
         self.link_of[link.agent_id] = link
-        self.lost_at_ms.pop(link.agent_id, None)
-        self.forget_absence(link.agent_id)
+        self.awaited.discard(link.agent_id)
         return former
 
     def forget_absence(self, agent_id: AgentId) -> None:
+        self.lost_at_ms.pop(agent_id, None)
+        self.stalled.pop(agent_id, None)
+        self.announced_stalls.pop(agent_id, None)
         for agents in (self.awaited, self.past_brake, self.confirmed_lost):
             agents.discard(agent_id)
 
@@ -114,7 +123,8 @@ class AgentPresence:
         if link is None:
             return None
         del self.link_of[link.agent_id]
-        self.lost_at_ms[link.agent_id] = lost_at_ms
+        self.stalled.pop(link.agent_id, None)
+        self.lost_at_ms.setdefault(link.agent_id, lost_at_ms)  # A stalled agent has a deadline.
         return link
 
     def schedule_ping(self, link: AgentLink, earliest_ms: int) -> None:
@@ -131,6 +141,20 @@ class AgentPresence:
     def short_of_space(self) -> frozenset[AgentId]:
         """Return the agents that accept no new tasks because their disk is nearly full."""
         return frozenset(a for a, link in self.link_of.items() if link.is_short_of_space)
+
+    @property
+    def working_count(self) -> int:
+        """The number of agents that are connected and not stalled."""
+        return len(self.link_of) - len(self.stalled)
+
+    def is_working(self, agent_id: AgentId) -> bool:
+        """Return whether the agent is connected and not stalled."""
+        return agent_id in self.link_of and agent_id not in self.stalled
+
+    def refuses_tasks(self, agent_id: AgentId) -> bool:
+        """Return whether the agent has reported a stall or a nearly full disk."""
+        link = self.link_of.get(agent_id)
+        return link is not None and (link.is_short_of_space or agent_id in self.stalled)
 
     def active_link(self, agent_id: AgentId) -> AgentLink | None:
         link = self.link_of.get(agent_id)

@@ -17,7 +17,7 @@ from master.leader.presence import AgentPresence, FrameworkPresence, StreamId
 from master.leader.settings import MS_PER_AGENT, LeaderSettings
 from master.leader.steps import Step
 from master.registry.command import Command
-from master.registry.records import Participant
+from master.registry.records import AgentState, Participant
 from master.registry.state import RegistryState
 from master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId, TaskKey
@@ -146,6 +146,12 @@ class LeaderState:
     def listening_ms(self, now_ms: int) -> int:
         """Return the time on the clock of all deadlines that can end in the loss of a task."""
         return now_ms - self.deaf_ms
+
+    def is_marked_unreachable(self, agent_id: AgentId) -> bool:
+        """Return whether the agent is unreachable in the registry, or is proposed to be."""
+        record = self.registry.agents.get(agent_id)
+        is_committed = record is not None and record.state is AgentState.UNREACHABLE
+        return is_committed or agent_id in self.agents.marking
 
     def agent_deadline_ms(self, since_ms: int, timeout_ms: int) -> int:
         """Return the end of a timeout for an agent. The agents of a large cluster get more time."""

@@ -193,7 +193,8 @@ class ClusterWatch:
         match effect:
             case SendOrder(_, Welcome(agent_id)) if self._watchers:
                 leader = self._leader()
-                if leader is not None:
+                # A stalled agent is welcomed although it stays unreachable.
+                if leader is not None and not leader.is_marked_unreachable(agent_id):
                     self._publish(leader, AgentAdded(agent_id))
 
     def _publish(self, leader: LeaderState, cluster_event: ClusterEvent) -> None:

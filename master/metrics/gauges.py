@@ -82,8 +82,13 @@ class StateCollector:
         connected = len(leader.agents.link_of) if leader else 0
         yield _gauge("trimast_master_agents_connected", "Connected agents.", connected)
         yield _gauge(
+            "trimast_master_agents_stalled",
+            "Connected agents that cannot start tasks: see trimast agents.",
+            len(leader.agents.stalled) if leader else 0,
+        )
+        yield _gauge(
             "trimast_master_agents_unresponsive",
-            "Agents that are not connected, and whose tasks may still be running.",
+            "Agents that are stalled or not connected, and whose tasks may still be running.",
             brake.count_unresponsive(leader) if leader else 0,
         )
         yield _gauge(

@@ -1,6 +1,6 @@
 """Commands that register, trust, drain and remove agents, and mark them unreachable."""
 
-from typing import Final
+from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
@@ -140,6 +140,27 @@ class RecordBrokenGpus(Command):
     def __str__(self) -> str:
         numbers = ",".join(each.gpu for each in self.gpus)
         return f"broken GPUs of agent {self.agent_id}: {numbers or 'none'}"
+
+
+class RecordAgentStall(Command):
+    """Adds a stall to the event stream. It changes no state, since agents tell every new leader.
+
+    Attributes:
+        reason: Why the agent cannot start tasks, or "" if it has recovered.
+    """
+
+    SINCE: ClassVar[int] = 2
+
+    agent_id: AgentId
+    reason: str
+
+    def apply(self, _state: RegistryState, _commit: Commit) -> Outcome:
+        return APPLIED
+
+    def __str__(self) -> str:
+        if self.reason:
+            return f"agent {self.agent_id} is stalled: {self.reason}"
+        return f"agent {self.agent_id} has recovered from a stall"
 
 
 class RemoveAgent(Command):

@@ -301,6 +301,8 @@ def event_from_message(
             return agent_link.Inventory(link_id, tuple(held))
         case "disk_space":
             return agent_link.DiskSpace(link_id, message.disk_space.is_short)
+        case "stall":
+            return agent_link.Stall(link_id, _displayable(message.stall.reason))
         case "broken_gpus":
             return agent_link.BrokenGpus(link_id, _broken_gpus(message.broken_gpus.gpus))
         case "from_executor":
@@ -433,6 +435,7 @@ def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agen
         hello.can_bridge,
         _broken_gpus(hello.broken_gpus),
         tuple(hello.volume_roots),
+        _displayable(hello.stall),
     )
 
 
@@ -445,10 +448,14 @@ def _sample_from_proto(message: pb.TaskSample) -> agent_link.TaskSample:
 def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
     """Decode broken GPUs as bounded, printable strings, since they are stored and displayed."""
     found = {
-        printable(each.gpu)[:_GPU_CHARS_MAX]: printable(each.why)[:_REASON_CHARS_MAX]
+        printable(each.gpu)[:_GPU_CHARS_MAX]: _displayable(each.why)
         for each in messages[:_BROKEN_GPUS_MAX]
     }
     return tuple(BrokenGpu(gpu, reason) for gpu, reason in found.items())
+
+
+def _displayable(reason: str) -> str:
+    return printable(reason)[:_REASON_CHARS_MAX]
 
 
 def _executor(framework_id: str, executor_id: str) -> tuple[FrameworkId, ExecutorId]:

@@ -114,7 +114,8 @@ async def transfer_when_partitioned(leader_check: LeaderCheck, admission: Admiss
 def _has_missing_agents(leader: ActiveLeader) -> bool:
     """Return whether agents are missing. In a new cluster, all agents may be unable to connect."""
     agents = leader.state.agents
-    return bool(agents.lost_at_ms) or not agents.link_of
+    is_any_missing = any(agent_id not in agents.stalled for agent_id in agents.lost_at_ms)
+    return is_any_missing or not agents.link_of
 
 
 async def _find_better_connected(leader_check: LeaderCheck, reached: int) -> str:

@@ -1,13 +1,18 @@
 """Cluster-wide totals of resources, and of agents, tasks and jobs by state."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from typing import Final
 
 from master.leader.state import LeaderState
 from master.registry.records import AgentRecord, AgentState
 from master.registry.state import RegistryState
 from trimast.model.resources import Resources, total_scalars
+
+SHORT_OF_SPACE: Final = "short_of_space"
+STALLED: Final = "stalled"
+DISCONNECTED: Final = "disconnected"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +39,7 @@ def cluster_counts(registry: RegistryState, leader: LeaderState | None) -> Clust
     jobs = registry.jobs
     open_jobs = (job for name, job in jobs.records.items() if name not in jobs.finished)
     return ClusterCounts(
-        agents=_counted(map(agent_state, registry.agents.values())),
+        agents=_counted(map(agent_state_of(leader), registry.agents.values())),
         frameworks=_counted(f.state.value for f in registry.frameworks.values()),
         tasks={state.value: count for state, count in registry.tasks_by_state().items()},
         jobs=_counted(jobs.state_of(job).value for job in open_jobs),
@@ -65,6 +70,23 @@ def agent_state(agent: AgentRecord) -> str:
     """Return the agent's state, or "draining" for an active agent that is being drained."""
     is_draining = agent.drain is not None and agent.state is AgentState.ACTIVE
     return "draining" if is_draining else agent.state.value
+
+
+def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
+    """Return a function that gives the state of an agent. Only a leader knows its connection."""
+    short_of_space = frozenset() if leader is None else leader.agents.short_of_space()
+
+    def state_of(agent: AgentRecord) -> str:
+        if leader is not None and agent.agent_id in leader.agents.stalled:
+            return STALLED
+        if agent.state is AgentState.ACTIVE and leader is not None:
+            if agent.agent_id not in leader.agents.link_of:
+                return DISCONNECTED
+            if agent.agent_id in short_of_space:
+                return SHORT_OF_SPACE
+        return agent_state(agent)
+
+    return state_of
 
 
 def _counted(states: Iterable[str]) -> dict[str, int]:

@@ -16,6 +16,7 @@ from master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
+    RecordAgentStall,
     RecordBrokenGpus,
     RemoveAgent,
     TrustAgent,
@@ -137,6 +138,9 @@ def log_events(
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "trusted", trusted[:DETAIL_MAX])]
         case MarkAgentUnreachable() | DrainAgent() | ConvertResources() | RecordBrokenGpus():
             return [_agent_event(at, command)]
+        case RecordAgentStall():
+            state = "stalled" if command.reason else "recovered"
+            return [LogEvent(*at, Subject.AGENT, command.agent_id, state, command.reason)]
         case RemoveAgent():
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "removed")]
         case AdmitFramework() | MarkFrameworkDisconnected() | RemoveFramework():

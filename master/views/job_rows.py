@@ -532,7 +532,7 @@ def _is_braked(state: LeaderState, job: JobRecord) -> bool:
         return False
     hosts = state.registry.jobs.running_on(job.info.name)
     return any(
-        each not in state.agents.link_of and each not in state.jobs.given_up for each in hosts
+        not state.agents.is_working(each) and each not in state.jobs.given_up for each in hosts
     )
 
 

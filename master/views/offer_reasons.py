@@ -24,7 +24,7 @@ class Verdict(Enum):
     The value follows the number of agents in an explanation.
     """
 
-    CLOSED = "no new tasks: disconnected, drained or short of disk space"
+    CLOSED = "no new tasks: disconnected, stalled, drained or short of disk space"
     LIMITED = "withheld by a quota limit or by the guarantees of other roles"
     FULL = "too few free resources for an offer"
     RESERVED_FOR_JOB = "reserved for a job that has waited a long time"

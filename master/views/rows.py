@@ -1,19 +1,11 @@
 """The rows of agent, framework, task and offer listings."""
 
-from collections.abc import Callable, Container
+from collections.abc import Container
 from dataclasses import dataclass
-from typing import Final
 
 from master.leader.state import LeaderState
-from master.registry.records import (
-    AgentRecord,
-    AgentState,
-    FrameworkRecord,
-    FrameworkState,
-    TaskRecord,
-)
+from master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
 from master.registry.state import RegistryState
-from master.views.cluster_counts import agent_state
 from trimast.model.attributes import format_attributes
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
@@ -41,17 +33,13 @@ def broken_gpus(agent: AgentRecord) -> str:
     return "; ".join(f"{each.gpu}: {each.why}" for each in agent.broken_gpus)
 
 
-SHORT_OF_SPACE: Final = "short_of_space"
-DISCONNECTED: Final = "disconnected"
-
-
 @dataclass(frozen=True, slots=True)
 class AgentRow:
     """One agent in a listing.
 
     Attributes:
         id: The id of the agent.
-        state: active, draining, short_of_space, disconnected or unreachable.
+        state: active, draining, short_of_space, stalled, disconnected or unreachable.
         hostname: The name at which other machines reach it.
         http: The agent's `host:port`, or "" if it has no HTTP server.
         resources: Its resources, such as `cpus:8;mem:16000`.
@@ -63,6 +51,7 @@ class AgentRow:
         distrusted: The claims of the agent that are not trusted.
         gpus: The GPUs in use, each with its task.
         broken_gpus: The GPUs that take no new tasks, each with the reason.
+        stall: Why a stalled agent cannot start tasks, or "".
     """
 
     id: AgentId
@@ -78,6 +67,7 @@ class AgentRow:
     distrusted: str
     gpus: str
     broken_gpus: str
+    stall: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,28 +149,15 @@ class OfferRow:
     resources: str
 
 
-def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:
-    """Return a function that gives the state of an agent. Only a leader knows its connection."""
-    short_of_space = frozenset() if leader is None else leader.agents.short_of_space()
-
-    def state_of(agent: AgentRecord) -> str:
-        if agent.state is AgentState.ACTIVE and leader is not None:
-            if agent.agent_id not in leader.agents.link_of:
-                return DISCONNECTED
-            if agent.agent_id in short_of_space:
-                return SHORT_OF_SPACE
-        return agent_state(agent)
-
-    return state_of
-
-
 def offer_row(offer: Offer) -> OfferRow:
     return OfferRow(
         offer.offer_id, "outstanding", offer.framework_id, offer.agent_id, str(offer.resources)
     )
 
 
-def agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> AgentRow:
+def agent_row(
+    registry: RegistryState, agent: AgentRecord, state: str, leader: LeaderState | None
+) -> AgentRow:
     info = agent.info
     return AgentRow(
         id=agent.agent_id,
@@ -196,6 +173,7 @@ def agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> AgentR
         distrusted=agent.distrusted,
         gpus=gpus_in_use(registry, agent),
         broken_gpus=broken_gpus(agent),
+        stall="" if leader is None else leader.agents.stalled.get(agent.agent_id, ""),
     )
 
 

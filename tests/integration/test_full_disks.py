@@ -83,6 +83,7 @@ def test_an_agent_is_used_again_once_the_task_that_filled_its_disk_is_gone(
 
     cluster.run("submit", "--name", "hog", "--memory", "600", "--", "sh", "-c", HOG)
     assert until(lambda: state() == "short_of_space")
+    cluster.run("status", code=1)
     cluster.run("job", "cancel", "hog")
     assert until(lambda: state() == "active")
     assert cluster.run("run", "--", "echo", "again") == "again\n"

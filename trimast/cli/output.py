@@ -24,6 +24,7 @@ _COLOURS: Final = {
     "disconnected": "yellow",
     "unreachable": "red",
     "short_of_space": "red",
+    "stalled": "red",
     "failed": "red",
     "killed": "red",
     "lost": "red",

@@ -219,6 +219,7 @@ class Hello(Value):
         can_bridge: Whether it supports bridge networking for tasks without an image.
         broken_gpus: See `BrokenGpus`.
         volume_roots: The directories that images may mount.
+        stall: See `Stall`.
     """
 
     link_id: LinkId
@@ -231,6 +232,14 @@ class Hello(Value):
     can_bridge: bool = False
     broken_gpus: tuple[BrokenGpu, ...] = ()
     volume_roots: tuple[str, ...] = ()
+    stall: str = ""
+
+
+class Stall(Value):
+    """Reports why the agent cannot start tasks, or with "" that it has recovered."""
+
+    link_id: LinkId
+    reason: str
 
 
 class BrokenGpus(Value):
@@ -323,6 +332,7 @@ class VolumesDestroyed(Value):
 AgentMessage = (
     Hello
     | DiskSpace
+    | Stall
     | BrokenGpus
     | Inventory
     | StatusReports

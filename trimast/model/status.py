@@ -142,17 +142,20 @@ class JobSummary:
 
 @dataclass(frozen=True, slots=True)
 class MissingAgent:
-    """An agent that should be connected, but is not.
+    """An agent that should accept tasks, but does not.
 
     Attributes:
         id: The id of the agent.
         hostname: The host name of the agent.
-        state: `disconnected` at first, and `unreachable` after the agent timeout.
+        state: `disconnected` at first, and `unreachable` after the agent timeout. A connected
+            agent is `stalled` or `short_of_space`.
+        stall: Why a stalled agent cannot start tasks, or "".
     """
 
     id: str
     hostname: str
     state: str
+    stall: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,10 +163,10 @@ class AgentSummary:
     """The agents of a cluster.
 
     Attributes:
-        states: The number of agents in each state: active, draining, disconnected, unreachable,
-            or retired (drained and switched off).
+        states: The number of agents in each state: active, draining, short_of_space, stalled,
+            disconnected, unreachable, or retired (drained and switched off).
         versions: The number of connected agents with each version.
-        missing: Up to 20 disconnected or unreachable agents.
+        missing: Up to 20 agents that are neither active, draining nor retired.
         backlog: The number of agents that wait for the leader to register them.
         unresponsive: The number of missing agents whose tasks may still be running.
         is_brake_engaged: Whether those outnumber the connected agents, so that the leader does

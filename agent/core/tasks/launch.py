@@ -104,8 +104,8 @@ def _validate_start(state: AgentState, run: RunTask, shortage: str) -> _Rejectio
     """
     if run.decode_error:
         return TaskState.ERROR, StatusReason.TASK_INVALID, f"refused: {run.decode_error}"
-    if not shortage and state.disk_shortage:
-        shortage = f"The agent accepts no new tasks: {state.disk_shortage}"
+    if not shortage and state.launch_obstacle:
+        shortage = f"The agent accepts no new tasks: {state.launch_obstacle}"
     if shortage:
         return TaskState.DROPPED, StatusReason.CONTAINER_LAUNCH_FAILED, shortage
     rejection = state.rules.task_users.validate_task(run)
@@ -187,6 +187,8 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
         message = "The agent was stopped before it started the task"
     elif event.is_revoked or task.is_revoked:
         task_state, reason = TaskState.DROPPED, StatusReason.TASK_KILLED_DURING_LAUNCH
+    elif event.is_declined:
+        task_state, reason = TaskState.DROPPED, StatusReason.CONTAINER_LAUNCH_FAILED
     else:
         task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
     return finish_task(state, stamps, task, task_state, reason, message)

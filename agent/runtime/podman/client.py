@@ -8,6 +8,7 @@ import contextlib
 import json
 import os
 import shutil
+from collections import Counter
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -17,6 +18,10 @@ from agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
 from agent.runtime.podman.settings import PodmanRules
 
 COMMAND_TIMEOUT_S: Final = 60.0
+PING_TIMEOUT_S: Final = 330.0
+"""Longer than the stall monitor waits for a busy component."""
+_STORAGE_COMMANDS: Final = ("pull", "rm")
+"""Commands that lock podman's storage for a time that depends on the image or the task."""
 _INHERITED_VARIABLES: Final = (
     "HTTP_PROXY",
     "HTTPS_PROXY",
@@ -59,6 +64,8 @@ class Podman:
         self._rules = rules
         self._pulls: dict[str, asyncio.Lock] = {}
         self._runtime: str | None = None
+        self._is_needed = False
+        self._running_commands = Counter[str]()
 
     def program(self) -> str:
         """Return the path of podman. Raises PodmanFailed."""
@@ -75,7 +82,21 @@ class Podman:
     async def check(self) -> None:
         """Check that podman works, unless an earlier check has passed. Raises PodmanFailed."""
         self.program()
+        self._is_needed = True
         await self._oci_runtime()
+
+    async def ping(self) -> None:
+        """Wait until podman responds or times out. Do nothing until a task has needed it."""
+        if self._is_needed:
+            # An error is a response: tasks fail with it at once, and nothing is stuck.
+            with contextlib.suppress(PodmanFailed):
+                await self._run(
+                    "image", "exists", "localhost/trimast-ping", timeout_s=PING_TIMEOUT_S
+                )
+
+    def is_changing_storage(self) -> bool:
+        """Return whether a command is running for which all others may have to wait."""
+        return any(self._running_commands[name] for name in _STORAGE_COMMANDS)
 
     async def _oci_runtime(self) -> str:
         """Return the path of podman's OCI runtime. Raises PodmanFailed."""
@@ -172,7 +193,11 @@ class Podman:
 
     async def _run(self, *args: str, timeout_s: float = COMMAND_TIMEOUT_S) -> tuple[int, str, str]:
         command = [self.program(), *self._rules.args, *args]
-        return await _run(command, f"podman {_command_name(args)}", timeout_s)
+        self._running_commands[args[0]] += 1
+        try:
+            return await _run(command, f"podman {_command_name(args)}", timeout_s)
+        finally:
+            self._running_commands[args[0]] -= 1
 
 
 async def _run(command: list[str], name: str, timeout_s: float) -> tuple[int, str, str]:

@@ -20,10 +20,13 @@ RATE_PERMILLE: Final = 5
 """The leader gives up on 2 % of the agents at once, and then on 0.5 % each second."""
 REPORTED_AFTER_MS: Final = 5_000
 """Every failover engages the brake for a moment. Operators learn of it only if it lasts longer."""
+STALL_RECOVERY_MS: Final = 10_000
+"""Agents that have stalled together do not recover in the same instant. The last ones get this much
+time after the first ones have released the brake."""
 
 
 def count_unresponsive(state: LeaderState) -> int:
-    """Return the number of agents that are missing, and whose work somebody may be waiting for."""
+    """Return the number of agents that are missing or stalled, and whose work is awaited."""
     lost, given_up, agents = state.jobs.lost_since_ms, state.jobs.given_up, state.agents
     confirmed = sum(each in lost and each not in given_up for each in agents.confirmed_lost)
     awaited = len(agents.awaited) if len(agents.awaited) >= MASS_LOSS_MIN else 0
@@ -31,8 +34,8 @@ def count_unresponsive(state: LeaderState) -> int:
 
 
 def is_engaged(state: LeaderState) -> bool:
-    """Return whether the unresponsive agents outnumber the connected ones."""
-    return count_unresponsive(state) > len(state.agents.link_of)
+    """Return whether the unresponsive agents outnumber the working ones."""
+    return count_unresponsive(state) > state.agents.working_count
 
 
 def holds_marking(state: LeaderState) -> bool:
@@ -44,6 +47,24 @@ def holds_agent(state: LeaderState, agent_id: AgentId) -> bool:
     """Return whether this agent stays merely disconnected for as long as the brake is engaged."""
     is_busy = agent_id in state.agents.lost_at_ms and state.registry.number_holding_on(agent_id) > 0
     return is_busy and holds_marking(state)
+
+
+def holds_stalled(state: LeaderState, agent_id: AgentId, now_ms: int) -> bool:
+    """Return whether the agent is stalled, and keeps its work because the others are no better.
+
+    This also applies to small clusters, since a stalled agent is known to have its tasks. It
+    continues while the agent reconnects.
+    """
+    agents = state.agents
+    if agent_id not in agents.announced_stalls or agent_id in agents.confirmed_lost:
+        return False
+    return state.listening_ms(now_ms) < agents.stalls_held_until_ms
+
+
+def extend_stall_hold(state: LeaderState, now_ms: int) -> None:
+    """Keep `holds_stalled` true while most agents do not work. Call this on every tick."""
+    if state.agents.stalled and (is_engaged(state) or not state.agents.working_count):
+        state.agents.stalls_held_until_ms = state.listening_ms(now_ms) + STALL_RECOVERY_MS
 
 
 def report_change(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
@@ -58,7 +79,7 @@ def report_change(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if is_reported == agents.is_brake_reported:
         return []
     agents.is_brake_reported = is_reported
-    return [LogBrake(is_reported, count_unresponsive(state), len(agents.link_of))]
+    return [LogBrake(is_reported, count_unresponsive(state), agents.working_count)]
 
 
 def try_to_give_up(state: LeaderState, agent_id: AgentId, now_ms: int) -> bool:

@@ -2,7 +2,7 @@
 
 from master.leader.effects import LeaderEffect, propose
 from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
-from master.leader.presence import AgentLink, LinkStage
+from master.leader.presence import AgentLink
 from master.leader.state import LeaderState
 from master.registry.agents import RecordBrokenGpus
 from trimast.model.agent_link import BrokenGpus, DiskSpace
@@ -44,6 +44,5 @@ def on_disk_pressure_changed(
     if event.is_short:
         state.allocator.remove_agent(link.agent_id)
         return withdraw_offers_of_agent(state, link.agent_id)
-    if link.stage is LinkStage.ACTIVE:
-        offer_resources_of(state, link.agent_id, now_ms)
+    offer_resources_of(state, link.agent_id, now_ms)
     return []

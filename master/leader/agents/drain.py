@@ -37,9 +37,7 @@ def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[Lea
     """Stop or resume the use of an agent whose drain has changed."""
     agent = state.registry.agents.get(agent_id)
     if agent is not None and agent.drain is None:
-        link = state.agents.active_link(agent_id)
-        if link is not None and not link.is_short_of_space:
-            offer_resources_of(state, agent_id, now_ms)
+        offer_resources_of(state, agent_id, now_ms)
         return []
     state.allocator.remove_agent(agent_id)
     state.schedule_by(PeriodicTask.DRAIN_AGENTS, now_ms, now_ms)

@@ -100,10 +100,14 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         exclude_from_shares(state, agent_id)
     messages = 0
     due_ms = now_ms + (MARKED_AGAIN_MS if state.agents.to_exclude else state.settings.tick_ms)
+    brake.extend_stall_hold(state, now_ms)
     is_held = brake.holds_marking(state)
     overdue = state.agents.lost_by(state.listening_ms(now_ms))[state.agents.skipped :]
     skipped = 0
     for agent_id in overdue[:EXAMINED_MAX]:
+        if brake.holds_stalled(state, agent_id, now_ms):
+            skipped += 1
+            continue
         tasks = state.registry.number_holding_on(agent_id)
         if tasks and (is_held or not brake.try_to_give_up(state, agent_id, now_ms)):
             skipped += 1
@@ -154,7 +158,7 @@ def on_agent_marked_unreachable(
         state.jobs.lost_since_ms.setdefault(agent_id, state.listening_ms(now_ms))
     exclude_from_shares(state, agent_id)
     if agent is not None:
-        reason = "it has not reconnected in time"
+        reason = state.agents.stalled.get(agent_id, "it has not reconnected in time")
         effects += _log_loss(state, agent_id, agent.info, reason, is_unreachable=True)
     effects += [
         AnnounceAgentFailure(stream.stream_id, agent_id)
@@ -169,7 +173,7 @@ def on_agent_marked_unreachable(
         TaskState.UNREACHABLE,
     )
     if len(state.ledger.accounts) > len(state.registry.agents):
-        forget_accounts(state)
+        effects += forget_removed_agents(state, now_ms)
     return effects
 
 
@@ -215,15 +219,21 @@ def _log_loss(
     return [LogAgentLoss(agent_id, info.hostname, tasks, reason, is_unreachable)]
 
 
-def forget_accounts(state: LeaderState) -> None:
-    """Drop the accounts of agents that the registry has forgotten.
+def forget_removed_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Drop the accounts and links of agents that the registry has forgotten.
 
     An account that is in use stays until the decisions about its last tasks have arrived.
     """
     accounts = state.ledger.accounts
+    effects: list[LeaderEffect] = []
     for agent_id in [a for a in accounts if a not in state.registry.agents]:
+        if agent_id in state.agents.stalled:  # No other agent is both unreachable and connected.
+            link = state.agents.link_of[agent_id]
+            effects += _disconnect(state, link, "it was removed", now_ms)
+            effects.append(CloseAgentLink(link.link_id, f"{agent_id} was removed"))
         if accounts[agent_id].free == accounts[agent_id].total:
             state.ledger.remove_agent(agent_id)
+    return effects
 
 
 # Removes agents that an operator has declared permanently gone.
@@ -238,10 +248,10 @@ def on_agent_removal_decided(
     state: LeaderState, command: RemoveAgent, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     continue_removal(state, command.agent_id, now_ms)
-    forget_accounts(state)
-    if not event.correlation_id:
-        return []
-    return [RespondToOperator(event.correlation_id, event.outcome, event.index)]
+    effects = forget_removed_agents(state, now_ms)
+    if event.correlation_id:
+        effects.append(RespondToOperator(event.correlation_id, event.outcome, event.index))
+    return effects
 
 
 def continue_removal(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from master.leader.agents.missing_tasks import report_task_gone
 from master.leader.agents.run_orders import run_task
+from master.leader.agents.stalls import follow_stall
 from master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
@@ -21,7 +22,7 @@ from master.registry.auth import (
 )
 from master.registry.outcome import Outcome
 from master.registry.pools import claimed_id
-from master.registry.records import AgentState, TaskRecord
+from master.registry.records import TaskRecord
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
     AgentRejected,
@@ -63,16 +64,16 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
     effects: list[LeaderEffect] = []
     former = state.agents.connect(link)
     state.agents.schedule_ping(link, now_ms + state.settings.agent_ping_ms)
-    state.jobs.clear_lost_agent(agent_id)
+    effects += follow_stall(state, link, event.stall, now_ms)
     if former is not None:
         state.allocator.remove_agent(agent_id)
         effects += withdraw_offers_of_agent(state, agent_id)
         effects.append(CloseAgentLink(former.link_id, f"{agent_id} has reconnected"))
     record = state.registry.agents.get(agent_id)
-    is_marked = agent_id in state.agents.marking
-    link.was_unreachable = is_marked or (
-        record is not None and record.state is AgentState.UNREACHABLE
-    )
+    is_unreachable = state.is_marked_unreachable(agent_id)
+    if record is not None and is_unreachable and event.stall:
+        return effects + _welcome(state, link, now_ms)  # It stays unreachable until it recovers.
+    link.was_unreachable = is_unreachable
     if record is not None and record.claimed_info == event.info and not link.was_unreachable:
         return effects + _welcome(state, link, now_ms)
     return [*effects, propose(state, AdmitAgent(agent_id, event.info), now_ms, event.link_id)]
@@ -191,8 +192,7 @@ def _activate(
     state: LeaderState, link: AgentLink, tasks: list[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
     link.stage = LinkStage.ACTIVE
-    if not link.is_short_of_space:
-        offer_resources_of(state, link.agent_id, now_ms)
+    offer_resources_of(state, link.agent_id, now_ms)
     effects: list[LeaderEffect] = [
         SendOrder(link.link_id, KillTask(task.framework_id, task.info.task_id, task.kill.grace_ms))
         for task in tasks

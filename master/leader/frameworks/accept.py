@@ -235,9 +235,8 @@ def _usable(state: LeaderState, accept: Accept) -> Resources:
     """Return what the framework could be offered now, including its still valid offers."""
     agent_id = accept.agent_id
     is_reserved = agent_id in state.jobs.reservations.by_agent
-    link = state.agents.link_of.get(agent_id)
-    is_short_of_space = link is not None and link.is_short_of_space
-    if is_reserved or is_short_of_space or state.registry.agents[agent_id].drain is not None:
+    is_drained = state.registry.agents[agent_id].drain is not None
+    if is_reserved or is_drained or state.agents.refuses_tasks(agent_id):
         return accept.left
     state.update_shares()
     allowed = state.allocator.allowed(accept.holder)

@@ -40,7 +40,9 @@ def send_offers(state: LeaderState, offers: list[Offer]) -> list[LeaderEffect]:
 
 
 def offer_resources_of(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
-    """Start offering resources of an agent that is ready for tasks, unless it is drained."""
+    """Start offering resources of an agent if it is ready for tasks and not drained."""
+    if state.agents.active_link(agent_id) is None or state.agents.refuses_tasks(agent_id):
+        return
     if state.registry.agents[agent_id].drain is not None:
         return
     state.allocator.add_agent(agent_id, state.registry.total_on(agent_id))

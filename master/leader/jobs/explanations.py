@@ -273,6 +273,7 @@ _TEXTS = {
         ("fails", "fail"),
         "every instance of it, so attempts there are backing off",
     ),
+    UnschedulableReason.STALLED: (_ARE, "stalled"),
     UnschedulableReason.SHORT_OF_SPACE: (_ARE, "short of disk space"),
     UnschedulableReason.RESERVED: (_ARE, "reserved for another job"),
     UnschedulableReason.BUSY: (("lacks", "lack"), "free resources"),

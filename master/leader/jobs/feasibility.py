@@ -50,6 +50,7 @@ class UnschedulableReason(StrEnum):
     """The reason why one agent cannot run an instance."""
 
     UNREACHABLE = "unreachable"
+    STALLED = "stalled"
     DRAINING = "draining"
     CONSTRAINT = "constraint"
     """The agent's attributes do not match `constraints`."""
@@ -107,6 +108,7 @@ class Room:
     running: int = 0
     is_failing: bool = False
     is_connected: bool = True
+    is_stalled: bool = False
     is_short_of_space: bool = False
     can_bridge: bool = True
     volume_roots: tuple[str, ...] = ("/",)
@@ -164,6 +166,7 @@ class Snapshot:
             running=self.running_on(agent_id),
             is_failing=agent_id in self._failing,
             is_connected=link is not None,
+            is_stalled=agent_id in state.agents.stalled,
             is_short_of_space=link is not None and link.is_short_of_space,
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
@@ -326,6 +329,8 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
         return UnschedulableReason.CONSTRAINT
     if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
         return reason
+    if room.is_stalled:
+        return UnschedulableReason.STALLED
     if agent.state is not AgentState.ACTIVE or not room.is_connected:
         return UnschedulableReason.UNREACHABLE
     if agent.drain is not None:

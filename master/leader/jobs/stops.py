@@ -136,6 +136,8 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     for agent_id, since_ms in state.jobs.lost_since_ms.items():
         if agent_id in state.jobs.given_up or replaced_at_ms.get(agent_id, 0) > listening_ms:
             continue
+        if brake.holds_stalled(state, agent_id, now_ms):
+            continue
         overdue = list(_overdue(state, agent_id, listening_ms - since_ms, listening_ms))
         if overdue and not brake.try_to_give_up(state, agent_id, now_ms):
             break
@@ -173,7 +175,7 @@ def _record_given_up(state: LeaderState) -> None:
     jobs.unexamined = jobs.unexamined or dict.fromkeys(jobs.lost_since_ms)
     for agent_id in list(islice(jobs.unexamined, EXAMINED_MAX)):
         del jobs.unexamined[agent_id]
-        if agent_id not in registry.agents:
+        if agent_id not in registry.agents and agent_id not in state.agents.link_of:
             jobs.clear_lost_agent(agent_id)
             state.agents.forget_absence(agent_id)
         elif agent_id in jobs.lost_since_ms and agent_id not in jobs.given_up:

@@ -94,7 +94,7 @@ def _is_coming(state: LeaderState, machine: PoolMachine) -> bool:
     """Return whether a machine is about to take tasks, or would if its pool kept it."""
     if machine.stage.is_pending:
         return True
-    if machine.id not in state.agents.link_of or state.registry.number_holding_on(machine.id):
+    if not state.agents.is_working(machine.id) or state.registry.number_holding_on(machine.id):
         return False
     is_registering = machine.stage is Stage.ACTIVE and state.agents.active_link(machine.id) is None
     return is_registering or machine.stage is Stage.DRAINING

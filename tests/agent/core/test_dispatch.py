@@ -10,7 +10,14 @@ from agent.core import effects as fx
 from agent.core import events as ev
 from agent.core.dispatch import Agent
 from agent.core.effects import ReconcileVolumes, StartProcess
-from agent.core.events import DiskSpaceChanged, LinkClosed, LinkOpened, ProcessExited, VolumesGone
+from agent.core.events import (
+    DiskSpaceChanged,
+    LinkClosed,
+    LinkOpened,
+    ProcessExited,
+    StallChanged,
+    VolumesGone,
+)
 from agent.core.log_effects import OrderRefusal, RefuseOrder
 from agent.core.records import EpochSeen, Record, StatusReported
 from agent.core.recovery import recover
@@ -352,7 +359,9 @@ def test_orders_of_an_earlier_epoch_are_refused(order: ev.Order) -> None:
     ]
 
 
-@pytest.mark.parametrize("order", EVERY_ORDER, ids=lambda o: type(o).__name__)
+@pytest.mark.parametrize(
+    "order", [order for order in EVERY_ORDER if order != Ping()], ids=lambda o: type(o).__name__
+)
 def test_orders_of_a_new_epoch_wait_until_it_is_on_disk(order: ev.Order) -> None:
     agent = agent_with_running_task()
     assert said(agent, order, epoch=EPOCH + 1) == [fx.WriteRecords(5, (EpochSeen(EPOCH + 1),))]
@@ -362,8 +371,14 @@ def test_orders_of_a_new_epoch_wait_until_it_is_on_disk(order: ev.Order) -> None
 def test_waiting_orders_are_executed_in_order() -> None:
     agent = agent_with_running_task()
     said(agent, KILL, epoch=4)
-    assert said(agent, Ping(), epoch=4) == []
-    assert on_disk(agent) == [fx.TerminateProcess(KEY, 7), agent_link.Pong(LINK)]
+    assert said(agent, KeepVolumes(()), epoch=4) == []
+    assert on_disk(agent) == [fx.TerminateProcess(KEY, 7), fx.ReconcileVolumes(())]
+
+
+def test_a_ping_does_not_wait_for_the_disk() -> None:
+    agent = agent_with_running_task()
+    said(agent, KILL, epoch=4)
+    assert said(agent, Ping(), epoch=4) == [agent_link.Pong(LINK)]
 
 
 def test_a_task_of_a_new_epoch_starts_after_both_are_on_disk() -> None:
@@ -417,6 +432,17 @@ def test_a_ping_is_answered() -> None:
 def test_too_many_waiting_orders_close_the_link() -> None:
     agent = welcomed_agent(AgentRules(held_orders_max=2))
     for _ in range(2):
-        assert of_type(said(agent, Ping(), epoch=4), fx.CloseLink) == []
+        assert of_type(said(agent, KILL, epoch=4), fx.CloseLink) == []
     why = "too many orders arrived while the disk was busy"
-    assert said(agent, Ping(), epoch=4) == [fx.CloseLink(LINK, why), fx.OpenLink(4)]
+    assert said(agent, KILL, epoch=4) == [fx.CloseLink(LINK, why), fx.OpenLink(4)]
+
+
+def test_a_stall_is_also_reported_in_the_terms_of_older_masters() -> None:
+    agent = welcomed_agent()
+    closed = DiskSpace(LINK, is_short=True)
+    assert agent.handle(StallChanged("it hangs"), 0) == [agent_link.Stall(LINK, "it hangs"), closed]
+    assert agent.handle(ENOUGH, 0) == [closed]
+    agent.handle(LinkClosed(LINK, "gone"), 0)
+    [hello] = agent.handle(LinkOpened(LinkId(2)), 0)
+    assert isinstance(hello, Hello)
+    assert (hello.stall, hello.is_short_of_space) == ("it hangs", True)

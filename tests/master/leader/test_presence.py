@@ -31,6 +31,8 @@ def test_a_disconnected_agent_is_lost_after_its_deadline() -> None:
     presence.disconnect(LinkId(1), lost_at_ms=9)
     assert presence.lost_at_ms == {AGENT: 9}
     presence.connect(a_link(2, LinkStage.ADMITTING))
+    assert presence.lost_at_ms == {AGENT: 9}, "it may be stalled"
+    presence.forget_absence(AGENT)
     assert presence.lost_at_ms == {}
     assert presence.active_link(AGENT) is None
 

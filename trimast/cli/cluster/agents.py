@@ -13,7 +13,7 @@ from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import printable
 from trimast.net.api_client import ApiClient, Document, quote_name
 
-OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted")
+OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted", "stall")
 COLUMNS = (
     *("id", "state", "hostname", "http", "resources", "used", "tasks", "attributes", "version"),
     *OPTIONAL_COLUMNS,

@@ -15,6 +15,7 @@ from trimast.model.status import (
     FailureKind,
     MasterStatus,
     MemberHealth,
+    MissingAgent,
     failure_tolerance,
     majority_of,
 )
@@ -26,6 +27,9 @@ CLOCK_ERROR_MAX_MS: Final = 30_000
 JOB_WAIT_MAX_MS: Final = 3_600_000
 
 REVIVE: Final = "restart the stopped processes: trimast revive"
+STALL_BRAKE_REMEDY: Final = (
+    "repair what the stalled agents share; to move their work anyway: trimast agent release-brake"
+)
 NAMED_MAX: Final = 3
 """How many agents or jobs with the same problem are named, so that the output fits on a screen."""
 _IMPAIRMENT_REMEDIES: Final[Mapping[str, str]] = {
@@ -335,16 +339,17 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
     if agents.is_brake_engaged:
         yield Problem(
             f"the brake is engaged: the unresponsive agents ({agents.unresponsive}) outnumber the "
-            "connected ones, so their tasks are not replaced",
-            BRAKE_REMEDY,
+            "working ones, so their tasks are not replaced",
+            STALL_BRAKE_REMEDY if agents.states.get("stalled") else BRAKE_REMEDY,
         )
     for agent in agents.missing[:NAMED_MAX]:
-        remedy = f"on its machine: trimast start; if that is lost: trimast agent remove {agent.id}"
-        problem = f"agent {agent.id} ({agent.hostname}) is {agent.state}"
-        yield Problem(problem, REVIVE if is_local else remedy)
-    more = sum(agents.states.get(each, 0) for each in ("disconnected", "unreachable")) - NAMED_MAX
-    if more > 0:
-        yield Problem(f"{more + NAMED_MAX} agents in total are not connected", "trimast agents")
+        yield _missing_agent_problem(agent, is_local=is_local)
+    states = Counter(agents.states)
+    absent = states["disconnected"] + states["unreachable"]
+    impaired = states["stalled"] + states["short_of_space"]
+    if absent + impaired > NAMED_MAX:
+        what = "accept no tasks" if impaired else "are not connected"
+        yield Problem(f"{absent + impaired} agents in total {what}", "trimast agents")
     for agent_id, claims in list(agents.distrusted.items())[:NAMED_MAX]:
         yield Problem(
             f"agent {agent_id} has claims that the masters do not trust: {claims}",
@@ -352,6 +357,21 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
         )
     if len(agents.distrusted) > NAMED_MAX:
         yield Problem("more agents have claims that the masters do not trust", "trimast agents")
+
+
+def _missing_agent_problem(agent: MissingAgent, *, is_local: bool) -> Problem:
+    name = f"agent {agent.id} ({agent.hostname})"
+    if agent.state == "stalled":
+        return Problem(
+            f"{name} is stalled: {agent.stall}",
+            "repair that on its machine, or reboot it; the agent then returns by itself",
+        )
+    if agent.state == "short_of_space":
+        return Problem(
+            f"the disk of {name} is nearly full", "free space on the disk of its work directory"
+        )
+    remedy = f"on its machine: trimast start; if that is lost: trimast agent remove {agent.id}"
+    return Problem(f"{name} is {agent.state}", REVIVE if is_local else remedy)
 
 
 def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:

@@ -35,7 +35,7 @@ export function agent(state, actions) {
       facts([
         ["host", found.http || found.hostname], ["version", found.version], ["state since", ago(found.changed_at_ms, state.now)],
         ["limits of tasks", isolation(state.responses.isolation)], ["attributes", found.attributes], ["GPUs in use", found.gpus],
-        ["broken GPUs", found.broken_gpus], ["not trusted with", found.distrusted],
+        ["stalled because", found.stall], ["broken GPUs", found.broken_gpus], ["not trusted with", found.distrusted],
       ]),
       can(state, "operate") && buttons(state, agentOperations(found), actions)),
     reservations(data),

@@ -11,6 +11,7 @@ from agent.core.limits import ImagePull
 from agent.runtime.podman.client import Podman, PodmanFailed
 from agent.runtime.podman.settings import PodmanRules
 from tests.agent.runtime.container_node import fake_rules
+from tests.agent.server.conditions import until
 
 
 @pytest.fixture
@@ -81,3 +82,33 @@ def test_a_hanging_podman_times_out(rules: PodmanRules, tmp_path: Path) -> None:
     hasty = replace(rules, program=str(slow), pull=ImagePull.ALWAYS, pull_timeout_ms=50)
     with pytest.raises(PodmanFailed, match=r"podman pull x timed out after 0.05 s"):
         ask(hasty, lambda podman: podman.provide("x", always=True))
+
+
+def test_a_ping_waits_for_a_hung_podman_once_a_task_has_needed_it(
+    rules: PodmanRules, tmp_path: Path
+) -> None:
+    async def hang(podman: Podman) -> None:
+        await podman.check()
+        await podman.ping()
+        marker = tmp_path / "called"
+        program = tmp_path / "podman"
+        program.unlink()
+        program.write_text(f"#!/bin/sh\ntouch {marker}\nexec sleep 600\n")
+        program.chmod(0o700)
+        await Podman(linked_rules).ping()
+        assert not marker.exists()
+
+        ping = asyncio.create_task(podman.ping())
+        await until(marker.exists)
+        assert not podman.is_changing_storage()
+        marker.unlink()
+        pull = asyncio.create_task(podman.provide("far", always=True))
+        await until(marker.exists)
+        assert podman.is_changing_storage()
+        assert ping.cancel()
+        assert pull.cancel()
+        await asyncio.wait([ping, pull])
+
+    (tmp_path / "podman").symlink_to(rules.program)
+    linked_rules = replace(rules, program=str(tmp_path / "podman"))
+    ask(linked_rules, hang)

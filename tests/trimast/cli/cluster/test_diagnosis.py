@@ -198,6 +198,18 @@ def test_backlog_and_brake_have_a_remedy(
     assert len(problems) == count
 
 
+def test_connected_agents_that_accept_no_tasks_are_problems() -> None:
+    missing = [
+        MissingAgent("a1", "one", "stalled", "it hangs"),
+        MissingAgent("a2", "two", "short_of_space"),
+    ]
+    summary = replace(SUMMARY, agents=replace(AGENTS, missing=missing))
+    assert [found.problem for found in diagnose(reports(), summary, 0).problems] == [
+        "agent a1 (one) is stalled: it hangs",
+        "the disk of agent a2 (two) is nearly full",
+    ]
+
+
 def test_an_agent_with_untrusted_claims_is_a_problem() -> None:
     agents = replace(AGENTS, distrusted={"S7": "hostname b"})
     [problem] = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
