@@ -288,9 +288,12 @@ DASHBOARDS: Final[Mapping[str, tuple[Panel, ...]]] = {
     ),
     "Agents": (
         Panel(
-            "Disconnected agents",
+            "Disconnected and stalled agents",
             "none",
-            {"disconnected": "count(trimast_agent_link_up == 0) or vector(0)"},
+            {
+                "disconnected": "count(trimast_agent_link_up == 0) or vector(0)",
+                "stalled": "max(trimast_master_agents_stalled)",
+            },
             "Their tasks keep running.",
         ),
         Panel(

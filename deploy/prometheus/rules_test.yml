@@ -227,6 +227,18 @@ tests:
             exp_annotations:
               summary: "Pool gpu of c is paused, because its machines fail."
               runbook_url: "docs/runbook.md#trimastpoolpaused"
+  - interval: 15s
+    input_series:
+      - {series: 'trimast_master_agents_stalled{cluster="c", instance="m1"}', values: "1x2 0 2x20"}
+    alert_rule_test:
+      - {eval_time: 75s, alertname: TrimastAgentStalled}
+      - eval_time: 3m
+        alertname: TrimastAgentStalled
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "2 agents of c are connected, but cannot start tasks."
+              runbook_url: "docs/runbook.md#trimastagentstalled"
   # A slow failover at first, which is no incident, and later a partition.
   - interval: 15s
     input_series:

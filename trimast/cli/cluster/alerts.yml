@@ -255,6 +255,13 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.cluster }} is overloaded, and detects lost machines late."
           runbook_url: "docs/runbook.md#trimastleaderoverloaded"
+      - alert: TrimastAgentStalled
+        expr: max by (cluster) (trimast_master_agents_stalled) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} agents of {{ $labels.cluster }} are connected, but cannot start tasks."
+          runbook_url: "docs/runbook.md#trimastagentstalled"
       - alert: TrimastAgentCutOff
         expr: >
           trimast_agent_link_up == 0 and on (cluster) trimast_master_leading == 1
