@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 
 from agent.core import effects as fx
 from agent.core import events as ev
@@ -12,9 +13,9 @@ from agent.core.state import AgentRules
 from agent.server.link_codec import message_to_protos, order_from_proto
 from protos.trimast.v1 import agent_link_pb2
 from tests.simulation.cluster.processes import Launch, Processes
-from tests.simulation.cluster.world import Pipe, World
+from tests.simulation.cluster.world import Gate, Pipe, World
 from trimast.model.agent import AgentInfo
-from trimast.model.agent_link import Hello, Inventory, LinkId, Pong, StatusReports
+from trimast.model.agent_link import DiskSpace, Hello, Inventory, LinkId, Pong, Stall, StatusReports
 from trimast.model.attributes import Attribute
 from trimast.model.resources import Resources
 
@@ -50,6 +51,8 @@ class AgentActor:
         crashes: how often it has crashed.
         boot_id: of its machine.
         store_fails_until_ms: before this time, some uploads fail or take very long.
+        disk, launcher, event_loop: closed while that part of the agent hangs.
+        write_delay_ms: what a slow disk adds to each write.
     """
 
     world: World
@@ -57,6 +60,7 @@ class AgentActor:
     total: Resources
     dial: Callable[["AgentActor", int], None]
     attributes: tuple[Attribute, ...] = ()
+    rules: AgentRules = RULES
     processes: Processes = field(init=False)
     killed: set[Launch] = field(default_factory=set)
     up: Pipe | None = None
@@ -64,6 +68,10 @@ class AgentActor:
     crashes: int = 0
     boot_id: str = "boot"
     store_fails_until_ms: int = 0
+    disk: Gate = field(default_factory=Gate)
+    launcher: Gate = field(default_factory=Gate)
+    event_loop: Gate = field(default_factory=Gate)
+    write_delay_ms: int = 0
     _uploading: set[Launch] = field(default_factory=set)
     _links: int = 0
     _disk: list[Record] = field(default_factory=list)
@@ -73,7 +81,7 @@ class AgentActor:
     _agent: Agent = field(init=False)
 
     def __post_init__(self) -> None:
-        self.processes = Processes(self.world, self._feed)
+        self.processes = Processes(self.world, self._on_launcher_report)
         self.begin()
 
     def begin(self) -> None:
@@ -81,7 +89,7 @@ class AgentActor:
         info = AgentInfo(
             self.name, 5051, self.total, boot_id=self.boot_id, attributes=self.attributes
         )
-        state, effects = recover(list(self._disk), RULES, info)
+        state, effects = recover(list(self._disk), self.rules, info)
         self._agent = Agent(state, Stamps(self.world))
         self.is_up = True
         self.processes.agent_connects()
@@ -101,6 +109,8 @@ class AgentActor:
         self.up = None
         self.processes.agent_died()
         self._uploading.clear()
+        for gate in (self.disk, self.launcher, self.event_loop):
+            gate.waiting.clear()
         survive = self.world.random.randint(0, len(self._being_written))
         for order in self._being_written[:survive]:
             self._disk.extend(order.records)
@@ -140,7 +150,17 @@ class AgentActor:
             self.up = None
         self._feed(ev.LinkClosed(number, "cut"))
 
+    def observe(self, event: ev.StallChanged | ev.DiskSpaceChanged) -> None:
+        """Pass on what the monitors of a real agent would have found."""
+        self._feed(event)
+
+    def _on_launcher_report(self, event: ev.AgentEvent) -> None:
+        self.launcher.admit(lambda: self._feed(event))
+
     def _feed(self, event: ev.AgentEvent) -> None:
+        self.event_loop.admit(lambda: self._handle(event))
+
+    def _handle(self, event: ev.AgentEvent) -> None:
         if not self.is_up:
             return
         for effect in self._agent.handle(event, self.world.now_ms):
@@ -152,15 +172,16 @@ class AgentActor:
             case fx.WriteRecords():
                 self._write(effect)
             case fx.StartProcess():
-                self.processes.start(effect)
+                self.launcher.admit(lambda: self.processes.start(effect))
             case fx.CancelStart():
-                self.processes.cancel((effect.key, effect.fence))
+                self.launcher.admit(lambda: self.processes.cancel((effect.key, effect.fence)))
             case fx.FindProcess():
-                self.processes.find(effect)
+                self.launcher.admit(lambda: self.processes.find(effect))
             case fx.TerminateProcess() | fx.KillProcess():
                 launch = (effect.key, effect.fence)
                 self.killed.add(launch)
-                self.world.after(5, lambda: self.processes.end(launch, signal=15))
+                end = partial(self.processes.end, launch, signal=15)
+                self.launcher.admit(lambda: self.world.after(5, end))
             case fx.UploadResults():
                 self._upload((effect.key, effect.fence))
             case fx.LimitUpload():
@@ -169,7 +190,7 @@ class AgentActor:
                 self.dial(self, effect.epoch_min)
             case fx.CloseLink():
                 self._feed_later(ev.LinkClosed(effect.link_id, effect.reason))
-            case Hello() | Inventory() | StatusReports() | Pong():
+            case Hello() | Inventory() | StatusReports() | Pong() | Stall() | DiskSpace():
                 for message in message_to_protos(effect):
                     self._send(message)
             case _:
@@ -194,7 +215,7 @@ class AgentActor:
 
     def _write(self, order: fx.WriteRecords) -> None:
         slow_ms = self.world.random.choice(DISK_MS)
-        due_ms = self.world.now_ms + self.world.random.randint(0, slow_ms)
+        due_ms = self.world.now_ms + self.world.random.randint(0, slow_ms) + self.write_delay_ms
         self._disk_free_ms = max(self._disk_free_ms, due_ms)
         self._being_written.append(order)
 
@@ -203,7 +224,9 @@ class AgentActor:
             self._disk.extend(order.records)
             self._feed(ev.RecordsWritten(order.batch_id))
 
-        self._later_in_this_life(self._disk_free_ms - self.world.now_ms, written)
+        self._later_in_this_life(
+            self._disk_free_ms - self.world.now_ms, lambda: self.disk.admit(written)
+        )
 
     def _feed_later(self, event: ev.AgentEvent) -> None:
         self._later_in_this_life(0, lambda: self._feed(event))

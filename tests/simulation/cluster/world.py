@@ -1,6 +1,7 @@
 """Simulated time, and channels with random delays that keep their order. One seed a run."""
 
 import heapq
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
@@ -50,3 +51,25 @@ class Pipe:
     def _arrive(self, data: bytes) -> None:
         if not self.is_cut:
             self.deliver(data)
+
+
+@dataclass(slots=True)
+class Gate:
+    """A part that can hang. While the gate is closed, its actions wait in their order."""
+
+    is_closed: bool = False
+    waiting: deque[Callable[[], None]] = field(default_factory=deque)
+
+    def admit(self, action: Callable[[], None]) -> None:
+        if self.is_closed:
+            self.waiting.append(action)
+        else:
+            action()
+
+    def close(self) -> None:
+        self.is_closed = True
+
+    def open(self) -> None:
+        while self.waiting:
+            self.waiting.popleft()()
+        self.is_closed = False

@@ -1,0 +1,99 @@
+"""Work goes on and listings tell the truth while a fault of an agent stays in place.
+
+`lasting_faults.py` states the invariants. SEEDS=500 runs more seeds; SEED=7 repeats that one.
+"""
+
+import os
+
+import pytest
+
+from master.registry.records import AgentState
+from tests.simulation.cluster.lasting_faults import (
+    ARRAY,
+    LATER,
+    ONCE,
+    PROGRESS_MS,
+    TRUE_STATES,
+    TRUTH_MS,
+    Fault,
+    FaultStory,
+    frozen_disk,
+)
+from tests.simulation.seeds import with_long
+
+_SEED = os.environ.get("SEED")
+_SEEDS = [int(_SEED)] if _SEED else range(int(os.environ.get("SEEDS", "4")))
+RECOVERY_MS = 30_000
+
+each_seed = pytest.mark.parametrize("seed", with_long(_SEEDS, short=2, step=2))
+
+
+@each_seed
+@pytest.mark.parametrize("fault", TRUE_STATES, ids=lambda fault: fault.__name__)
+def test_work_goes_on_beside_a_faulty_agent(fault: Fault, seed: int) -> None:
+    story = FaultStory(seed)
+    story.start_work()
+    victim, *healthy = story.agents
+    fault(story, victim)
+    if seed % 2:
+        story.world.after(story.world.random.randint(200, TRUTH_MS - 5_000), story.fail_over)
+    story.run_for(TRUTH_MS)
+    story.submit(LATER, count=20)
+    for _ in range(TRUTH_MS, PROGRESS_MS, 1_000):
+        assert story.listed_state(victim) in TRUE_STATES[fault], "(P2)"
+        assert {story.listed_state(agent) for agent in healthy} == {"active"}, "(P2)"
+        story.run_for(1_000)
+    assert story.is_done(ARRAY), "(P1)"
+    assert story.is_done(LATER), "(P1)"
+
+    if story.world.random.random() < 0.5:
+        story.fail_over()
+        story.run_for(story.world.random.randint(0, 5_000))
+    story.repair()
+    story.run_for(RECOVERY_MS)
+    assert story.listed_state(victim) == "active"
+    assert set(story.count_starts(ONCE).values()) == {1}
+    assert ONCE in story.masters.registry_log.state.jobs.finished
+    assert not victim.processes.running
+
+
+@each_seed
+def test_nothing_is_given_up_if_all_agents_stall(seed: int) -> None:
+    story = FaultStory(seed)
+    story.start_work()
+    for agent in story.agents:
+        frozen_disk(story, agent)
+    if seed % 2:
+        story.world.after(story.world.random.randint(200, 50_000), story.fail_over)
+    story.run_for(PROGRESS_MS)
+    assert {story.listed_state(agent) for agent in story.agents} == {"stalled"}
+
+    story.repair()
+    for _ in range(0, RECOVERY_MS, 100):
+        records = story.masters.registry_log.state.agents.values()
+        assert {record.state for record in records} == {AgentState.ACTIVE}
+        story.run_for(100)
+    for name in (ARRAY, ONCE):
+        assert story.is_done(name)
+        assert set(story.count_starts(name).values()) == {1}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("function", "result", "invariant"),
+    [
+        ("master.leader.dispatch.on_stall_reported", [], "P2"),
+        ("master.leader.agents.brake.holds_stalled", True, "P1"),
+        ("master.leader.presence.AgentPresence.refuses_tasks", False, "P3"),
+    ],
+)
+def test_a_leader_that_mishandles_stalls_is_caught(
+    function: str, result: object, invariant: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def run_seeds() -> None:
+        for seed in range(30):
+            test_work_goes_on_beside_a_faulty_agent(frozen_disk, seed)
+
+    monkeypatch.setattr(function, lambda *_: result)
+    with pytest.raises(AssertionError, match=invariant):
+        run_seeds()
