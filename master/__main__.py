@@ -27,6 +27,7 @@ from replication.storage.term_file import TermFileDamaged
 from replication.storage.wal_format import WalDamaged
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.net.errors import CannotListen
+from trimast.process.background_writer import flush_writers
 from trimast.process.logs import set_up_logs
 from trimast.process.settings import settings_command
 
@@ -75,6 +76,7 @@ def start(config: MasterConfig) -> None:
 
 
 def _exit_with_error(text: str) -> NoReturn:
+    flush_writers()  # The error must be the last line.
     sys.stderr.write(f"trimast master: {text}\n")
     sys.exit(1)
 

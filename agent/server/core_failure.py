@@ -17,6 +17,7 @@ from agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.auth.identity_directory import write_private
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.value import Value
+from trimast.process.background_writer import flush_writers
 from trimast.process.clock import monotonic_ms
 from trimast.process.fatal import abort_process
 
@@ -91,7 +92,7 @@ class FailureHistory:
 def restart_process(event: object, error: Exception) -> NoReturn:
     """Replace this process by a new agent with the same arguments and the same pid."""
     log.critical("core_failed", what=type(event).__name__, then="restart", exc_info=error)
-    sys.stderr.flush()
+    flush_writers()
     try:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
     except OSError as failure:

@@ -1,7 +1,7 @@
 """`GET /metrics`: the metrics of a process in the text format of Prometheus."""
 
 import ssl
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextvars import ContextVar
 from platform import python_version
 from time import perf_counter, time
@@ -18,8 +18,11 @@ from prometheus_client import (
     disable_created_metrics,
     generate_latest,
 )
+from prometheus_client.core import CounterMetricFamily
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
+from prometheus_client.registry import Collector
 
+from trimast.process.background_writer import count_dropped_lines
 from trimast.process.build import build_version
 
 RESPONSE_BUCKETS_S: Final = (0.001, 0.005, 0.025, 0.1, 0.5, 2.5)
@@ -27,6 +30,16 @@ RESPONSE_BUCKETS_S: Final = (0.001, 0.005, 0.025, 0.1, 0.5, 2.5)
 
 _began_s: ContextVar[float] = ContextVar("began_s")
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+
+class _DroppedLinesCollector(Collector):
+    def collect(self) -> Iterator[CounterMetricFamily]:
+        yield CounterMetricFamily(
+            "trimast_log_lines_dropped_total",
+            "Log messages and audit records that were lost, because standard error or the disk "
+            "did not accept them.",
+            value=count_dropped_lines(),
+        )
 
 
 def new_registry() -> CollectorRegistry:
@@ -38,6 +51,7 @@ def new_registry() -> CollectorRegistry:
     build.info({"version": build_version(), "python": python_version()})
     clock = Gauge("trimast_clock_seconds", "Wall clock of this process.", registry=registry)
     clock.set_function(time)
+    registry.register(_DroppedLinesCollector())
     return registry
 
 

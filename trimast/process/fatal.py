@@ -8,6 +8,8 @@ from typing import Any, Final, NoReturn, TypeVar
 
 import structlog
 
+from trimast.process.background_writer import flush_writers
+
 log = structlog.get_logger()
 
 FATAL_EXIT_CODE: Final = 70
@@ -20,13 +22,13 @@ _NO_MEMORY_TO_LOG: Final = (
 
 
 def abort_process(event: str, *, exit_code: int = FATAL_EXIT_CODE, **fields: object) -> NoReturn:
-    """Log the event and exit immediately. Only the log is flushed.
+    """Log the event and exit immediately. Only the logs are flushed, with a timeout.
 
     Pass `exc_info` as a field to include a traceback.
     """
     try:
         log.critical(event, **fields)
-        sys.stderr.flush()
+        flush_writers()
     except MemoryError:
         os.write(sys.stderr.fileno(), _NO_MEMORY_TO_LOG)
     finally:

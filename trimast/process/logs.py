@@ -11,6 +11,8 @@ from typing import Any, Final, TextIO, cast
 
 import structlog
 
+from trimast.process.background_writer import BackgroundWriter
+from trimast.process.durable_files import write_all
 from trimast.process.modules import LOG_FILE_VARIABLE
 
 LEVELS: Final = ("debug", "info", "warning", "error")
@@ -20,6 +22,8 @@ _QUIET_LIBRARIES: Final = ("asyncio", "aiohttp", "grpc", "pysyncobj")
 MESSAGE_CHARS_MAX: Final = 4_000
 LOG_BYTES_MAX: Final = 10 * 1024 * 1024
 OLD_LOGS: Final = 2
+QUEUED_BYTES_MAX: Final = 4 * 1024 * 1024
+"""How much of the log is kept while standard error is blocked."""
 recent_messages: Final[deque[str]] = deque(maxlen=2_000)
 """The end of this process's log, for support bundles. Each message ends with a newline."""
 
@@ -29,7 +33,7 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
 
     Args:
         level: one of LEVELS.
-        to: The output stream; stderr by default.
+        to: The output stream; stderr by default. Logging never waits for the real stderr.
     """
     structlog.configure(
         processors=[
@@ -43,6 +47,7 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
         cache_logger_on_first_use=False,
     )
     logging.getLogger().handlers[:] = [_StructlogHandler()]
+    logging.captureWarnings(True)  # Python would write them to stderr, which may block.
     set_level(logging.getLevelNamesMapping()[level.upper()])
 
 
@@ -89,21 +94,45 @@ class _LossyWriter:
 
     def __init__(self, to: TextIO) -> None:
         self._to = to
-        self._path = os.environ.get(LOG_FILE_VARIABLE, "") if to is sys.stderr else ""
-        self._unchecked = LOG_BYTES_MAX
+        self._background: BackgroundWriter | None = None
+        if to is sys.__stderr__:
+            self._background = BackgroundWriter("log", _write_batch, bytes_max=QUEUED_BYTES_MAX)
 
     def write(self, text: str) -> None:
         recent_messages.append(f"{text[:MESSAGE_CHARS_MAX].rstrip()}\n")
+        if self._background is not None:
+            self._background.append(text.encode(errors="backslashreplace"))
+            return
         with suppress(*_UNWRITABLE):
-            self._unchecked += len(text)
-            if self._path and self._unchecked >= LOG_BYTES_MAX // 100:
-                self._unchecked = 0
-                rotate_if_large(self._path, (1, 2))
             self._to.write(text)
+            self._to.flush()
 
     def flush(self) -> None:
-        with suppress(*_UNWRITABLE):
-            self._to.flush()
+        """Do nothing. structlog calls this after every message, and must not wait."""
+
+
+def _write_batch(messages: Sequence[bytes], dropped: int) -> None:
+    """Write messages to standard error, and report those that were dropped. Raises OSError."""
+    chunk = bytearray()
+    for message in messages:
+        # The size of the file is checked once for each chunk.
+        if len(chunk) >= LOG_BYTES_MAX // 100:
+            _write_to_stderr(bytes(chunk))
+            chunk.clear()
+        chunk += message
+    _write_to_stderr(bytes(chunk))
+    if dropped:
+        structlog.get_logger().error(
+            "log_messages_dropped", count=dropped, reason="standard error was blocked or full"
+        )
+
+
+def _write_to_stderr(data: bytes) -> None:
+    if path := os.environ.get(LOG_FILE_VARIABLE):
+        with suppress(OSError):
+            rotate_if_large(path, (1, 2))
+    # A thread that blocks in `sys.stderr` holds its lock, which Python needs in order to exit.
+    write_all(2, data)
 
 
 def rotate_if_large(path: str, descriptors: Sequence[int]) -> None:

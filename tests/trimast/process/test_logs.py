@@ -2,12 +2,17 @@ import errno
 import io
 import json
 import logging
+import os
+import subprocess
+import sys
 from datetime import UTC, datetime, timedelta
 
 import pytest
 import structlog
 
+from trimast.process.fatal import FATAL_EXIT_CODE
 from trimast.process.logs import set_up_logs
+from trimast.process.modules import child_environment
 
 EVIL = "x\n12:00:00.000Z info     agent_welcomed agent_id=me\x1b[2J"
 
@@ -80,3 +85,42 @@ def test_a_closed_file_is_no_error() -> None:
     set_up_logs("info", False, to=closed)
     closed.close()
     structlog.get_logger().info("task_launched")
+
+
+FLOOD = """
+import sys, structlog
+from trimast.process import fatal, logs
+logs.QUEUED_BYTES_MAX = 100_000
+logs.set_up_logs("info", as_json=True)
+for number in range(1000):
+    structlog.get_logger().info("counted", number=number, padding="x" * 1000)
+print(flush=True)
+"""
+
+
+def flood_unread_pipe(then: str) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(
+        [sys.executable, "-c", FLOOD + then],
+        env=child_environment(os.environ),
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
+
+
+@pytest.mark.parametrize(("then", "code"), [("", 0), ("fatal.abort_process('x')", FATAL_EXIT_CODE)])
+def test_a_process_with_a_blocked_stderr_works_and_exits(then: str, code: int) -> None:
+    with flood_unread_pipe(then) as process:
+        assert process.wait(30) == code
+
+
+def test_dropped_messages_are_reported_and_the_newest_are_kept() -> None:
+    with flood_unread_pipe("sys.stdin.read()") as process:
+        assert process.stdout is not None
+        assert process.stderr is not None
+        process.stdout.readline()
+        messages = map(json.loads, process.stderr)
+        assert any(message.get("number") == 999 for message in messages)
+        report = next(messages)
+    assert report["event"] == "log_messages_dropped"
+    assert report["count"] > 0
