@@ -18,6 +18,12 @@ OTHERS_S: Final = 0.2
 NOT_COPIED_YET: Final = grpc.StatusCode.FAILED_PRECONDITION
 DENIALS_MAX: Final = 20
 ROUND_S: Final = 0.5
+PIECE_TIMEOUT_S: Final = 2.0
+"""If a master sends nothing for this long, the next one continues. It doubles each time, since the
+network may be what is slow.
+"""
+COPY_TIMEOUT_S: Final = 10.0
+"""The same for a copy between masters, which has only one round, and for which no task waits."""
 
 
 class ContentRefused(Exception):
@@ -110,7 +116,7 @@ async def read_content(
     Raises:
         ContentMissing: The masters that respond are sure that none of them will get the file.
     """
-    download, denials = _Download(name), 0
+    download, denials = _Download(name, PIECE_TIMEOUT_S), 0
     while True:
         async for data in download.ask(masters()):
             yield data
@@ -118,7 +124,8 @@ async def read_content(
             return
         # A master that has just fallen behind denies a file, too, but not for long.
         codes = download.codes
-        is_denied = grpc.StatusCode.NOT_FOUND in codes and NOT_COPIED_YET not in codes
+        may_arrive = NOT_COPIED_YET in codes or grpc.StatusCode.DEADLINE_EXCEEDED in codes
+        is_denied = grpc.StatusCode.NOT_FOUND in codes and not may_arrive
         denials = denials + 1 if is_denied else 0
         if codes == {grpc.StatusCode.NOT_FOUND} or denials >= DENIALS_MAX:
             raise ContentMissing(f"no master has it: {download}")
@@ -132,7 +139,7 @@ async def copy_content(masters: Mapping[str, grpc.aio.Channel], name: str) -> As
         ContentMissing: All have responded, and none has the file.
         ContentUnavailable: A master that has not responded may have it.
     """
-    download = _Download(name)
+    download = _Download(name, COPY_TIMEOUT_S)
     async for data in download.ask(masters):
         yield data
     if not download.is_complete:
@@ -143,9 +150,10 @@ async def copy_content(masters: Mapping[str, grpc.aio.Channel], name: str) -> As
 class _Download:
     """The progress of reading one file, and the errors of the latest round."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, timeout_s: float) -> None:
         self._name = name
         self._offset = 0
+        self._timeout_s = timeout_s
         self._errors: dict[str, str] = {}
         self.codes: set[grpc.StatusCode] = set()
         self.is_complete = False
@@ -158,10 +166,16 @@ class _Download:
         self._errors, self.codes = {}, set()
         for master, channel in masters.items():
             request = content_pb2.GetContentRequest(name=self._name, offset=self._offset)
+            call = content_pb2_grpc.ContentStub(channel).Get(request)
+            pieces = aiter(call)
             try:
-                async for piece in content_pb2_grpc.ContentStub(channel).Get(request):
+                while piece := await self._receive(pieces):
                     self._offset += len(piece.data)
                     yield piece.data
+            except TimeoutError:
+                self._errors[master] = "it does not respond"
+                self.codes.add(grpc.StatusCode.DEADLINE_EXCEEDED)
+                self._timeout_s *= 2
             except grpc.aio.AioRpcError as error:
                 is_away = error.code() is grpc.StatusCode.UNAVAILABLE
                 self._errors[master] = "it cannot be reached" if is_away else str(error.details())
@@ -169,3 +183,11 @@ class _Download:
             else:
                 self.is_complete = True
                 return
+            finally:
+                call.cancel()
+
+    async def _receive(
+        self, pieces: AsyncIterator[content_pb2.ContentChunk]
+    ) -> content_pb2.ContentChunk | None:
+        async with asyncio.timeout(self._timeout_s):
+            return await anext(pieces, None)
