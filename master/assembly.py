@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import sys
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -101,6 +102,7 @@ from trimast.net.metrics import add_metrics_route, new_registry
 from trimast.net.open_files import raise_open_files_limit, share_open_files
 from trimast.net.origin_checks import CrossSiteGuard, HostNames
 from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.process.disk_threads import DiskThreads
 from trimast.process.event_loop import LoopWatch, Throttle
 from trimast.process.fatal import abort_process, make_failed_asserts_fatal, start_critical_task
 from trimast.process.garbage_collector import enable_incremental_gc
@@ -177,6 +179,7 @@ async def run_master(config: MasterConfig) -> None:
     leader_check = LeaderCheck(leadership, directory, replicated_log)
     registry_key = None if access.signer is None else access.signer.registry_key
     cipher = SecretCipher(registry_key, config.secrets_key, config.local_dir)
+    cipher.find_key()  # Read the file now, so that no launch waits for the disk.
     backup_source = BackupSource(
         config,
         registry_log.state,
@@ -381,7 +384,10 @@ async def run_master(config: MasterConfig) -> None:
         room = min(config.agents_max, connections.agents)
         log.info("master_started", id=own_id, grpc=grpc_address, http=http.address, agents_max=room)
         if config.ready_file is not None:
-            write_ready_file(config.ready_file, id=own_id, http=http.address, grpc=grpc_address)
+            await DiskThreads("ready").run(
+                write_ready_file, config.ready_file, id=own_id, http=http.address, grpc=grpc_address
+            )
+        sys.dont_write_bytecode = True  # A lazy import would write on the event loop.
         systemd.ready()
         background_tasks = [
             start_critical_task(transfer_when_partitioned(leader_check, admission)),

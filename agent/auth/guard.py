@@ -148,7 +148,7 @@ def add_audit_routes(app: web.Application, file: ChainedFile) -> None:
 
     async def check(_request: web.Request) -> web.Response:
         try:
-            checked = await asyncio.to_thread(file.check())
+            checked = await asyncio.to_thread(file.check)
         except OSError as error:
             return json_error(500, f"the access log is unreadable: {error}")
         return web.json_response({"entries": checked.lines, "errors": checked.errors})

@@ -263,7 +263,7 @@ class AccessRoutes:
             launches: Read the launches and reservations of frameworks instead.
         """
         log = self.access.launch_log if launches else self.access.audit_log
-        return await _read_lines(lambda: log.lines(by, last))
+        return await self._read_lines(lambda: log.lines(by, last))
 
     @route("GET", "/v1/audit/attempts", Verb.OPERATE, is_local=True, content_type=NDJSON)
     async def read_access_log(self, _call: Call, *, by: str = "", last: Count = 0) -> web.Response:
@@ -273,7 +273,7 @@ class AccessRoutes:
             by: Only the entries of this user.
             last: The maximum number of newest entries; 0 for all.
         """
-        return await _read_lines(lambda: self.access.access_log.file.lines(by, last))
+        return await self._read_lines(lambda: self.access.access_log.file.lines(by, last))
 
     @route("GET", "/v1/audit/check", Verb.OPERATE, is_local=True)
     async def check_audit_log(
@@ -286,9 +286,9 @@ class AccessRoutes:
         """
         access = self.access
         try:
-            found = await asyncio.to_thread(access.audit_log.check(first_index, last_index))
-            attempts = await asyncio.to_thread(access.access_log.file.check())
-            launches = await asyncio.to_thread(access.launch_log.check())
+            found = await access.log_readers.run(access.audit_log.check, first_index, last_index)
+            attempts = await access.log_readers.run(access.access_log.file.check)
+            launches = await access.log_readers.run(access.launch_log.check)
         except OSError as error:
             raise ApiError(500, f"the audit log is unreadable: {error}") from None
         errors = [*found.errors, *attempts.errors, *launches.errors]
@@ -296,14 +296,12 @@ class AccessRoutes:
             errors, found.lines, found.first_index, found.last_index, found.digest.hex()
         )
 
-
-async def _read_lines(lines: Callable[[], Iterable[bytes]]) -> web.Response:
-    """Read in a thread, since a log may have hundreds of thousands of lines."""
-    try:
-        body = await asyncio.to_thread(lambda: b"".join(lines()))
-    except OSError as error:
-        raise ApiError(500, f"the audit log is unreadable: {error}") from None
-    return web.Response(body=body, content_type=NDJSON)
+    async def _read_lines(self, lines: Callable[[], Iterable[bytes]]) -> web.Response:
+        try:
+            body = await self.access.log_readers.run(lambda: b"".join(lines()))
+        except OSError as error:
+            raise ApiError(500, f"the audit log is unreadable: {error}") from None
+        return web.Response(body=body, content_type=NDJSON)
 
 
 def _check_name(name: str) -> None:

@@ -32,6 +32,7 @@ from replication.recovery.backup_file import BackupHeader, BackupRefused, write_
 from trimast.model.ids import MasterId
 from trimast.model.strings import printable
 from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.process.disk_threads import DiskThreads
 
 log = structlog.get_logger()
 
@@ -103,6 +104,7 @@ class BackupSender:
     def __init__(self, source: BackupSource) -> None:
         self._source = source
         self._replies = StreamedReplies("backups", BACKUPS_MAX)
+        self._disk = DiskThreads("backup", BACKUPS_MAX)
 
     async def send(self, context: _Context, *, leading: bool) -> None:
         """Stream a backup to the client.
@@ -136,7 +138,7 @@ class BackupSender:
         digest = hashlib.sha256()
         size_bytes = 0
         parts = writer.parts()
-        while part := await asyncio.to_thread(next, parts, b""):
+        while part := await self._disk.run(lambda: next(parts, b"")):
             digest.update(part)
             size_bytes += len(part)
             for at in range(0, len(part), PART_BYTES_MAX):
@@ -158,6 +160,7 @@ class BackupScheduler:
         self._source = source
         self._config = source.config
         self._directory = directory
+        self._disk = DiskThreads("backup")
         self._not_before_ms = 0
         self._tried_recipient = ""
         self._is_stopped = False
@@ -188,7 +191,7 @@ class BackupScheduler:
         self._tried_recipient = backups.recipient
         try:
             header, _, writer = await self._source.begin()
-            path = await asyncio.to_thread(self._write, header, writer)
+            path = await self._disk.run(self._write, header, writer)
         except Exception as error:  # A bug here must not stop one leader after another.
             is_expected = isinstance(error, BackupRefused | OSError)
             reason = printable(str(error) if is_expected else repr(error))

@@ -111,7 +111,7 @@ class ContentReplicator:
         self._is_watching = True
         references = await find_references(self._jobs())
         needed = references.owners
-        missing = await asyncio.to_thread(self._store.missing, needed)
+        missing = await self._store.missing(needed)
         for name in before.difference(missing):
             del self._missing[name]
         for name in missing:
@@ -120,7 +120,7 @@ class ContentReplicator:
         for name in missing:
             await self._copy(name, references.jobs[name])
         if collect and self._is_scanned:
-            await asyncio.to_thread(self._store.collect, needed)
+            await self._store.collect(needed)
 
     async def _catch_up(self) -> None:
         """Wait until this master knows every job that was submitted before it met a leader."""

@@ -21,6 +21,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
+from threading import Lock
 from typing import Final
 
 from master.registry.jobs.records import JobRecord
@@ -30,7 +31,9 @@ from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.net.content import CONTENT_BYTES_MAX, PIECE_BYTES
-from trimast.process.durable_files import sync_directory
+from trimast.process.disk_threads import DiskThreads
+from trimast.process.durable_files import sync_directory, write_all
+from trimast.process.fatal import start_critical_task
 
 ALL_BYTES_MAX: Final = 1024 * 1024 * 1024
 USER_BYTES_MAX: Final = ALL_BYTES_MAX // 4
@@ -110,6 +113,8 @@ retried.
 """
 SUBMITTED_WITHIN_S: Final = 60.0
 """How long a new file is protected from eviction while its job has not been submitted."""
+THREADS: Final = 4
+"""The number of threads that read files, and of those that write files."""
 _MIB: Final = 1024 * 1024
 _NAME: Final = re.compile(r"[0-9a-f]{64}(\.[A-Za-z0-9_.~%-]{1,190})?")
 
@@ -123,8 +128,47 @@ class NoSpace(Exception):
     """A file does not fit. The message names the limit, and the usage or the remedy."""
 
 
+class _PartialFile:
+    """The file of an unfinished upload. Its methods block, and raise OSError."""
+
+    def __init__(self, directory: Path) -> None:
+        self.digest: Final = hashlib.sha256()
+        self._path = directory / f".{uuid.uuid4().hex}"
+        # The operation of a cancelled upload may still run, and must not create the file again.
+        self._lock = Lock()
+        self._is_discarded = False
+        self._create_flag = os.O_CREAT
+
+    def append(self, chunk: bytes, *, sync: bool = False) -> None:
+        self.digest.update(chunk)
+        with self._lock:
+            if self._is_discarded:
+                return
+            flags = os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC | self._create_flag
+            file = os.open(self._path, flags, 0o600)
+            self._create_flag = (
+                0  # If `collect` removes the file of an idle upload, that must fail.
+            )
+            try:
+                write_all(file, chunk)
+                if sync:
+                    os.fsync(file)
+            finally:
+                os.close(file)
+
+    def publish(self, name: str) -> None:
+        self._path.rename(self._path.with_name(name))
+
+    def discard(self) -> None:
+        with self._lock, suppress(OSError):  # `collect` removes a file that is left behind.
+            self._is_discarded = True
+            self._path.unlink()
+
+
 class ContentStore:
     """A content-addressed store that evicts unused files, oldest first, to make room for new ones.
+
+    Only the constructor uses the disk on the event loop.
 
     Args:
         free_bytes_min: The disk space to keep free for the log.
@@ -143,17 +187,23 @@ class ContentStore:
     ) -> None:
         self._directory = directory
         self._free_bytes_min = free_bytes_min
+        self._free_bytes = 0  # It is measured before each chunk of an upload.
         self._jobs = jobs
         self._uploading: Counter[str] = Counter()  # Bytes of partial uploads, by user.
         self._uploads: dict[str, tuple[str, float]] = {}  # Uploader and time of each new file.
         self._charged: Counter[str] = Counter()  # Bytes by user; an upper bound between counts.
         self._counts = 0
         self._counting = asyncio.Lock()  # No upload completes while this is held.
+        # A frozen file system blocks all writes, but its files can still be served.
+        self._readers = DiskThreads("content-read", THREADS)
+        self._writers = DiskThreads("content-write", THREADS)
+        self._cleanups: set[asyncio.Task[None]] = set()
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         sync_directory(directory.parent)
         for partial_path in directory.glob(".*"):  # Partial uploads left by a crash.
             partial_path.unlink()
         self.held_bytes = self._count_bytes()
+        self._names = {name for name, _ in self._files()}
 
     async def put(
         self,
@@ -162,15 +212,9 @@ class ContentStore:
         uploader: str = "",
     ) -> str:
         """Store a user's file and return its SHA-256. Raises NoSpace, OSError."""
-        partial_path = self._directory / f".{uuid.uuid4().hex}"
-        digest, size, user = hashlib.sha256(), 0, budget.user
-        file = os.open(partial_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-
-        def write(chunk: bytes) -> None:
-            digest.update(chunk)
-            with open(file, "wb", closefd=False) as out:
-                out.write(chunk)
-
+        file = _PartialFile(self._directory)
+        user = budget.user
+        size = 0
         try:
             received = 0
             async for chunk in chunks:
@@ -183,55 +227,76 @@ class ContentStore:
                 self.held_bytes += more
                 self._uploading[user] += more
                 self._charged[user] += more
-                await asyncio.to_thread(write, chunk)
-            await asyncio.to_thread(os.fsync, file)
+                await self._writers.run(file.append, chunk)
+            await self._writers.run(file.append, b"", sync=True)
             async with self._counting:
-                name = content_name(digest.hexdigest(), uploader)
-                partial_path.rename(self._directory / name)
+                name = content_name(file.digest.hexdigest(), uploader)
+                await self._writers.run(file.publish, name)
                 self._record_upload(name, user)
-        except BaseException:
+        except BaseException as error:
             self.held_bytes -= size
             self._charged[user] -= size
-            partial_path.unlink(missing_ok=True)
-            raise
-        finally:
             self._uploading[user] -= size
-            os.close(file)
-        await asyncio.to_thread(sync_directory, self._directory)
-        return digest.hexdigest()
+            if not isinstance(error, asyncio.CancelledError):
+                await asyncio.shield(self._discard(file))
+            elif size:
+                # The user has a limited number of calls, which must not pile up at a hung disk.
+                self._discard(file)
+            raise
+        self._uploading[user] -= size
+        await self._writers.run(sync_directory, self._directory)
+        return file.digest.hexdigest()
+
+    def _discard(self, file: _PartialFile) -> asyncio.Task[None]:
+        cleanup = start_critical_task(self._writers.run(file.discard))
+        self._cleanups.add(cleanup)
+        cleanup.add_done_callback(self._cleanups.discard)
+        return cleanup
 
     def has(self, name: str) -> bool:
-        return (self._directory / name).exists()
+        """Return whether the file is stored, without asking the disk."""
+        return name in self._names
 
     async def read(self, name: str, offset: int = 0) -> AsyncIterator[bytes]:
         """Yield the file's chunks from `offset`, or raise FileNotFoundError."""
         if not _NAME.fullmatch(name):
             raise FileNotFoundError(name)
-        file = os.open(self._directory / name, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            while chunk := await asyncio.to_thread(os.pread, file, PIECE_BYTES, offset):
-                offset += len(chunk)
-                yield chunk
-        finally:
-            os.close(file)
+        while chunk := await self._readers.run(self._read_chunk, name, offset):
+            offset += len(chunk)
+            yield chunk
 
-    def missing(self, needed: Iterable[str]) -> list[str]:
+    def _read_chunk(self, name: str, offset: int) -> bytes:
+        with (self._directory / name).open("rb") as file:
+            return os.pread(file.fileno(), PIECE_BYTES, offset)
+
+    async def missing(self, needed: Iterable[str]) -> list[str]:
         """Refresh the timestamps of the needed files, and return those that this master lacks."""
-        missing = []
-        for name in needed:
-            try:
-                os.utime(self._directory / name)
-            except FileNotFoundError:
-                missing.append(name)
-        return missing
+        return await self._writers.run(lambda: [name for name in needed if not self._touch(name)])
 
-    def collect(self, needed: Container[str]) -> None:
+    def _touch(self, name: str) -> bool:
+        """Refresh the timestamp of a file, and return whether it exists."""
+        try:
+            os.utime(self._directory / name)
+        except FileNotFoundError:
+            self._names.discard(name)
+            return False
+        self._names.add(name)
+        return True
+
+    async def collect(self, needed: Container[str]) -> None:
         """Remove the files that have been unused for too long."""
+        await self._writers.run(self._remove_expired, needed)
+        self.held_bytes = await self._writers.run(self._count_bytes)
+
+    def _remove_expired(self, needed: Container[str]) -> None:
         oldest_s = time.time() - UNUSED_MAX_S
         for name, file_stat in self._files():
             if name not in needed and file_stat.st_mtime < oldest_s:
-                (self._directory / name).unlink()
-        self.held_bytes = self._count_bytes()
+                self._unlink(name)
+
+    def _unlink(self, name: str) -> None:
+        self._names.discard(name)
+        (self._directory / name).unlink()
 
     def _count_bytes(self) -> int:
         return sum(_size_of(file_stat) for _, file_stat in self._files())
@@ -243,6 +308,7 @@ class ContentStore:
                     yield entry.name, entry.stat()
 
     def _record_upload(self, name: str, user: str) -> None:
+        self._names.add(name)
         now_s = time.time()
         self._uploads.pop(name, None)
         self._uploads[name] = user, now_s
@@ -262,6 +328,7 @@ class ContentStore:
                 f"the files of a job may have {CONTENT_BYTES_MAX >> 20} MiB in all; put larger ones"
                 " into a directory that the agents share, or name them with `uris`"
             )
+        await self._measure_free_space()
         user, counts = budget.user, self._counts
         is_exceeded = self._charged[user] + more > budget.user_bytes
         if is_exceeded or self._excess(size, more, budget) > 0:
@@ -283,16 +350,20 @@ class ContentStore:
         if self._excess(size, more, budget) > 0:
             raise NoSpace("the masters have no space for more files: the log needs the disk")
 
+    async def _measure_free_space(self) -> None:
+        usage = await self._writers.run(shutil.disk_usage, self._directory)
+        self._free_bytes = usage.free
+
     def _excess(self, size: int, more: int, budget: ContentBudget) -> int:
         """Return the number of bytes that must be evicted."""
-        short = self._free_bytes_min + size + more - shutil.disk_usage(self._directory).free
+        short = self._free_bytes_min + size + more - self._free_bytes
         return max(self.held_bytes + more - budget.bytes, short)
 
     async def _evict_unused(self, size: int, more: int, budget: ContentBudget) -> None:
         """Recount the bytes charged to each user, and evict unused files if space is short."""
         self._counts += 1
         references = await find_references(self._jobs())
-        files = await asyncio.to_thread(lambda: list(self._files()))
+        files = await self._writers.run(lambda: list(self._files()))
         charged, unused = Counter(self._uploading), list[tuple[float, str, int]]()
         held = charged.total()
         for number, (name, file_stat) in enumerate(files, 1):
@@ -310,7 +381,9 @@ class ContentStore:
         if excess > 0:
             # Make room for the rest of the file too, so that not every chunk triggers a scan.
             excess += CONTENT_BYTES_MAX - size - more
-            self.held_bytes -= await asyncio.to_thread(self._remove, sorted(unused), excess)
+            removed_bytes = await self._writers.run(self._remove, sorted(unused), excess)
+            self.held_bytes -= removed_bytes
+            await self._measure_free_space()
 
     def _pending_uploader(self, name: str, references: ContentReferences) -> set[str]:
         """Return the user who has just uploaded the file and not yet submitted its job, if any."""
@@ -326,7 +399,7 @@ class ContentStore:
             if removed >= excess:
                 break
             with suppress(FileNotFoundError):
-                (self._directory / name).unlink()
+                self._unlink(name)
                 removed += size
         return removed
 

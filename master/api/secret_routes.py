@@ -1,7 +1,7 @@
 """The HTTP API for secrets. No route returns a value."""
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from master.api.pages import Listing
@@ -14,6 +14,7 @@ from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.jobs.secrets import VALUE_BYTES_MAX, to_variable, validate_secret_name
+from trimast.process.disk_threads import DiskThreads
 
 JOBS_PER_BATCH: Final = 500
 JOBS_NAMED_MAX: Final = 20
@@ -66,6 +67,7 @@ class SecretRoutes:
     """The routes for secrets."""
 
     cipher: SecretCipher
+    _disk: DiskThreads = field(default_factory=lambda: DiskThreads("secrets"))
 
     @route("GET", "/v1/secrets", Verb.RUN)
     async def list_secrets(self, call: Call) -> Listing[Secret]:
@@ -92,7 +94,7 @@ class SecretRoutes:
         if not 0 < len(value) <= VALUE_BYTES_MAX:
             raise ApiError(400, f"value: must have 1 to {VALUE_BYTES_MAX} bytes, not {len(value)}")
         try:
-            sealed = await asyncio.to_thread(self.cipher.encrypt, value)
+            sealed = await self._disk.run(self.cipher.encrypt, value)
         except NoSecretsKey as error:
             raise ApiError(409, str(error)) from None
         await call.commit(SetSecret(key, sealed, is_text=to_variable(value) is not None))

@@ -97,8 +97,8 @@ class AuditLog:
         """See `ChainedFile.lines`."""
         return self._file.lines(by, last)
 
-    def check(self, first_index: int = 0, last_index: int = 0) -> Callable[[], AuditCheck]:
-        """Return a function that checks the file for tampering, to be called in another thread.
+    def check(self, first_index: int = 0, last_index: int = 0) -> AuditCheck:
+        """Check the file for tampering. This blocks.
 
         Args:
             first_index, last_index: The range to compare with other masters. 0 means no limit.
@@ -107,13 +107,8 @@ class AuditLog:
             OSError: The file cannot be read.
         """
         lines = _Range(first_index, last_index or _WHOLE_ENTRY)
-        check = self._file.check(lines.add)
-
-        def run() -> AuditCheck:
-            errors = check().errors
-            return AuditCheck(errors, lines.count, lines.first, lines.last, lines.digest.digest())
-
-        return run
+        errors = self._file.check(lines.add).errors
+        return AuditCheck(errors, lines.count, lines.first, lines.last, lines.digest.digest())
 
 
 class _Range:

@@ -41,11 +41,12 @@ from trimast.auth.http_guard import HttpAccess, restrict_to_local_users
 from trimast.auth.identity_directory import AUTHORITIES_HEADER, FOUNDING_FILE, SEAL_FILE
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
-from trimast.model.access import Grant, InitialAccess
+from trimast.model.access import AuthorityRecord, Grant, InitialAccess
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.refusal import Refused
 from trimast.model.status import TARGETS_PATH
 from trimast.net.grpc_server import start_grpc_server
+from trimast.process.disk_threads import DiskThreads
 
 if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
     from master.auth.certificates import Signer
@@ -72,6 +73,7 @@ class MasterAccess:
         audit_log: The actions of users, identical on all masters.
         launch_log: The launches of frameworks, identical on all masters.
         access_log: The refused requests and the reads at this master.
+        log_readers: The threads that read these three logs.
         client_calls: The number of open calls of each user.
         users: The local users who may connect.
         revoked: Called when an identity is revoked.
@@ -101,6 +103,8 @@ class MasterAccess:
         self.audit_log = AuditLog(config.data_dir)
         self.launch_log = LaunchLog(config.data_dir)
         self.access_log = AccessLog(config.data_dir)
+        self.log_readers: Final = DiskThreads("audit", 2)
+        self._authority_changed = asyncio.Event()
         self.client_calls = ClientCalls(config.user_calls_max)
         self.revoked: Callable[[], None] = lambda: None
         self.unknown_identities: Final[dict[IdentityKey, None]] = {}
@@ -130,18 +134,15 @@ class MasterAccess:
             self.signer = Signer(self.cluster, self._seal)
         # The Raft link refuses the certificate of another master, which must stay as it is.
         if self.identity.identity == Identity(self.cluster, IdentityKind.MASTER, self._config.id):
-            self.refresh_certificate()
+            self._refresh_certificate(self._access().authorities)
 
-    def refresh_certificate(self) -> None:
-        """Renew or reload the certificate.
-
-        Call this periodically, and when the authority changes.
-        """
+    def _refresh_certificate(self, authorities: tuple[AuthorityRecord, ...]) -> None:
+        """Renew or reload the certificate. This blocks."""
         if self.identity is not None and self._seal is not None:
             from master.auth.certificates import refresh_certificate
 
             hosts = (self._config.host, *self._config.host_names)
-            refresh_certificate(self.identity, self._seal, self._access().authorities, hosts)
+            refresh_certificate(self.identity, self._seal, authorities, hosts)
         elif self.identity is not None:
             self.identity.refresh()
 
@@ -156,10 +157,14 @@ class MasterAccess:
             return
         from trimast.auth.renewal import CHECK_EVERY_S
 
+        disk = DiskThreads("identity")
         await bootstrap_authority(self.identity.directory, self._access, submit)
         while True:
-            await asyncio.sleep(CHECK_EVERY_S)
-            self.refresh_certificate()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CHECK_EVERY_S):
+                    await self._authority_changed.wait()
+            self._authority_changed.clear()
+            await disk.run(self._refresh_certificate, self._access().authorities)
 
     def on_snapshot_installed(self, index: int, at_ms: int) -> None:
         """Record the gap in the logs, and enforce the revocations that the snapshot contains.
@@ -194,9 +199,7 @@ class MasterAccess:
         if isinstance(entry.command, RevokeIdentity):
             self.revoked()
         if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
-            # Defer this, because it writes files and many such commands may be replayed after a
-            # restart.
-            asyncio.get_running_loop().call_soon(self.refresh_certificate)
+            self._authority_changed.set()
 
     def is_revoked_master(self, certificate: bytes) -> bool:
         """Return whether a master's DER-encoded certificate has been revoked.
@@ -321,7 +324,8 @@ async def bootstrap_authority(
     Args:
         submit: Passes an event to the leader. It does nothing while this master is not the leader.
     """
-    initial = _read(directory / FOUNDING_FILE)
+    disk = DiskThreads("bootstrap")
+    initial = await disk.run(_read, directory / FOUNDING_FILE)
     if initial is None:
         return
     admin = initial.admin
@@ -334,7 +338,7 @@ async def bootstrap_authority(
         submit(CommandRequested(0, command, by=admin))
         await asyncio.sleep(RETRY_S)
     with suppress(OSError):  # The directory may be read-only, as in a container.
-        (directory / FOUNDING_FILE).unlink()
+        await disk.run((directory / FOUNDING_FILE).unlink)
     log.info("authority_bootstrapped", administrator=admin)
 
 

@@ -26,6 +26,7 @@ from trimast.model.addresses import host_in, is_wildcard, join_host_port, split_
 from trimast.model.ids import MasterId
 from trimast.model.version import VERSION
 from trimast.net.listener import find_address_towards, is_foreign_address
+from trimast.process.disk_threads import DiskThreads
 
 log = structlog.get_logger()
 
@@ -150,12 +151,14 @@ async def persist_members(identity_dir: Path, directory: PeerDirectory) -> None:
     Args:
         identity_dir: The directory that holds the certificate.
     """
-    written = read_last_members(identity_dir)
+    disk = DiskThreads("members")
+    written = await disk.run(read_last_members, identity_dir)
     while True:
         now = dict(directory.masters)
         if now != written:
             with suppress(OSError):  # The directory may be read-only, as in a container, or full.
-                write_masters(identity_dir, {name: asdict(each) for name, each in now.items()})
+                addresses = {str(name): asdict(address) for name, address in now.items()}
+                await disk.run(write_masters, identity_dir, addresses)
                 written = now
         await asyncio.sleep(_CHECK_EVERY_S)
 

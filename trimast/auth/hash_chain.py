@@ -12,14 +12,16 @@ import os
 import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from threading import Lock
 from typing import IO, Any, Final
 
 import structlog
+
+from trimast.process.background_writer import BackgroundWriter
 
 log = structlog.get_logger()
 
@@ -29,6 +31,9 @@ LINE_BYTES_MAX: Final = 64 * 1024
 PROBLEMS_MAX: Final = 10
 UNWRITTEN_MAX: Final = 10_000
 """How many lines are buffered while the disk is full. `check` reports any that are dropped."""
+QUEUED_BYTES_MAX: Final = 16 * 1024 * 1024
+"""How much is buffered while the disk hangs. `check` reports any lines that are dropped."""
+FLUSH_TIMEOUT_S: Final = 5.0
 _CHAINED: Final = re.compile(rb'(\{.*), "previous": "([0-9a-f]{64}|)"\}\n', re.DOTALL)
 
 
@@ -46,7 +51,10 @@ class VerificationResult:
 
 
 class ChainedFile:
-    """An append-only, hash-chained file. Its directory need not exist before the first record."""
+    """An append-only, hash-chained file. Its directory need not exist before the first record.
+
+    `append` never waits for the disk. All other methods do, so a server calls them in a thread.
+    """
 
     def __init__(self, path: Path, bytes_max: int = BYTES_MAX) -> None:
         self._path = path
@@ -55,42 +63,71 @@ class ChainedFile:
         self._newest: str | None = None
         """Digest of the newest line; None before the first record of this process."""
         self._lock = Lock()
-        """Large requests are read in other threads, and may be refused there."""
+        """Keeps the file and `_newest` consistent for `check`."""
         self._unwritten: deque[bytes] = deque(maxlen=UNWRITTEN_MAX)
+        self._writer = BackgroundWriter(path.name, self._write_records, bytes_max=QUEUED_BYTES_MAX)
 
     def append(self, record: Mapping[str, str | int]) -> None:
-        """Write a line. If the disk is full, it is written before the next one.
+        """Queue a line, from any thread. If the disk is full, it is written before the next one.
 
         Args:
-            record: at most LINE_BYTES_MAX as JSON, without `previous`.
+            record: Not empty, without `previous`, and at most LINE_BYTES_MAX as JSON.
         """
+        self._writer.append(json.dumps(record).encode())
+
+    def _write_records(self, records: Sequence[bytes], dropped: int) -> None:
         with self._lock:
             if self._newest is None:
                 self._newest = self._recover()
-            line = (json.dumps({**record, "previous": self._newest}) + "\n").encode()
-            self._newest = _digest(line)
-            self._unwritten.append(line)
+            if dropped:
+                log.error("audit_records_dropped", path=str(self._path), count=dropped)
+                self._newest = _digest(b"")  # Break the chain, so that `check` reports the gap.
+            lines = deque(self._unwritten)
+            self._unwritten.clear()
+            for record in records:
+                line = record.removesuffix(b"}") + f', "previous": "{self._newest}"}}\n'.encode()
+                self._newest = _digest(line)
+                lines.append(line)
             try:
-                while self._unwritten:
-                    self._write(self._unwritten[0])
-                    self._unwritten.popleft()
+                while lines:
+                    for _ in range(self._write(lines)):
+                        lines.popleft()
             except OSError as error:
+                self._unwritten.extend(lines)
                 log.error("audit_log_not_written", path=str(self._path), error=str(error))
 
-    def _write(self, line: bytes) -> None:
-        """Write the whole line or nothing. Raises OSError."""
+    def _write(self, lines: Sequence[bytes]) -> int:
+        """Write lines until the file is due for rotation, and return their number.
+
+        Raises:
+            OSError: No line was written.
+        """
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
         descriptor = os.open(self._path, flags, 0o600)
         try:
             size = os.fstat(descriptor).st_size
-            written = os.write(descriptor, line)
-            if written < len(line):
+            data = bytearray()
+            for line in lines:
+                data += line
+                if size + len(data) >= self._bytes_max:
+                    break
+            written = os.write(descriptor, data)
+            if written < len(data):
                 os.ftruncate(descriptor, size)
-                raise OSError(f"only {written} of {len(line)} bytes fit on the disk")
+                raise OSError(f"only {written} of {len(data)} bytes fit on the disk")
         finally:
             os.close(descriptor)
-        if size + len(line) >= self._bytes_max:
-            self._path.replace(self._old)
+        if size + len(data) >= self._bytes_max:
+            with suppress(OSError):  # The next write tries again.
+                self._path.replace(self._old)
+        return data.count(b"\n")
+
+    def _flush(self) -> None:
+        """Wait for the queued lines, so that no reader gets an incomplete log. Raises OSError."""
+        if not self._writer.flush(FLUSH_TIMEOUT_S):
+            raise TimeoutError(
+                f"the disk has not accepted the newest entries within {FLUSH_TIMEOUT_S:g} s"
+            )
 
     def _recover(self) -> str:
         """Remove a line that a power failure has torn, and return the digest of the last line."""
@@ -129,12 +166,13 @@ class ChainedFile:
             yield from (line for line in reversed(lines) if line.endswith(b"\n"))
 
     def lines(self, by: str = "", last: int = 0) -> Iterator[bytes]:
-        """Return the lines, oldest first.
+        """Return the lines, oldest first. Raises OSError.
 
         Args:
             by: Only lines with this `by` field; "" for all.
             last: Only this many of the newest lines; 0 for all.
         """
+        self._flush()
         found = (line for line in self._lines() if not by or _by(line) == by)
         return iter(deque(found, last)) if last else found
 
@@ -145,7 +183,8 @@ class ChainedFile:
                     yield from file
 
     def sync(self) -> None:
-        """Return once all that was written is on the disk. May run in another thread."""
+        """Return once all that was appended is on the disk."""
+        self._writer.flush(timeout_s=None)
         for path in (self._old, self._path):
             try:
                 descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -158,10 +197,8 @@ class ChainedFile:
             finally:
                 os.close(descriptor)
 
-    def check(
-        self, on_line: Callable[[bytes], None] = lambda _line: None
-    ) -> Callable[[], VerificationResult]:
-        """Return a function that checks what is in the file now, to be called in another thread.
+    def check(self, on_line: Callable[[bytes], None] = lambda _line: None) -> VerificationResult:
+        """Verify the lines that have been appended so far.
 
         Args:
             on_line: called for each line with a digest, without its digest.
@@ -169,6 +206,7 @@ class ChainedFile:
         Raises:
             OSError: the file cannot be read.
         """
+        self._flush()
         with self._lock:
             files = [
                 (path, path.open("rb"), path.stat().st_size)
@@ -176,7 +214,7 @@ class ChainedFile:
                 if path.exists()
             ]
             newest = None if self._unwritten else self._newest
-        return partial(_check, self._path.name, files, newest, self._bytes_max, on_line)
+        return _check(self._path.name, files, newest, self._bytes_max, on_line)
 
 
 def _check(

@@ -79,14 +79,14 @@ def test_space_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
 def test_files_that_no_job_needs_are_removed_after_an_hour(tmp_path: Path) -> None:
     store = ContentStore(tmp_path, 0)
     asyncio.run(store.put(pieces(DATA)))
-    store.collect(set())
-    assert store.missing([SHA256]) == []
+    asyncio.run(store.collect(set()))
+    assert asyncio.run(store.missing([SHA256])) == []
     os.utime(tmp_path / SHA256, (0, 0))
-    store.collect({SHA256})
-    assert store.missing([SHA256]) == []
+    asyncio.run(store.collect({SHA256}))
+    assert asyncio.run(store.missing([SHA256])) == []
     os.utime(tmp_path / SHA256, (0, 0))
-    store.collect(set())
-    assert store.missing([SHA256]) == [SHA256]
+    asyncio.run(store.collect(set()))
+    assert asyncio.run(store.missing([SHA256])) == [SHA256]
 
 
 def test_a_client_has_a_limit_for_the_files_of_its_open_jobs(
@@ -188,7 +188,7 @@ def test_each_user_has_separate_files(tmp_path: Path) -> None:
         with acting_for(DEVELOPER):
             await ContentService(store, CollectorRegistry()).Put(messages(), Context())  # type: ignore[arg-type]
         names = [content_name(SHA256, user) for user in ("alice", "bob", "")]
-        assert store.missing(names) == names[1:]
+        assert await store.missing(names) == names[1:]
         assert await contents(store, names[0]) == DATA
 
     asyncio.run(story())

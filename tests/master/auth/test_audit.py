@@ -17,6 +17,7 @@ from tests.master.led_cluster import ONE_CORE, a_task
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.operation import Operation, OperationKind
 from trimast.model.refusal import RefusalReason
+from trimast.process.background_writer import flush_writers
 
 
 def act(log: AuditLog, index: int, by: str = "alice", reason: str = "", *, place: int = 0) -> None:
@@ -24,6 +25,7 @@ def act(log: AuditLog, index: int, by: str = "alice", reason: str = "", *, place
     log.record(
         (index, place), Entry(1, 1_700_000_000_123, RecordAction("pause task t1"), by), outcome
     )
+    log.sync()
 
 
 def test_actions_are_written_once_also_after_a_restart(tmp_path: Path) -> None:
@@ -79,11 +81,11 @@ def test_masters_compare_a_range_of_their_entries(tmp_path: Path) -> None:
         (tmp_path / f"m{number + 1}").mkdir()
         for index in range(1 + number, 6):
             act(log, index)
-    whole, part = (log.check()() for log in logs)
+    whole, part = (log.check() for log in logs)
     assert (whole.lines, whole.first_index, whole.last_index, whole.errors) == (5, 1, 5, ())
     assert (part.lines, part.first_index) == (4, 2)
     assert whole.digest != part.digest
-    first, second = (log.check(2, 4)() for log in logs)
+    first, second = (log.check(2, 4) for log in logs)
     assert first == second
     assert first.lines == 3
 
@@ -96,7 +98,7 @@ def test_a_snapshot_of_another_master_leaves_a_gap(tmp_path: Path) -> None:
     act(log, 9)
     act(log, 10)
     assert [json.loads(line)["by"] for line in log.lines("", 0)] == ["alice", "", "alice"]
-    checked = log.check()()
+    checked = log.check()
     assert (checked.errors, checked.lines, checked.first_index) == ((), 1, 10)
 
 
@@ -123,9 +125,11 @@ class Launches:
         for action in self.callbacks:
             action()
         self.callbacks.clear()
+        self.log.sync()
 
 
 def lines_in(directory: Path) -> list[dict[str, Any]]:
+    flush_writers()
     return [json.loads(line) for line in (directory / LAUNCHES).read_text().splitlines()]
 
 

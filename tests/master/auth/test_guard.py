@@ -23,6 +23,7 @@ def test_a_snapshot_closes_the_stream_of_a_revoked_agent(tmp_path: Path) -> None
         key_pem=own.key_pem,
     )
     known: Any = Known()
+    known.authorities = ()
     config = MasterConfig(id="m1", cluster="blue", data_dir=tmp_path, identity=identity)
     access = MasterAccess(config, lambda: known, CollectorRegistry())
 

@@ -25,6 +25,7 @@ from trimast.model.ids import TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.process.background_writer import flush_writers
 
 
 def reign_that(submit: Callable[[LeaderEvent], None]) -> ActiveLeader:
@@ -81,6 +82,7 @@ def test_a_refused_request_is_noted_with_its_words(tmp_path: Path) -> None:
         assert isinstance(outcome, Refused)
 
     asyncio.run(story())
+    flush_writers()
     [noted] = map(json.loads, (tmp_path / NAME).read_text().splitlines())
     assert (noted["by"], noted["from"], noted["action"]) == (
         "bob",

@@ -17,7 +17,6 @@ from master.server.replication_settings import (
 )
 from replication.config import PeerAddress
 from replication.membership import Configuration, Member
-from tests.virtual_time_loop import run_in_virtual_time
 from trimast.auth.identity_directory import MASTERS_FILE, SEAL_FILE, write_masters
 from trimast.model.ids import MasterId
 
@@ -38,22 +37,30 @@ def test_a_port_that_the_system_picks_is_not_advertised() -> None:
 M1 = MasterAddress("m1:3", "m1:2", "m1:0")
 
 
-def test_members_are_remembered_as_they_change(tmp_path: Path) -> None:
+def test_members_are_remembered_as_they_change(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("master.server.replication_settings._CHECK_EVERY_S", 0.001)
     configuration = Configuration(1, {"m1": Member("a", PeerAddress("m1", 3), M1.note)})
+
+    async def wait_until_stored(master_id: str) -> None:
+        async with asyncio.timeout(30):
+            while master_id not in read_last_members(tmp_path):  # noqa: ASYNC110
+                await asyncio.sleep(0.001)
 
     async def story() -> None:
         nonlocal configuration
         directory = PeerDirectory(MasterId("m1"), {MasterId("m1"): M1}, lambda: configuration)
         keeping = asyncio.create_task(persist_members(tmp_path, directory))
-        await asyncio.sleep(2)
+        await wait_until_stored("m1")
         assert read_last_members(tmp_path) == {"m1": M1}
         more = Member("b", PeerAddress("m2", 3), "m2:2/m2:0")
         configuration = Configuration(2, {**configuration.members, "m2": more})
-        await asyncio.sleep(2)
+        await wait_until_stored("m2")
         assert read_last_members(tmp_path)[MasterId("m2")] == MasterAddress("m2:3", "m2:2", "m2:0")
         keeping.cancel()
 
-    run_in_virtual_time(story())
+    asyncio.run(story())
 
 
 def test_a_damaged_file_counts_as_none(tmp_path: Path) -> None:

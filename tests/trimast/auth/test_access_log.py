@@ -57,7 +57,7 @@ def test_entries_say_who_and_from_where(tmp_path: Path) -> None:
         "run `id` in task t1",
         "read the output of t2",
     ]
-    assert log.file.check()().errors == ()
+    assert log.file.check().errors == ()
 
 
 def test_following_an_output_is_one_entry(tmp_path: Path) -> None:

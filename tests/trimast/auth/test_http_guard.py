@@ -31,6 +31,7 @@ from trimast.auth.principal import Principal, current_principal
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.identity import MASTER_HOST, IdentityKind
 from trimast.net.http_server import HttpServer, new_application
+from trimast.process.background_writer import flush_writers
 
 ROUTES = Routes(
     [
@@ -135,6 +136,7 @@ def test_refusals_and_reading_the_output_of_others_are_noted(tmp_path: Path) -> 
         assert (await get("/jobs"))[0] == 401, "strangers are not noted"
 
     tell(tmp_path, story)
+    flush_writers()
     read, refused = map(json.loads, (tmp_path / NAME).read_text().splitlines())
     assert (read["by"], read["from"]) == ("oscar", "127.0.0.1")
     assert read["action"] == "read /files/read /a"
@@ -147,11 +149,13 @@ def test_asking_too_early_for_the_own_output_is_no_refusal(tmp_path: Path) -> No
         dev = identity_of(tmp_path, known, IdentityKind.USER, "dev", Level.DEVELOPER)
         context = dev.client_context()
         assert (await get("/files/read?owner=&missing", context))[0] == 404
+        flush_writers()
         assert not (tmp_path / NAME).exists()
         assert (await get("/files/read?owner=", context))[0] == 403
         assert (await get("/files/read?owner=&missing", viewer(tmp_path, known, "vera")))[0] == 403
 
     tell(tmp_path, story)
+    flush_writers()
     refused = [json.loads(line)["by"] for line in (tmp_path / NAME).read_text().splitlines()]
     assert refused == ["dev", "vera"]
 
@@ -170,6 +174,7 @@ def test_a_master_forwards_requests_for_its_clients(tmp_path: Path) -> None:
         assert (await get("/jobs", vera, "POST", **other))[0] == 403
 
     tell(tmp_path, story)
+    flush_writers()
     refused = map(json.loads, (tmp_path / NAME).read_text().splitlines())
     assert [each["from"] for each in refused] == ["10.0.0.7", "127.0.0.1"]
 
