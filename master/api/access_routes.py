@@ -290,7 +290,7 @@ class AccessRoutes:
             attempts = await access.log_readers.run(access.access_log.file.check)
             launches = await access.log_readers.run(access.launch_log.check)
         except OSError as error:
-            raise ApiError(500, f"the audit log is unreadable: {error}") from None
+            raise _unreadable(error) from None
         errors = [*found.errors, *attempts.errors, *launches.errors]
         return AuditCheck(
             errors, found.lines, found.first_index, found.last_index, found.digest.hex()
@@ -300,8 +300,13 @@ class AccessRoutes:
         try:
             body = await self.access.log_readers.run(lambda: b"".join(lines()))
         except OSError as error:
-            raise ApiError(500, f"the audit log is unreadable: {error}") from None
+            raise _unreadable(error) from None
         return web.Response(body=body, content_type=NDJSON)
+
+
+def _unreadable(error: OSError) -> ApiError:
+    status = 503 if isinstance(error, TimeoutError) else 500
+    return ApiError(status, f"the audit log is unreadable: {error}")
 
 
 def _check_name(name: str) -> None:

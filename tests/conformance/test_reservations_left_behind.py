@@ -41,13 +41,13 @@ def test_reservations_of_a_client_are_released_and_volumes_only_on_request(serve
         leader = HttpPeer(served.leader)
         agent_id = await leave_reservations(client, served.leader, "c2")
         await leave_reservations(client, served.leader, "c3")
-        [found] = await reservations_of(leader, "c2")
+        [found] = await reservations_of(leader, "c2", timeout_s=10)
         assert str(found) == f"cpus:0.5;disk:64 for greedy on {agent_id}"
         [left] = await release_reservations(leader, "c2", destroys=False, timeout_s=5)
         assert str(left) == f"disk:64 for greedy on {agent_id}"
         assert left.volumes == [f"c2 of greedy on {agent_id}"]
         assert await release_reservations(leader, "c2", destroys=True, timeout_s=5) == []
-        [others] = await reservations_of(leader, "c3")
+        [others] = await reservations_of(leader, "c3", timeout_s=10)
         assert str(others) == str(found)
         assert await release_reservations(leader, "c3", destroys=True, timeout_s=5) == []
 

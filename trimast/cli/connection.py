@@ -26,7 +26,7 @@ from trimast.jobs.masters import (
     parse_addresses,
 )
 from trimast.model.identity import IdentityKind
-from trimast.net.api_client import ApiClient
+from trimast.net.api_client import RESPONSE_MIN_S, ApiClient
 from trimast.net.http_peer import HttpPeer
 
 if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
@@ -46,7 +46,7 @@ class Masters:
 
     Attributes:
         addresses: at least one gRPC address, as `host:port`.
-        timeout_s: the timeout for finding the leader, and for each response.
+        timeout_s: the timeout of each request, including the search for the leader.
         identity: the directory of the certificate; by default, it is found by the addresses.
         is_local, http, name, directory, local_http: see `FoundCluster`.
     """
@@ -64,6 +64,11 @@ class Masters:
     def is_patient(self) -> bool:
         """Whether the user has raised the timeout, and so wants to wait for slow masters."""
         return self.timeout_s > TIMEOUT_DEFAULT_S
+
+    @property
+    def response_timeout_s(self) -> float:
+        """How long to wait for a response of one master. It is positive also with --timeout 0."""
+        return max(self.timeout_s, RESPONSE_MIN_S)
 
     def api(self) -> ApiClient:
         """Return a client of the HTTP API. Close it, or use it as a context manager."""
@@ -115,7 +120,7 @@ def masters_options(command: CommandT) -> CommandT:
             default=TIMEOUT_DEFAULT_S,
             show_default=True,
             metavar="SECONDS",
-            help="How long to wait for a leader.",
+            help="How long each request to the masters may take.",
         ),
         click.option(
             "--dir",

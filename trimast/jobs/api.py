@@ -52,8 +52,8 @@ class JobApi:
             body["uris"] = [*(fields.get("uris") or ()), packed]
         name, request_id = fields.get("name", ""), os.urandom(12).hex()
 
-        def find_outcome() -> Document:
-            shown = self._find(name)
+        def find_outcome(api: ApiClient) -> Document:
+            shown = JobApi(api)._find(name)
             if shown is None or shown["request_id"] != request_id:
                 return False
             is_rolled_back = shown["rollout"] and shown["rollout"]["error"]
@@ -92,10 +92,10 @@ class JobApi:
         """Apply an action such as "cancel" to a job or an instance; see `JobActionResult`."""
         name = self._resolve(name)
 
-        def find_outcome() -> Document:
+        def find_outcome(api: ApiClient) -> Document:
             if number is not None or action not in ("cancel", "forget"):
                 return None
-            shown = self._find(name)
+            shown = JobApi(api)._find(name)
             is_over = shown is None or (action == "cancel" and has_finished(shown["job"]))
             return is_over and {"name": name, "is_changed": True}
 
@@ -107,8 +107,8 @@ class JobApi:
         """Change the count of a service, and return the `Submission`."""
         name = self._resolve(name)
 
-        def find_outcome() -> Document:
-            shown = self.show(name)
+        def find_outcome(api: ApiClient) -> Document:
+            shown = JobApi(api).show(name)
             return shown["job"]["count"] == count and _as_submission(shown)
 
         path = f"{_path(name)}/scale"

@@ -29,6 +29,8 @@ from trimast.auth.known_clusters import load_identity, save_masters
 from trimast.model.identity import IdentityKind
 from trimast.net.errors import (
     INDEX_HEADER,
+    NO_EFFECT,
+    UNKNOWN_EFFECT,
     ClusterError,
     Denied,
     ErrorCode,
@@ -52,6 +54,10 @@ STRAGGLERS_S: Final = 0.15
 RETRY_S: Final = 0.02
 ELECTION_MAX_S: Final = 2.0
 """If no leader has been reached after this time, an election is not the reason."""
+RESPONSE_MIN_S: Final = 1.0
+"""A request that is sent just before its deadline still gets this long to be answered."""
+OVERRUN_MAX_S: Final = 2.0
+"""The time after its timeout in which a search may find out why there is no leader."""
 OVERDUE_S: Final = 0.25
 """While a response is overdue, the other masters are asked for a new leader this often."""
 WAIT_MS: Final = 2_000
@@ -96,7 +102,7 @@ class ApiClient:
 
     Args:
         addresses: The gRPC addresses of one or more masters.
-        timeout_s: The timeout for finding the leader, and for each response.
+        timeout_s: The timeout of each request, including the search for the leader and all retries.
         identity: The directory of the user's certificate; None for a cluster without certificates.
         http: The HTTP addresses of masters, if they are known without `identity`.
         warn: Receives a message when a follower responds in place of an unreachable leader.
@@ -143,6 +149,10 @@ class ApiClient:
         limited = copy(self)
         limited._timeout_s = timeout_s
         return limited
+
+    def _until(self, deadline_s: float) -> Self:
+        """Return a client that gives up at this monotonic time."""
+        return self.limited_to(_time_left_s(deadline_s))
 
     def peer(self, address: str, kind: IdentityKind) -> HttpPeer:
         """Return the means to connect to the HTTP port of a master or an agent."""
@@ -191,7 +201,7 @@ class ApiClient:
         body: Document = None,
         /,
         *,
-        find_outcome: Callable[[], Document] | None = None,
+        find_outcome: Callable[["ApiClient"], Document] | None = None,
         **query: Any,
     ) -> Document:
         """Send an idempotent request that changes the cluster, and return the response.
@@ -200,36 +210,43 @@ class ApiClient:
         cost the cluster its quorum, if the request is what crashes leaders.
 
         Args:
-            find_outcome: Asks the next leader whether the request was applied. It returns the
-                response if so, False if not, and None if that cannot be told.
+            find_outcome: Asks the next leader, through the given client, whether the request was
+                applied. It returns the response if so, False if not, and None if that is unknown.
+
+        Raises:
+            NoLeader: The request had no effect.
+            OutcomeUnknown: The request may have taken effect.
         """
+        deadline_s = time.monotonic() + self._timeout_s
         failed: list[str] = []
         outcome = None
         try:
             while True:
                 try:
-                    return json.loads(self._exchange(method, path, query, body).body)
+                    return json.loads(self._exchange(method, path, query, body, deadline_s).body)
                 except _Lost as lost:
                     failed.append(str(lost))
-                outcome = None if find_outcome is None else find_outcome()
+                if find_outcome is not None:
+                    outcome = find_outcome(self._until(deadline_s))
                 if outcome is not None and outcome is not False:
                     return outcome
-                if len(failed) == LEADERS_MAX:
+                if len(failed) == LEADERS_MAX or time.monotonic() >= deadline_s:
                     break
         except NoLeader as error:
             if not failed:
-                raise
+                raise NoLeader(f"{error}; {NO_EFFECT}") from None
             raise _leaders_failed(failed, is_known=False) from error
         raise _leaders_failed(failed, is_known=outcome is False)
 
     def upload(self, data: bytes) -> str:
         """Store a file on the masters over gRPC, and return its URI; see `store_content`."""
-        return str(_run_in_thread(self._upload(data)))
+        try:
+            return str(_run_in_thread(self._upload(data), self._timeout_s))
+        except NoLeader as error:
+            raise NoLeader(f"{error}; {NO_EFFECT}") from None
 
-    async def _upload(self, data: bytes, retries: int = 2) -> str:
+    async def _upload(self, data: bytes) -> str:
         from random import Random
-
-        import grpc.aio
 
         from trimast.net import content, leader_finder
 
@@ -241,11 +258,9 @@ class ApiClient:
         except leader_finder.NoLeader as error:
             raise (Denied if error.is_refusal else NoLeader)(str(error)) from None
         except content.ContentRefused as error:
-            raise (Denied if error.is_denial else ClusterError)(str(error)) from None
-        except grpc.aio.AioRpcError as error:
-            if retries:  # An upload can be repeated, and the next leader is found first.
-                return await self._upload(data, retries - 1)
-            raise NoLeader(f"the leader failed before the upload: {error.details()}") from None
+            if error.is_denial:
+                raise Denied(str(error)) from None
+            raise ClusterError(f"{error}; {NO_EFFECT}") from None
         finally:
             await finder.close()
 
@@ -258,14 +273,21 @@ class ApiClient:
             is_patient: Wait for the whole timeout. Otherwise a master that is much slower than the
                 others counts as unreachable, so that a frozen one does not delay the result.
         """
+        deadline_s = time.monotonic() + self._timeout_s
         with suppress(Denied):
-            if reports := self._poll(self._http, is_patient=is_patient):
+            if reports := self._poll(self._http, deadline_s, is_patient=is_patient):
                 return reports
-        return self._poll(_run_in_thread(self._find_masters()), is_patient=is_patient)
+        left_s = max(_time_left_s(deadline_s), PROBE_TIMEOUT_S)
+        addresses = _run_in_thread(self._find_masters(left_s), left_s)
+        return self._poll(addresses, deadline_s, is_patient=is_patient)
 
-    def _poll(self, addresses: Sequence[str], *, is_patient: bool) -> dict[str, Document]:
+    def _poll(
+        self, addresses: Sequence[str], deadline_s: float, *, is_patient: bool
+    ) -> dict[str, Document]:
         results: SimpleQueue[tuple[str, HttpResponse | None]] = SimpleQueue()
-        timeout_s = self._timeout_s if is_patient else POLL_TIMEOUT_S
+        timeout_s = max(_time_left_s(deadline_s), PROBE_TIMEOUT_S)
+        if not is_patient:
+            timeout_s = min(timeout_s, POLL_TIMEOUT_S)
 
         def ask(address: str) -> None:
             response = None
@@ -306,8 +328,10 @@ class ApiClient:
     ) -> HttpResponse:
         deadline_s = time.monotonic() + self._timeout_s + query.get("wait_ms", 0) / 1000
         while True:
+            # A blocking query may use its additional time only to wait for a response.
+            send_by_s = min(deadline_s, time.monotonic() + self._timeout_s)
             try:
-                return self._exchange(method, path, query, body)
+                return self._exchange(method, path, query, body, send_by_s)
             except OutcomeUnknown as error:  # A read has no effect to be unsure about.
                 raise NoLeader(f"{str(error).partition(';')[0]}; try again") from None
             except _Lost as lost:
@@ -316,54 +340,60 @@ class ApiClient:
             time.sleep(RETRY_S)
 
     def _exchange(
-        self, method: str, path: str, query: Mapping[str, Any], body: Document
+        self, method: str, path: str, query: Mapping[str, Any], body: Document, deadline_s: float
     ) -> HttpResponse:
         """Send a request until a master handles it. Raise _Lost if its response is lost."""
         given = {name: value for name, value in query.items() if value is not None}
         data = b"" if body is None else json.dumps(body).encode()
+        wait_s = given.get("wait_ms", 0) / 1000
         began_s = time.monotonic()
-        link, is_renewed = self._take_idle() or self._connect(self._http), False
+        election_end_s = min(began_s + ELECTION_MAX_S, deadline_s)
+        link = self._take_idle() or self._connect(self._http)
+        is_renewed = False
+        has_searched = False
         while True:
-            waited_s = time.monotonic() - began_s
             if link is None:
-                link = self._search(began_s + self._timeout_s)
+                link = self._search(deadline_s)
+                has_searched = True
             target = f"{path}?{urlencode(given, doseq=True)}".removesuffix("?")
-            response = self._send(link, method, target, data, given.get("wait_ms", 0) / 1000)
+            response = self._send(link, method, target, data, wait_s=wait_s, deadline_s=deadline_s)
             if response.status == 307:
                 leader = response.headers["location"].split("/")[2]
                 if (reached := self._connect([leader])) is not None:
                     link.connection.close()
                     link = reached
-                elif waited_s >= min(ELECTION_MAX_S, self._timeout_s):
-                    self._bypass_leader(link, leader, method, given, waited_s)
+                elif time.monotonic() >= election_end_s:
+                    self._bypass_leader(link, leader, method, given, deadline_s)
                     continue
-                if reached is None or waited_s > OVERDUE_S:
+                if time.monotonic() > deadline_s + RESPONSE_MIN_S:
+                    link.connection.close()
+                    raise NoLeader("the masters do not agree on a leader")
+                if reached is None or time.monotonic() - began_s > OVERDUE_S:
                     time.sleep(RETRY_S)
-                if waited_s <= self._timeout_s + ELECTION_MAX_S:
-                    continue
+                continue
             if response.status == 200:
                 self._learn(response.headers)
                 self._keep(link)
                 return response
             error = error_from_response(response.status, response.body)
             if error.code is ErrorCode.OUTCOME_UNKNOWN:
-                link.connection.close()
+                self._avoid(link)
                 raise _Lost(link.health["id"])
             needs_renewal = error.code is ErrorCode.UNAUTHENTICATED and not is_renewed
             if error.code is not ErrorCode.NO_LEADER and not needs_renewal:
                 self._keep(link)
                 raise error
-            # This master may be the only one that knows no leader, so ask the others first.
-            link.connection.close()
-            others = sorted(self._http, key=link.address.__eq__)
-            self._http = others
+            self._avoid(link)  # This master may be the only one that knows no leader.
+            # A search that fails explains more than this error, so there is always one.
+            if has_searched and not needs_renewal and time.monotonic() >= deadline_s:
+                raise error
             is_renewed = is_renewed or needs_renewal
-            is_election = not needs_renewal and waited_s < min(ELECTION_MAX_S, self._timeout_s)
+            is_election = not needs_renewal and time.monotonic() < election_end_s
             time.sleep(RETRY_S)
-            link = self._connect(others) if is_election else None
+            link = self._connect(self._http) if is_election else None
 
     def _bypass_leader(
-        self, follower: _Link, leader: str, method: str, query: dict[str, Any], waited_s: float
+        self, follower: _Link, leader: str, method: str, query: dict[str, Any], deadline_s: float
     ) -> None:
         """Handle a leader that only the masters can reach: read from a follower, or give up."""
         problem = (
@@ -373,17 +403,24 @@ class ApiClient:
         if method == "GET" and "stale" not in query:
             self._warn(f"{problem}; showing the state of {follower.health['id']}")
             query["stale"] = True
-        elif waited_s >= self._timeout_s:
+        elif time.monotonic() >= deadline_s:
             follower.connection.close()
             raise NoLeader(problem)
         else:
             time.sleep(OVERDUE_S)
 
     def _send(
-        self, link: _Link, method: str, target: str, data: bytes, wait_s: float
+        self,
+        link: _Link,
+        method: str,
+        target: str,
+        data: bytes,
+        *,
+        wait_s: float,
+        deadline_s: float,
     ) -> HttpResponse:
         """Send one request. The connection is closed if there is no response."""
-        deadline_s = time.monotonic() + wait_s + max(self._timeout_s, ELECTION_MAX_S)
+        deadline_s = max(deadline_s, time.monotonic() + RESPONSE_MIN_S) + wait_s
         try:
             link.connection.send(method, target, data, timeout_s=deadline_s - time.monotonic())
             patience_s = wait_s + OVERDUE_S
@@ -392,13 +429,13 @@ class ApiClient:
                     raise ConnectionError
                 if time.monotonic() > deadline_s:
                     raise OutcomeUnknown(
-                        f"{link.health['id']} has not responded for {self._timeout_s:g} s; check "
-                        "whether the request took effect before you retry"
+                        f"{link.health['id']} has not responded for {self._timeout_s:g} s; "
+                        f"{UNKNOWN_EFFECT}"
                     )
                 patience_s = OVERDUE_S
             return link.connection.receive()
         except BaseException as error:
-            link.connection.close()
+            self._avoid(link)
             if isinstance(error, OSError | ValueError):
                 raise _Lost(link.health["id"]) from error
             raise
@@ -417,6 +454,15 @@ class ApiClient:
     def _keep(self, link: _Link) -> None:
         link.used_at_s = time.monotonic()
         self._idle.append(link)
+
+    def _avoid(self, link: _Link) -> None:
+        """Close the connections to a master that has failed a request, and try it last.
+
+        A master that is short of CPU may answer a probe at once, and then stall again.
+        """
+        link.connection.close()
+        self.close()
+        self._http = sorted(self._http, key=link.address.__eq__)
 
     def _take_idle(self) -> _Link | None:
         if self._pid != os.getpid():  # A forked process must not share its parent's connections.
@@ -471,16 +517,19 @@ class ApiClient:
 
     def _search(self, deadline_s: float) -> _Link:
         """Find the leader over gRPC, and connect to it."""
+        patience_s = PROBE_TIMEOUT_S
         while True:
-            left_s = max(0.0, deadline_s - time.monotonic())
-            address = _run_in_thread(self._find_leader(left_s))
-            if (link := self._probe(address, max(left_s, PROBE_TIMEOUT_S))) is not None:
+            left_s = _time_left_s(deadline_s)
+            address = _run_in_thread(self._find_leader(left_s), left_s)
+            if (link := self._probe(address, patience_s)) is not None:
                 return link
+            # That master may be slow, or it may hang while another one takes over.
+            patience_s = max(PROBE_TIMEOUT_S, min(2 * patience_s, _time_left_s(deadline_s)))
             if time.monotonic() >= deadline_s:
                 raise NoLeader(f"the HTTP port of the leader, {address}, does not respond")
             time.sleep(RETRY_S)
 
-    async def _find_masters(self) -> Sequence[str]:
+    async def _find_masters(self, timeout_s: float) -> Sequence[str]:
         """Return the HTTP addresses of the masters, as those that respond over gRPC name them."""
         from random import Random
 
@@ -490,7 +539,7 @@ class ApiClient:
             self.addresses, random=Random(), identity=self._own_identity()
         )
         try:
-            replies = await finder.poll(min(POLL_TIMEOUT_S, self._timeout_s) or POLL_TIMEOUT_S)
+            replies = await finder.poll(min(POLL_TIMEOUT_S, timeout_s))
         except leader_finder.NoLeader as error:
             raise (Denied if error.is_refusal else NoLeader)(str(error)) from None
         finally:
@@ -511,7 +560,11 @@ class ApiClient:
             while True:
                 try:
                     left_s = deadline_s - time.monotonic()
-                    return (await finder.find(min(ELECTION_MAX_S, left_s))).http
+                    leader = await finder.find(min(ELECTION_MAX_S, left_s))
+                    # If this leader hangs, only the other masters can name its successor.
+                    others = [follower.http for follower in leader.followers if follower.http]
+                    self._http = list(dict.fromkeys([leader.http, *others, *self._http]))
+                    return leader.http
                 except leader_finder.NoLeader as error:
                     if error.is_refusal:
                         raise Denied(str(error)) from None
@@ -549,7 +602,12 @@ class ApiClient:
         if own is not None and (is_rotated or own.is_renewal_due()):
             from trimast.auth.renewal import renew_now
 
-            _run_in_thread(renew_now(own))
+            with suppress(NoLeader):  # The request has succeeded, and a later one renews.
+                _run_in_thread(renew_now(own), self._timeout_s)
+
+
+def _time_left_s(deadline_s: float) -> float:
+    return max(0.0, deadline_s - time.monotonic())
 
 
 def _leaders_failed(leaders: list[str], *, is_known: bool) -> ClusterError:
@@ -568,8 +626,15 @@ def _close_late(results: "SimpleQueue[_Link | None]", pending: int) -> None:
             link.connection.close()
 
 
-def _run_in_thread(work: Coroutine[Any, Any, Any]) -> Any:
-    """Run a coroutine on its own event loop, since the caller may run one, as notebooks do."""
+def _run_in_thread(work: Coroutine[Any, Any, Any], timeout_s: float) -> Any:
+    """Run a coroutine on its own event loop, since the caller may run one, as notebooks do.
+
+    Args:
+        timeout_s: The coroutine should fail by itself after this time, with a specific error.
+
+    Raises:
+        NoLeader: It has not done so, such as while it renews a certificate at hung masters.
+    """
     import asyncio
     from concurrent.futures import Future
 
@@ -577,7 +642,9 @@ def _run_in_thread(work: Coroutine[Any, Any, Any]) -> Any:
 
     def run() -> None:
         try:
-            result.set_result(asyncio.run(work))
+            result.set_result(asyncio.run(asyncio.wait_for(work, timeout_s + OVERRUN_MAX_S)))
+        except TimeoutError:
+            result.set_exception(NoLeader("the masters have not responded within the timeout"))
         except BaseException as error:
             result.set_exception(error)
 

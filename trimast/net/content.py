@@ -7,7 +7,7 @@ from typing import Final
 import grpc
 import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, content_pb2, content_pb2_grpc
+from protos.trimast.v1 import content_pb2, content_pb2_grpc
 from trimast.net.leader_finder import LeaderFinder
 
 PIECE_BYTES: Final = 1024 * 1024
@@ -59,11 +59,8 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
         NoLeader: no master leads in time.
     """
     leader = await finder.find(timeout_s)
-    known = await finder.stub(leader.grpc).GetLeader(cluster_pb2.GetLeaderRequest())
-    channels = [
-        finder.channel(leader.grpc if master.id == leader.master_id else master.grpc)
-        for master in known.masters
-    ]
+    channels = [finder.channel(leader.grpc)]
+    channels += [finder.channel(follower.grpc) for follower in leader.followers]
     waiting = {asyncio.create_task(_put(channel, data, timeout_s)) for channel in channels}
     stored: list[str] = []
     errors: list[grpc.aio.AioRpcError] = []

@@ -34,6 +34,10 @@ def reason_of(error: OSError) -> str:
     return os.strerror(error.errno).lower() if error.errno else str(error)
 
 
+NO_EFFECT: Final = "the request had no effect"
+UNKNOWN_EFFECT: Final = "check whether the request took effect before you retry"
+"""The message of a write that has timed out ends with one of these two."""
+
 INDEX_HEADER: Final = "Trimast-Index"
 """The response header for blocking queries."""
 

@@ -13,6 +13,7 @@ import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2
 from trimast.model.backoff import retry_delay_ms
+from trimast.net.errors import UNKNOWN_EFFECT
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 
 OVERDUE_INTERVALS: Final = 1.2
@@ -106,7 +107,7 @@ async def _send_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: floa
         except TimeoutError:
             raise NoResponse(
                 f"the leader {leader.master_id} has not responded for {timeout_s:g} s; "
-                "check whether the request took effect before you retry"
+                f"{UNKNOWN_EFFECT}"
             ) from None
         except grpc.aio.AioRpcError as error:
             failure = failure_of(error)

@@ -4,7 +4,7 @@ import asyncio
 import enum
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import sha256
 from random import Random
 from typing import TYPE_CHECKING, Final
@@ -56,11 +56,18 @@ PARTITIONED_AFTER_MS: Final = 5_000
 
 
 @dataclass(frozen=True, slots=True)
+class FollowerAddress:
+    grpc: str
+    http: str
+
+
+@dataclass(frozen=True, slots=True)
 class LeaderAddress:
     """The leader and its `host:port` addresses. `http` may be empty.
 
     Attributes:
         backlog: The number of agents that wait for its invitation.
+        followers: The other masters, as the leader names them.
     """
 
     master_id: MasterId
@@ -68,6 +75,7 @@ class LeaderAddress:
     http: str
     epoch: int = 0
     backlog: int = 0
+    followers: tuple[FollowerAddress, ...] = field(default=(), compare=False)
 
 
 class ResponseKind(enum.Enum):
@@ -500,6 +508,11 @@ def _leader_of(
         reply.leader_http,
         reply.epoch,
         reply.registration_backlog,
+        tuple(
+            FollowerAddress(master.grpc, master.http)
+            for master in reply.masters
+            if master.id != reply.master_id
+        ),
     )
 
 

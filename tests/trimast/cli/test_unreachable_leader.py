@@ -4,6 +4,7 @@ import pytest
 
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
+from trimast.net.errors import NO_EFFECT
 
 NOWHERE = "127.0.0.1:1"
 FOLLOWED = f"the leader at {NOWHERE} cannot be reached from here, although m2 follows it"
@@ -44,6 +45,6 @@ def test_other_commands_say_where_they_searched_for_the_leader(
             name, *tail = command
             options = ("--master", two.address, "--timeout", "1")
             result = await trimast(name, *options, *tail)
-        assert (result.code, result.err) == (3, f"trimast: {problem}\n")
+        assert (result.code, result.err) == (3, f"trimast: {problem}; {NO_EFFECT}\n")
 
     run(story())

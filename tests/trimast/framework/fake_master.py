@@ -18,6 +18,7 @@ from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
+from trimast.process.clock import wall_ms
 
 WAIT_S = 5.0
 FRAMEWORK = FrameworkId("framework-1")
@@ -160,12 +161,19 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         everyone = (self, *self.peers)
         return dict.fromkeys(("term", "configuration", "commit_index", "applied_index"), 3) | {
             "id": self.name,
+            "cluster": "fake",
             "version": "1",
+            "is_voter": True,
+            "error": "",
+            "clock_ms": wall_ms(),
+            "certificates": {},
             "is_leader": self.leads,
             "leader": leader,
             "epoch": self.epoch,
             "is_short_of_space": self.is_short_of_space,
-            "members": [{"id": m.name, "grpc": m.address, "http": m.http} for m in everyone],
+            "members": [
+                {"id": m.name, "grpc": m.address, "http": m.http, "error": ""} for m in everyone
+            ],
         }
 
     def _find_leader(self) -> tuple[str, str] | None:
@@ -225,6 +233,7 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
         self.is_short_of_space: bool | None = None
         self._master = master
         self.backup: list[cluster_pb2.BackupReply] = []
+        self.is_backup_hung = False
         self.responses_to_lose = 0
 
     async def GetLeader(  # noqa: N802
@@ -269,6 +278,8 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
     async def Backup(  # noqa: N802
         self, _request: cluster_pb2.BackupRequest, _context: Any
     ) -> AsyncIterator[cluster_pb2.BackupReply]:
+        if self.is_backup_hung:
+            await asyncio.Event().wait()
         for part in self.backup:
             yield part
 

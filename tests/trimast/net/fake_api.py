@@ -32,6 +32,7 @@ class FakeApi:
         received: The requests that were not redirected.
         responses_to_lose: How many writes are handled without a response, as in a crash.
         is_frozen: Requests get no response until their client disconnects.
+        hung_methods: The same for requests with these methods, except for the master's own status.
     """
 
     def __init__(self, name: str, find_leader: Callable[[], tuple[str, str] | None]) -> None:
@@ -39,6 +40,7 @@ class FakeApi:
         self.received: list[Received] = []
         self.responses_to_lose = 0
         self.is_frozen = False
+        self.hung_methods: set[str] = set()
         self._name = name
         self._find_leader = find_leader
         app = new_application()
@@ -59,6 +61,9 @@ class FakeApi:
         body = await request.json() if request.content_length else None
         received = Received(f"{request.method} {request.path}", dict(request.query), body)
         self.received.append(received)
+        is_hung = request.method in self.hung_methods and request.path != "/v1/status/master"
+        while is_hung and request.transport is not None:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
         response = self.responses.get(received.route, json_error(404, "there is no such thing"))
         if callable(response):
             response = response(received)

@@ -17,7 +17,15 @@ from trimast.auth import renewal
 from trimast.auth.identity_directory import MASTERS_FILE, MASTERS_HEADER, write_masters
 from trimast.net import api_client
 from trimast.net.api_client import ApiClient
-from trimast.net.errors import ClusterError, Denied, ErrorCode, NoLeader, NotFound, OutcomeUnknown
+from trimast.net.errors import (
+    NO_EFFECT,
+    ClusterError,
+    Denied,
+    ErrorCode,
+    NoLeader,
+    NotFound,
+    OutcomeUnknown,
+)
 from trimast.net.http_server import json_error
 
 Story = Callable[[ApiClient, FakeMaster], object]
@@ -103,10 +111,43 @@ def test_a_read_from_frozen_masters_finds_no_leader(api: ApiClient, leader: Fake
     api.get("/v1/things")
     leader.api.is_frozen = True
     with (
-        patch.multiple("trimast.net.api_client", ELECTION_MAX_S=0.0, OVERDUE_S=0.01),
+        patch.multiple("trimast.net.api_client", RESPONSE_MIN_S=0.01, OVERDUE_S=0.01),
         pytest.raises(NoLeader, match=r"m1 has not responded for 0\.01 s; try again"),
     ):
         api.limited_to(0.01).get("/v1/things")
+
+
+@told
+def test_a_leader_that_never_serves_is_not_asked_forever(
+    api: ApiClient, leader: FakeMaster
+) -> None:
+    leader.api.responses["POST /v1/things"] = json_error(503, "not yet", ErrorCode.NO_LEADER)
+    with pytest.raises(NoLeader, match=NO_EFFECT):
+        api.limited_to(0.3).write("POST", "/v1/things")
+
+
+@told
+def test_a_lost_write_gets_no_second_timeout(api: ApiClient, leader: FakeMaster) -> None:
+    def find_outcome(client: ApiClient) -> None:
+        assert client._timeout_s == 0
+
+    leader.api.responses_to_lose = 1
+    with pytest.raises(OutcomeUnknown):
+        api.limited_to(0.001).write("POST", "/v1/things", find_outcome=find_outcome)
+    assert len(leader.api.received) == 1
+
+
+@told
+def test_a_client_with_one_address_leaves_a_hung_leader(api: ApiClient, leader: FakeMaster) -> None:
+    [successor] = leader.peers
+    leader.api.hung_methods = {"POST"}
+    successor.api.responses["POST /v1/things"] = {"by": "m2"}
+    with ApiClient([leader.address], 3) as client:
+        with pytest.raises(NotFound):  # Only a successful response names the other masters.
+            client.get("/v1/things")
+        leader.peers = []
+        successor.leads = True  # The old leader does not know that, and still answers probes.
+        assert client.write("POST", "/v1/things") == {"by": "m2"}
 
 
 def test_frequent_requests_do_not_postpone_the_renewal_of_a_certificate(

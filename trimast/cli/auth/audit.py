@@ -163,6 +163,7 @@ def query_masters(
     masters: Masters, path: str, decode: Callable[[bytes], ReplyT], **query: str | int
 ) -> dict[str, ReplyT | None]:
     """Return the reply of each master by id, or None for a master that does not respond."""
+    timeout_s = masters.response_timeout_s
     members = fetch_members(masters)
     # The query may take long, so it is sent only to masters that are not frozen.
     responding = masters.api().poll_masters(is_patient=masters.is_patient)
@@ -171,9 +172,11 @@ def query_masters(
         if member["http"] not in responding:
             return None
         try:
-            with masters.master_at(member["http"]).connect(TIMEOUT_S) as connection:
-                response = connection.ask("GET", f"{path}?{urlencode(query)}", timeout_s=TIMEOUT_S)
+            with masters.master_at(member["http"]).connect(timeout_s) as connection:
+                response = connection.ask("GET", f"{path}?{urlencode(query)}", timeout_s=timeout_s)
         except (OSError, ValueError):
+            return None
+        if response.status == 503:  # Its disk hangs.
             return None
         if response.status != 200:
             raise error_from_response(response.status, response.body)
@@ -183,8 +186,6 @@ def query_masters(
         return dict(zip(members, pool.map(ask, members.values()), strict=True))
 
 
-TIMEOUT_S: Final = 30.0
-"""A master needs about a second for 100 MiB."""
 Replies = Mapping[str, Row | None]
 """The `AuditCheck` of each master."""
 

@@ -29,6 +29,7 @@ from trimast.model.resource_kind import (
     without_volumes,
 )
 from trimast.model.resources import Resources
+from trimast.net.api_client import RESPONSE_MIN_S
 from trimast.net.http_peer import HttpPeer
 
 RETRY_S: Final = 0.5
@@ -36,7 +37,7 @@ BATCH: Final = 100
 """Resources per call. A user can have very many, since each label creates a distinct resource."""
 _REFUSED: Final = {400, 409}
 """Status codes meaning that tasks still use the resources, or that their agent is disconnected."""
-_TIMEOUT: Final = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=30)
+
 _PROTOBUF: Final = "application/x-protobuf"
 _Call = master_pb2.Call
 
@@ -76,9 +77,15 @@ async def leading_master(masters: Masters) -> HttpPeer:
     raise LeaderMissing("cannot list reservations because there is no leader; try again")
 
 
-async def reservations_of(leader: HttpPeer, client: str) -> list[AgentReservations]:
+def _open_session(timeout_s: float) -> aiohttp.ClientSession:
+    return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(max(timeout_s, RESPONSE_MIN_S)))
+
+
+async def reservations_of(
+    leader: HttpPeer, client: str, timeout_s: float
+) -> list[AgentReservations]:
     """Return the reservations of a user. Raises Failed if the request fails."""
-    async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
+    async with _open_session(timeout_s) as session:
         return await _list_reservations(session, leader, client)
 
 
@@ -89,10 +96,10 @@ async def release_reservations(
 
     Args:
         destroys: also destroy volumes and their data.
-        timeout_s: how long to wait for tasks that are being killed.
+        timeout_s: how long to wait for each response, and for tasks that are being killed.
     """
     deadline_s = time.monotonic() + timeout_s
-    async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
+    async with _open_session(timeout_s) as session:
         while True:
             for each in await _list_reservations(session, leader, client):
                 await _release(session, leader, each, destroys=destroys)
@@ -151,7 +158,10 @@ async def _post(session: aiohttp.ClientSession, leader: HttpPeer, call: _Call) -
         async with session.post(url, data=body, headers=headers, **leader.options) as response:
             content = await response.read()
     except (aiohttp.ClientError, TimeoutError) as error:
-        raise Failed(f"the leader at {leader} cannot be reached over HTTP: {error}") from error
+        raise Failed(
+            f"the leader at {leader} cannot be reached over HTTP: {str(error) or 'timeout'}; the "
+            "user is revoked, but may still have reservations, so repeat this command"
+        ) from error
     is_refused = response.status in _REFUSED and call.type != _Call.GET_AGENTS
     if response.status >= 300 and not is_refused:
         reason = content[:1_000].decode(errors="replace")
@@ -209,7 +219,7 @@ async def _revoke(
         jobs = [job["name"] for job in client.api.list("/v1/jobs", owner=name)]
         frameworks = _frameworks_of(masters, name)
         leader = await leading_master(masters)
-        reserved = await reservations_of(leader, name)
+        reserved = await reservations_of(leader, name, masters.timeout_s)
         if is_gone and not (jobs or frameworks or reserved):
             raise Failed(
                 f"there is no user {name}, and no work owned by that name; see: trimast access"

@@ -125,7 +125,7 @@ def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s:
     """
     with open_api(master, directory, timeout_s) as api:
 
-        def find_outcome() -> Document:
+        def find_outcome(api: ApiClient) -> Document:
             return False if list(api.list("/v1/agents", name=agent_id)) else {}
 
         api.write("DELETE", _path(agent_id), find_outcome=find_outcome)

@@ -1,9 +1,10 @@
 """`trimast backup`: makes and checks backups, and replaces the recovery key."""
 
+import asyncio
 import hashlib
 import os
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -155,7 +156,9 @@ async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSumm
     try:
         asked = _any_master(masters) if any_master else connect_to_leader(masters)
         async with asked as stub:
-            written = await _receive(stub, draft, any_master=any_master)
+            written = await _receive(
+                stub, draft, any_master=any_master, timeout_s=masters.response_timeout_s
+            )
         draft.rename(out)
         sync_directory(out.parent)
     except OSError as error:
@@ -182,7 +185,7 @@ async def _any_master(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.Cluste
 
 
 async def _receive(
-    stub: cluster_pb2_grpc.ClusterStub, draft: Path, *, any_master: bool
+    stub: cluster_pb2_grpc.ClusterStub, draft: Path, *, any_master: bool, timeout_s: float
 ) -> BackupSummary:
     head: cluster_pb2.BackupHead | None = None
     digest = hashlib.sha256()
@@ -190,7 +193,7 @@ async def _receive(
     call = stub.Backup(cluster_pb2.BackupRequest(any_master=any_master))
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     with os.fdopen(descriptor, "wb") as file:
-        async for reply in call:
+        async for reply in _read_replies(call, timeout_s):
             match reply.WhichOneof("part"):
                 case "head":
                     head = reply.head
@@ -219,6 +222,21 @@ async def _receive(
                         "cannot read the response of the master, which is newer than this client"
                     )
     raise Failed("the master stopped before the backup was complete; try again")
+
+
+async def _read_replies(
+    call: AsyncIterable[cluster_pb2.BackupReply], timeout_s: float
+) -> AsyncIterator[cluster_pb2.BackupReply]:
+    """Yield the replies. The timeout applies to each, since a large backup takes long."""
+    replies = aiter(call)
+    try:
+        while reply := await asyncio.wait_for(anext(replies, None), timeout_s):
+            yield reply
+    except TimeoutError:
+        raise Failed(
+            f"the master has sent nothing for {timeout_s:g} s, so no backup was written; try "
+            "again, or raise --timeout"
+        ) from None
 
 
 def _show_progress(size_bytes: int) -> None:

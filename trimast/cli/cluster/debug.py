@@ -6,6 +6,7 @@ import tarfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
@@ -116,8 +117,11 @@ class Bundle:
             for agent in sorted(agents, key=lambda row: order.get(row["state"], 1))[:agents_max]:
                 peer, name = masters.agent_at(agent["http"]), agent["id"].replace("/", "_")
                 sources += [(f"agents/{name}/{n}", peer, p) for n, p in _AGENT_FILES.items()]
+        download = partial(fetch, timeout_s=masters.response_timeout_s)
         with ThreadPoolExecutor(THREADS) as pool:
-            bodies = list(pool.map(lambda each: self._attempt(each[0], fetch, *each[1:]), sources))
+            bodies = list(
+                pool.map(lambda each: self._attempt(each[0], download, *each[1:]), sources)
+            )
         for (name, _, _), body in zip(sources, bodies, strict=True):
             if body is not None:
                 self.files[name] = body

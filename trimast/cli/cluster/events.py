@@ -17,6 +17,8 @@ from trimast.cli.leader import connect_to_leader
 from trimast.model.strings import printable
 from trimast.net.http_peer import HttpPeer
 
+RESPONSE_TIMEOUT_S: Final = 5.0
+"""After this time without a response to a handshake or a ping, the next master is asked."""
 RETRY_S: Final = 0.2
 EVENTS_MAX: Final = 10_000
 """The number of events that masters retain."""
@@ -67,7 +69,8 @@ async def _events(masters: Masters, after: int | None, *, follow: bool) -> Async
     """Yield every event once and in order, switching masters as necessary."""
     cursor = after
     last_received_s = time.monotonic()
-    async with aiohttp.ClientSession() as session:
+    timeout_s = min(masters.response_timeout_s, RESPONSE_TIMEOUT_S)  # For the handshake only.
+    async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(timeout_s)) as session:
         while True:
             for address in await _addresses(masters):
                 try:
@@ -78,6 +81,7 @@ async def _events(masters: Masters, after: int | None, *, follow: bool) -> Async
                                 yield event
                             cursor = max(cursor or 0, newest)
                             last_received_s = time.monotonic()
+                    last_received_s = time.monotonic()  # An idle stream has answered pings.
                     if not follow:
                         return
                 except aiohttp.WSServerHandshakeError as error:
@@ -85,7 +89,7 @@ async def _events(masters: Masters, after: int | None, *, follow: bool) -> Async
                         async with connect_to_leader(masters):  # Raises with the reason, from gRPC.
                             pass
                     raise Failed(f"{address} returned {error.status}: {error.message}") from error
-                except aiohttp.ClientError:
+                except (aiohttp.ClientError, TimeoutError):
                     continue
             if time.monotonic() - last_received_s > masters.timeout_s:
                 async with connect_to_leader(masters):  # May raise a more specific error.
@@ -98,7 +102,9 @@ def _connection(
 ) -> "aiohttp.client._WSRequestContextManager":
     begin = f"last={EVENTS_MAX}" if cursor is None else f"after={cursor}"
     url = master.url(f"/watch?{begin}")
-    return session.ws_connect(url, max_msg_size=MESSAGE_BYTES_MAX, **master.options)
+    return session.ws_connect(
+        url, max_msg_size=MESSAGE_BYTES_MAX, heartbeat=RESPONSE_TIMEOUT_S, **master.options
+    )
 
 
 async def _batches(
@@ -107,6 +113,8 @@ async def _batches(
     """Yield each batch of events with the cursor that follows it."""
     end = 0
     async for message in socket:
+        if message.type is aiohttp.WSMsgType.ERROR:
+            break
         content = json.loads(message.data)
         match content["type"]:
             case "hello":
@@ -122,6 +130,8 @@ async def _batches(
                 )
             case _:
                 pass
+    if not follow:
+        raise aiohttp.ServerDisconnectedError  # Another master has the remaining events.
 
 
 async def _addresses(masters: Masters) -> list[str]:

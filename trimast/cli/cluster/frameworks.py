@@ -56,7 +56,7 @@ def teardown(
 def tear_down(api: ApiClient, framework_id: str) -> None:
     path = f"/v1/frameworks/{quote_name(framework_id)}"
 
-    def find_outcome() -> Document:
+    def find_outcome(api: ApiClient) -> Document:
         try:
             api.get(path)
         except NotFound:

@@ -12,7 +12,7 @@ import click
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, LeaderMissing
 from trimast.net.api_client import ApiClient, Document
-from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
+from trimast.net.errors import NO_EFFECT, ClusterError, NoLeader, OutcomeUnknown
 from trimast.net.http_peer import detail_in
 
 PROGRESS_EVERY_S: Final = 0.5
@@ -39,7 +39,7 @@ def change_membership(
     """
     end_s = time.monotonic() + retry_timeout_s
     with masters.api() as api, replace(masters, timeout_s=retry_timeout_s).api() as patient:
-        api.get("/v1/masters")  # Without a leader, fail after the usual timeout.
+        _require_commits(api)
         done = _request(patient, api, {"add": add, "remove": remove}, end_s)
     # A commit of the new members proves that the old ones can be shut down.
     addresses = tuple(member["grpc"] for member in done["members"])
@@ -56,6 +56,18 @@ def change_membership(
     return done
 
 
+def _require_commits(api: ApiClient) -> None:
+    """Fail after the usual timeout if the masters cannot commit. The change has a longer one."""
+    try:
+        api.write("POST", "/v1/leader/confirm")
+    except OutcomeUnknown as error:
+        raise NoLeader(f"the leader has not committed a write in time; {NO_EFFECT}") from error
+    except NoLeader:
+        raise
+    except ClusterError:
+        pass  # The change gets its own response, and may be the remedy.
+
+
 def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float) -> Document:
     """Send the change, which may take minutes and outlive several leaders.
 
@@ -65,7 +77,8 @@ def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float)
         printed, is_done = list[str](), Event()
         Thread(target=_print_progress, args=(api, printed, is_done), daemon=True).start()
         try:
-            return patient.write("POST", "/v1/masters/changes", change)
+            client = patient.limited_to(max(0.0, end_s - time.monotonic()))
+            return client.write("POST", "/v1/masters/changes", change)
         except OutcomeUnknown as error:
             if not printed or time.monotonic() >= end_s:
                 raise Failed(f"{error}; see: trimast master list") from error

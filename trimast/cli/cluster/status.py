@@ -77,18 +77,19 @@ def examine(masters: Masters) -> Diagnosis:
     reports = {each.id: each for each in by_address.values()}
     address = next(at for at, each in by_address.items() if each is best_informed(reports))
     try:
-        body = fetch(masters.master_at(address), CLUSTER_STATUS_PATH)
+        body = fetch(masters.master_at(address), CLUSTER_STATUS_PATH, masters.response_timeout_s)
         summary = msgspec.json.decode(body, type=ClusterSummary)
     except (ClusterError, msgspec.DecodeError):
         summary = None
     return diagnose(reports, summary, now_ms, is_local=masters.directory is not None)
 
 
-def fetch(peer: HttpPeer, path: str) -> bytes:
+def fetch(peer: HttpPeer, path: str, timeout_s: float) -> bytes:
     """Return the body of one master's or agent's response to a GET, or raise ClusterError."""
+    timeout_s = min(timeout_s, RESPONSE_TIMEOUT_S)
     try:
-        with peer.connect(RESPONSE_TIMEOUT_S) as connection:
-            response = connection.ask("GET", path, timeout_s=RESPONSE_TIMEOUT_S)
+        with peer.connect(timeout_s) as connection:
+            response = connection.ask("GET", path, timeout_s=timeout_s)
     except (OSError, ValueError) as error:
         raise ClusterError(f"{peer} does not respond: {error}") from error
     if response.status != 200:

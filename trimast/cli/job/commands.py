@@ -102,7 +102,7 @@ def wait(
 ) -> None:
     """Wait for jobs to finish, and exit with the first nonzero exit code.
 
-    This waits as long as the jobs take: --timeout applies only to finding a leader.
+    This waits as long as the jobs take: --timeout applies to each request to the masters.
     """
     masters = resolve_masters(master, directory, timeout_s)
     with cli_errors(), masters.jobs() as client:

@@ -24,13 +24,14 @@ from trimast.cli.task.lookup import (
     framework_option,
     has_ended,
     locate_task,
+    query_has_ended,
     wait_for_start,
 )
 from trimast.cli.task.output import TaskOutput
 from trimast.cli.task.stored import StoredTask, read_task
 from trimast.jobs.locations import TRUNCATED
 from trimast.model.task_lifecycle import TERMINAL_STATES
-from trimast.net.api_client import Document, quote_name
+from trimast.net.api_client import ApiClient, Document, quote_name
 from trimast.net.result_store import find_file, read_verified
 
 FOLLOW_POLL_S: Final = 0.25
@@ -144,8 +145,8 @@ def kill(
     row = _find_active_task(masters, task_id, framework_id)
     body = {"grace_ms": None if grace_s is None else round(grace_s * 1000)}
 
-    def find_outcome() -> Document:
-        return {} if has_ended(masters, row["id"], row["framework_id"]) else None
+    def find_outcome(api: ApiClient) -> Document:
+        return {} if query_has_ended(api, row["id"], row["framework_id"]) else None
 
     with cli_errors(), masters.api() as api:
         api.write("POST", f"{_path(row)}/kill", body, find_outcome=find_outcome)

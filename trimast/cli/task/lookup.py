@@ -13,7 +13,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.task_lifecycle import TERMINAL_STATES
-from trimast.net.api_client import WAIT_MS
+from trimast.net.api_client import WAIT_MS, ApiClient
 from trimast.net.errors import Conflict, NotFound
 from trimast.net.http_peer import HttpPeer
 
@@ -146,7 +146,13 @@ def wait_for_start(masters: Masters, instance: NotStarted) -> None:
 
 def has_ended(masters: Masters, task_id: str, framework_id: str) -> bool:
     """Return whether a task has terminated. A task that the masters no longer list has."""
-    rows = _list(masters, "/v1/tasks", framework_id=framework_id, task_id=task_id)
+    with cli_errors(), masters.api() as api:
+        return query_has_ended(api, task_id, framework_id)
+
+
+def query_has_ended(api: ApiClient, task_id: str, framework_id: str) -> bool:
+    """Like `has_ended`, but with the timeout of this client. Raises ClusterError."""
+    rows = api.list("/v1/tasks", framework_id=framework_id, task_id=task_id)
     return all(row["state"] in TERMINAL_STATES for row in rows)
 
 

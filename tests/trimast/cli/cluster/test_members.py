@@ -37,6 +37,7 @@ class Members:
 
     def __init__(self, master: FakeMaster) -> None:
         self.addresses = {"m1": "a:1/b:2/c:3", "m2": "a:4/b:5/c:6"}
+        self.changes_to_lose = 0
         self._master = master
         self._configuration = 1
         master.api.responses |= {
@@ -51,7 +52,9 @@ class Members:
         return {"configuration": self._configuration, "members": members, "learners": {"m2": 12}}
 
     def _change(self, request: Received) -> Any:
-        if self._master.api.responses_to_lose:
+        if self.changes_to_lose:
+            self.changes_to_lose -= 1
+            self._master.api.responses_to_lose = 1
             return {}
         for name in request.body["remove"]:
             if self.addresses.pop(name, None) is None:
@@ -100,7 +103,7 @@ def test_a_change_is_repeated_after_a_failover() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             members = Members(master)
-            master.api.responses_to_lose = 1
+            members.changes_to_lose = 1
             result = await trimast("master", "remove", "m2", "--master", master.address)
             assert "m2" not in members.addresses
         assert result.code == 0
@@ -112,7 +115,7 @@ def test_a_change_that_crashed_two_leaders_is_not_sent_to_a_third() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             members = Members(master)
-            master.api.responses_to_lose = 2
+            members.changes_to_lose = 2
             result = await trimast("master", "remove", "m2", "--master", master.address)
             assert "m2" in members.addresses
         assert result.code == 1

@@ -1,0 +1,138 @@
+"""Every command obeys its --timeout, and says whether a write may have taken effect."""
+
+import asyncio
+import socket
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
+
+import click
+import pytest
+
+from master.views.rows import AgentRow, TaskRow
+from tests.trimast.cli.command import CommandResult, trimast
+from tests.trimast.framework.fake_master import FakeMaster, a_row
+from trimast.cli.__main__ import cli
+from trimast.model.identity import IdentityKind
+from trimast.model.join_token import JoinToken
+from trimast.net.errors import NO_EFFECT, UNKNOWN_EFFECT
+
+pytestmark = pytest.mark.long
+
+DURATION_MAX_S = 9.0
+"""This allows for starting Python on a busy machine, and is below the default timeout."""
+PARALLEL_COMMANDS = 4
+MEMBER = "m4=127.0.0.1:1/127.0.0.1:2/127.0.0.1:3"
+ARGUMENTS = {
+    "backup": "--out backup",
+    "grant": "ann viewer",
+    "job move": "x.0",
+    "job scale": "x 2",
+    "master add": MEMBER,
+    "master replace": f"m2 {MEMBER}",
+    "revoke": "user ann",
+    "role set": "x --weight 2",
+    "run": "-- true",
+    "secret set": "x --file input",
+    "submit": "-- true",
+    "token revoke": "token",
+}
+"""The arguments of the commands for which "x" in place of each required argument is invalid."""
+LOCAL_ONLY = {"drill kill-agent"}
+SERVERS = {"proxy", "web"}
+
+
+def walk(command: click.Command, path: tuple[str, ...]) -> Iterator[tuple[str, click.Command]]:
+    if not isinstance(command, click.Group):
+        yield " ".join(path), command
+        return
+    context = click.Context(command)
+    for name in command.list_commands(context):
+        child = command.get_command(context, name)
+        assert child is not None
+        yield from walk(child, (*path, name))
+
+
+def list_commands() -> list[tuple[str, str]]:
+    """Return the shortest name and the arguments of each command that connects to masters."""
+    names: dict[click.Command, str] = {}
+    for name, command in sorted(walk(cli, ()), key=lambda entry: len(entry[0])):
+        names.setdefault(command, name)
+    commands = [("submit", "--file input -- true")]
+    for command, name in names.items():
+        parameters = {parameter.name for parameter in command.params}
+        if {"master", "timeout_s"} <= parameters and name not in LOCAL_ONLY:
+            required = " ".join("x" for parameter in command.params if parameter.required)
+            commands.append((name, ARGUMENTS.get(name, required)))
+    return commands
+
+
+async def run_in_time(name: str, arguments: str, master: str) -> CommandResult:
+    began_s = time.monotonic()
+    result = await trimast(*f"{name} --master {master} --timeout 1 {arguments}".split())
+    assert time.monotonic() - began_s < DURATION_MAX_S
+    assert result.code != click.UsageError.exit_code, result.err
+    assert "Traceback" not in result.err, result.err[-200:]
+    return result
+
+
+async def check_frozen_master(name: str, arguments: str) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        result = await run_in_time(name, arguments, f"127.0.0.1:{frozen.getsockname()[1]}")
+    assert result.code != 0
+    assert UNKNOWN_EFFECT not in result.err
+
+
+async def check_hung_reads(name: str, arguments: str) -> None:
+    if name in SERVERS:
+        return
+    async with FakeMaster() as master:
+        master.api.hung_methods = {"GET", "POST", "PUT", "PATCH", "DELETE"}
+        master.cluster.is_backup_hung = True
+        await run_in_time(name, arguments, master.address)
+
+
+async def check_hung_writes(name: str, arguments: str) -> None:
+    if name in SERVERS or name == "task attach":  # That needs a terminal, and writes nothing.
+        return
+    async with FakeMaster() as master:
+        master.agents = [a_row(AgentRow, id="x", http="127.0.0.1:1")]
+        master.tasks = [
+            a_row(TaskRow, id="x", framework_id="f", agent_id="x", fence=1, state="TASK_RUNNING")
+        ]
+        master.api.hung_methods = {"POST", "PUT", "PATCH", "DELETE"}
+        result = await run_in_time(name, arguments, master.address)
+    routes = {request.route for request in master.api.received} - {"POST /v1/job-states"}
+    if routes == {"POST /v1/leader/confirm"}:
+        assert NO_EFFECT in result.err, result.err
+    elif any(not route.startswith("GET") for route in routes):
+        assert result.code != 0
+        assert UNKNOWN_EFFECT in result.err, result.err
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("check", [check_frozen_master, check_hung_reads, check_hung_writes])
+def test_every_command_obeys_its_timeout(
+    check: Callable[[str, str], Awaitable[None]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "input").write_text("text")
+    token = JoinToken(IdentityKind.AGENT, bytes(20), bytes(16), ("127.0.0.1:1",))
+    (tmp_path / "token").write_text(str(token))
+    commands = list_commands()
+    assert len(commands) > 60
+    failures: list[str] = []
+
+    async def check_remaining() -> None:
+        while commands:
+            name, arguments = commands.pop()
+            try:
+                await check(name, arguments)
+            except (AssertionError, TimeoutError) as error:
+                failures.append(f"trimast {name}: {error!r}")
+
+    async def check_all() -> None:
+        await asyncio.gather(*(check_remaining() for _ in range(PARALLEL_COMMANDS)))
+
+    asyncio.run(check_all())
+    assert not failures, "\n".join(failures)
