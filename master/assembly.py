@@ -302,7 +302,13 @@ async def run_master(config: MasterConfig) -> None:
         MasterRoutes(leader_check),
         StatusRoutes(config, leader_check, health, addresses, certificates, admission),
         DrillRoutes(
-            config.cluster, leader_check, leader_changes, supervision, health, config.local_dir
+            config.cluster,
+            leader_check,
+            leader_changes,
+            supervision,
+            replicated_log,
+            health,
+            config.local_dir,
         ),
         AgentRoutes(),
         FrameworkRoutes(),

@@ -1,4 +1,4 @@
-"""The routes through which an operator kills or freezes the leader."""
+"""The routes through which an operator kills, freezes, stalls or isolates the leader."""
 
 import asyncio
 import os
@@ -13,20 +13,22 @@ import structlog
 
 from master.api.router import ApiError, Call, Count, route
 from master.leader.events import CommandRequested
-from master.registry.failovers import BeginDrill
+from master.registry.failovers import BeginDiskDrill, BeginDrill, BeginIsolationDrill
+from master.registry.versions import validate_supported
 from master.server.health import MasterHealth
 from master.server.leader_changes import LeaderChanges
 from master.server.leader_check import LeaderCheck
 from master.server.leadership import ActiveLeader
 from master.server.supervision import Supervision
+from replication.node.raft_log import RaftLog
 from trimast.auth.access_log import record_refused
 from trimast.auth.allowed_users import allowed_uids, name_of
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
-from trimast.model.drill import DRILL_PATH, FREEZE_MAX_S, FREEZE_MIN_S, RECOVERY_MAX_S
+from trimast.model.drill import DRILL_PATH, DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
 from trimast.model.identity import is_name
-from trimast.model.ids import JobName
+from trimast.model.ids import JobName, MasterId
 from trimast.net.http_peer import HttpPeer, detail_in
 from trimast.process.clock import wall_ms
 
@@ -36,6 +38,27 @@ MASTERS_MIN: Final = 3
 PROBE_TIMEOUT_S: Final = 2.0
 STRIKE_DELAY_S: Final = 0.02
 """The time allowed for sending the response."""
+_ANNOUNCEMENTS: Final[Mapping[TimedFault, type[BeginDrill]]] = {
+    TimedFault.FREEZE: BeginDrill,
+    TimedFault.STALL_DISK: BeginDiskDrill,
+    TimedFault.ISOLATE: BeginIsolationDrill,
+}
+
+
+def parse_drill(leader: MasterId, durations_s: Mapping[TimedFault, int], canary: str) -> BeginDrill:
+    """Return the announcement of the fault that has a duration, or of a kill. Raises ApiError."""
+    if canary and not is_name(canary):
+        raise ApiError(400, "canary must be the name of a job")
+    faults = [fault for fault, duration_s in durations_s.items() if duration_s]
+    if not faults:
+        return BeginDrill(leader, 0, JobName(canary))
+    if len(faults) > 1:
+        raise ApiError(400, f"a drill has one fault: pass only one of {', '.join(faults)}")
+    [fault] = faults
+    min_s, max_s = DURATION_BOUNDS_S[fault]
+    if not min_s <= durations_s[fault] <= max_s:
+        raise ApiError(400, f"{fault} must be 0, or from {min_s} to {max_s}")
+    return _ANNOUNCEMENTS[fault](leader, durations_s[fault], JobName(canary))
 
 
 def validate_quorum(errors: Mapping[str, str | None], *, is_changing: bool) -> str | None:
@@ -89,33 +112,54 @@ class DrillRoutes:
     leader_check: LeaderCheck
     changes: LeaderChanges
     supervision: Supervision
+    raft_log: RaftLog
     health: MasterHealth
     local_dir: Path | None
     _is_busy: bool = False
 
     @route("GET", DRILL_PATH, Verb.OPERATE)
-    async def check_drill(self, call: Call, *, freeze_s: Count = 0, canary: str = "") -> DrillState:
+    async def check_drill(
+        self,
+        call: Call,
+        *,
+        freeze_s: Count = 0,
+        stall_disk_s: Count = 0,
+        isolate_s: Count = 0,
+        canary: str = "",
+    ) -> DrillState:
         """Report whether a drill is safe now, and the times of the latest failover.
 
         Args:
-            freeze_s: The seconds for which the leader is frozen, or 0 to kill it.
+            freeze_s: The seconds for which the leader is frozen. Without a duration, it is killed.
+            stall_disk_s: The seconds for which the syncs of the leader's log hang.
+            isolate_s: The seconds for which the leader is partitioned from the other masters.
             canary: The name of a job. Drills that name another are refused while it runs.
         """
-        obstacle = await self._validate(call.leader, self._parse(freeze_s, canary))
+        drill = self._parse(freeze_s, stall_disk_s, isolate_s, canary)
+        obstacle = await self._validate(call.leader, drill)
         return self._describe(call.leader, obstacle, await self._validate_masters())
 
     @route("POST", DRILL_PATH, Verb.OPERATE)
     async def begin_drill(
-        self, call: Call, *, confirm: str, freeze_s: Count = 0, canary: str = ""
+        self,
+        call: Call,
+        *,
+        confirm: str,
+        freeze_s: Count = 0,
+        stall_disk_s: Count = 0,
+        isolate_s: Count = 0,
+        canary: str = "",
     ) -> DrillState:
-        """Kill or freeze the leader right after the response, unless that is unsafe.
+        """Cause a fault of the leader right after the response, unless that is unsafe.
 
         Args:
             confirm: The name of the cluster.
-            freeze_s: The seconds for which the leader is frozen, or 0 to kill it.
+            freeze_s: The seconds for which the leader is frozen. Without a duration, it is killed.
+            stall_disk_s: The seconds for which the syncs of the leader's log hang.
+            isolate_s: The seconds for which the leader is partitioned from the other masters.
             canary: The name of a job. Drills that name another are refused while it runs.
         """
-        drill = self._parse(freeze_s, canary)
+        drill = self._parse(freeze_s, stall_disk_s, isolate_s, canary)
         if confirm != self.cluster:
             raise ApiError(400, f"confirm must be the name of this cluster, {self.cluster}")
         if self._is_busy:
@@ -142,16 +186,17 @@ class DrillRoutes:
         await call.audit("kill the leading master")
         asyncio.get_running_loop().call_later(STRIKE_DELAY_S, os.kill, os.getpid(), signal.SIGKILL)
 
-    def _parse(self, freeze_s: int, canary: str) -> BeginDrill:
-        if freeze_s and not FREEZE_MIN_S <= freeze_s <= FREEZE_MAX_S:
-            raise ApiError(400, f"freeze_s must be 0, or from {FREEZE_MIN_S} to {FREEZE_MAX_S}")
-        if canary and not is_name(canary):
-            raise ApiError(400, "canary must be the name of a job")
-        return BeginDrill(self.leader_check.directory.own_id, freeze_s, JobName(canary))
+    def _parse(self, freeze_s: int, stall_disk_s: int, isolate_s: int, canary: str) -> BeginDrill:
+        durations_s = {
+            TimedFault.FREEZE: freeze_s,
+            TimedFault.STALL_DISK: stall_disk_s,
+            TimedFault.ISOLATE: isolate_s,
+        }
+        return parse_drill(self.leader_check.directory.own_id, durations_s, canary)
 
     async def _begin(self, call: Call, drill: BeginDrill) -> None:
         error = await self._validate(call.leader, drill) or await self._validate_masters()
-        if error is None and not drill.freeze_s:
+        if error is None and not drill.duration_s:
             try:
                 await asyncio.to_thread(self.supervision.prepare_kill)
             except OSError as failure:
@@ -166,8 +211,12 @@ class DrillRoutes:
 
     def _strike(self, drill: BeginDrill) -> None:
         try:
-            if drill.freeze_s:
-                self.supervision.freeze(drill.freeze_s)
+            if isinstance(drill, BeginDiskDrill):
+                self.raft_log.stall_disk(drill.duration_s)
+            elif isinstance(drill, BeginIsolationDrill):
+                self.raft_log.isolate(drill.duration_s)
+            elif drill.duration_s:
+                self.supervision.freeze(drill.duration_s)
             else:
                 self.supervision.kill()
         except OSError as error:
@@ -183,11 +232,16 @@ class DrillRoutes:
             is_recent = wall_ms() - self.changes.drill_at_ms < RECOVERY_MAX_S * 1000
             if is_recent and job is not None and job.ended_at_ms is None and not job.cancelled:
                 return f"another drill is in progress, with the canary job {last.canary}"
-        if drill.freeze_s:
+        if isinstance(drill, BeginDiskDrill | BeginIsolationDrill):
+            return validate_supported(drill, self.raft_log.membership().command_versions)
+        if drill.duration_s:
             return self.supervision.validate_freeze()
         return await asyncio.to_thread(self.supervision.validate_kill)
 
     async def _validate_masters(self) -> str | None:
+        # A master whose disk has just begun to stall still looks healthy.
+        if (drill := self.changes.find_active_drill(wall_ms())) is not None:
+            return f"the fault of the last drill has not ended yet ({drill})"
         directory, replicated_log = self.leader_check.directory, self.leader_check.replicated_log
         followers = [each for each in self.health.members() if each.id != directory.own_id]
         # Only a follower itself knows whether it has the files of jobs.

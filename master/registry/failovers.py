@@ -91,18 +91,36 @@ class BeginDrill(Command):
     """Announces that the leader is about to kill or freeze itself. Changes nothing in the registry.
 
     Attributes:
-        freeze_s: 0 for a kill.
+        duration_s: How long the fault lasts, or 0 for a kill.
         canary: The job that runs as long as the drill goes on, or "".
     """
 
     master_id: MasterId
-    freeze_s: int
+    duration_s: int
     canary: JobName
 
     def apply(self, _state: RegistryState, _commit: Commit) -> Outcome:
         return APPLIED
 
     def __str__(self) -> str:
-        if self.freeze_s:
-            return f"drill: freeze the leader {self.master_id} for {self.freeze_s} s"
+        if self.duration_s:
+            return f"drill: freeze the leader {self.master_id} for {self.duration_s} s"
         return f"drill: kill the leader {self.master_id}"
+
+
+class BeginDiskDrill(BeginDrill):
+    """Announces that the syncs of the leader's log are about to hang."""
+
+    SINCE = 2
+
+    def __str__(self) -> str:
+        return f"drill: stall the disk of the leader {self.master_id} for {self.duration_s} s"
+
+
+class BeginIsolationDrill(BeginDrill):
+    """Announces that the leader is about to drop all Raft messages."""
+
+    SINCE = 2
+
+    def __str__(self) -> str:
+        return f"drill: isolate the leader {self.master_id} for {self.duration_s} s"

@@ -49,6 +49,12 @@ class LeaderChanges:
             if is_new and entry.at_ms >= self._started_at_ms:
                 self._changes.labels(self._cause_of(command)).inc()
 
+    def find_active_drill(self, now_ms: int) -> BeginDrill | None:
+        """Return the drill whose fault still lasts at this wall clock time, or None."""
+        if self.drill is None or not 0 <= now_ms - self.drill_at_ms < self.drill.duration_s * 1000:
+            return None
+        return self.drill
+
     def _cause_of(self, failover: RecordFailover) -> str:
         if failover.is_handover and not failover.was_impaired:
             return "transfer"

@@ -12,6 +12,9 @@ import pytest
 from tests.integration.conftest import StartCluster
 from tests.integration.joined_cluster import JoinedCluster, until
 from trimast.local.lifecycle import cluster_in
+from trimast.model.drill import DRILL_PATH, TimedFault
+from trimast.net.api_client import ApiClient
+from trimast.net.errors import Conflict
 
 pytestmark = pytest.mark.long
 
@@ -24,7 +27,16 @@ def check_report(output: str, rounds: int) -> None:
     assert 0 < summary["recovery_p50_s"] <= summary["recovery_p99_s"]
 
 
-@pytest.mark.parametrize("drill", ["kill-leader", "kill-agent", "kill-agent --with-launcher"])
+@pytest.mark.parametrize(
+    "drill",
+    [
+        "kill-leader",
+        "stall-disk",
+        "isolate-leader --seconds 2",
+        "kill-agent",
+        "kill-agent --with-launcher",
+    ],
+)
 def test_a_drill_of_a_local_cluster_affects_no_task(
     start_cluster: StartCluster, drill: str
 ) -> None:
@@ -37,6 +49,22 @@ def test_a_drill_of_a_local_cluster_affects_no_task(
     assert len(cluster_in(cluster.directory).alive) == 5
 
 
+@pytest.mark.parametrize("fault", [TimedFault.STALL_DISK, TimedFault.ISOLATE])
+def test_a_fault_excludes_other_drills_and_ends_without_its_client(
+    start_cluster: StartCluster, fault: TimedFault
+) -> None:
+    cluster = start_cluster(masters=3, agents=1)
+    with ApiClient(cluster.master_addresses, timeout_s=10) as api:
+        assert until(lambda: not api.get(DRILL_PATH)["quorum_risk"])
+        query = {"confirm": api.get(DRILL_PATH)["cluster"], str(fault): 12}
+        victim = api.write("POST", DRILL_PATH, **query)["leader"]
+        assert until(lambda: api.write("POST", "/v1/leader/confirm")["id"] != victim)
+        with pytest.raises(Conflict, match="has not ended yet"):
+            api.write("POST", DRILL_PATH, **query)
+        assert until(lambda: not api.get(DRILL_PATH)["quorum_risk"])
+
+
+@pytest.mark.timeout(300)
 def test_an_operator_drills_the_cluster_of_the_login(tmp_path: Path) -> None:
     with closing(JoinedCluster(tmp_path)) as cluster:
         cluster.set_up("init")
@@ -57,6 +85,11 @@ def test_an_operator_drills_the_cluster_of_the_login(tmp_path: Path) -> None:
         assert "drill: kill the leader" in cluster.run("audit", "--by", "otto")
         freeze = ("drill", "freeze-leader", "--seconds", "2", "--yes", "--json")
         check_report(cluster.run(*freeze, user="otto"), 1)
+        for drill, action in (("stall-disk", "stall the disk"), ("isolate-leader", "isolate")):
+            command = ("drill", drill, "--yes", "--json")
+            assert "vera" in cluster.run(*command, user="vera", code=1)
+            check_report(cluster.run(*command, user="otto"), 1)
+            assert f"drill: {action}" in cluster.run("audit", "--by", "otto")
 
         with cluster.begin("drill", "kill-leader", "--yes", "--times", "100") as endless:
             assert until(lambda: cluster.run("audit").count("drill: kill") > 1)

@@ -31,7 +31,7 @@ TOP_LEVEL: Final = {
     },
     "Test the failover": {
         "kill-leader": ("drill.commands:kill_leader", "Kill the leading master (kill -9)."),
-        "drill": ("drill.commands:drill", "Kill or freeze the leader, and verify the failover."),
+        "drill": ("drill.commands:drill", "Make the leader fail, and verify the failover."),
     },
     "Groups of commands": {
         "job": ("job.commands:job", "Show, wait for, explain, hold or retry a job."),

@@ -9,16 +9,18 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from master.api import drill_routes
-from master.api.drill_routes import DrillRoutes, validate_quorum
+from master.api.drill_routes import DrillRoutes, parse_drill, validate_quorum
 from master.api.router import ApiError
 from master.config import MasterConfig
 from master.registry.command import Entry
-from master.registry.failovers import BeginDrill, Reconnections, RecordFailover
+from master.registry.failovers import BeginDiskDrill, BeginDrill, Reconnections, RecordFailover
+from master.registry.versions import validate_supported
 from master.server.health import validate_follower
 from master.server.leader_changes import LeaderChanges
 from master.server.supervision import Supervision, is_restarted_by
 from replication.replicated_log import PeerStatus
 from trimast.auth.connection_owner import ConnectionOwners
+from trimast.model.drill import TimedFault
 from trimast.model.ids import JobName, MasterId
 
 PEER = PeerStatus("m2", connected=True, contact_ago_ms=50, lag_entries=0)
@@ -92,7 +94,7 @@ def kill_leader(local_dir: Path | None, uid: int, monkeypatch: pytest.MonkeyPatc
         transport = SimpleNamespace(get_extra_info=lambda _name: ("127.0.0.1", 5050))
         call: Any = SimpleNamespace(request=SimpleNamespace(transport=transport), audit=audit)
         unused: Any = None
-        await DrillRoutes("c", unused, unused, unused, unused, local_dir).kill_leader(call)
+        await DrillRoutes("c", unused, unused, unused, unused, unused, local_dir).kill_leader(call)
         await killed.wait()
 
     asyncio.run(story())
@@ -112,3 +114,30 @@ def test_only_root_and_the_owner_can_kill_the_leader_of_a_local_cluster(
 def test_a_master_beyond_loopback_is_not_local(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="local_dir is only for masters on loopback"):
         MasterConfig(data_dir=tmp_path, host="10.0.0.1", open=True, local_dir=tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("durations_s", "error"),
+    [
+        ({TimedFault.STALL_DISK: 61}, "stall_disk_s must be 0, or from 10 to 60"),
+        ({TimedFault.ISOLATE: 1}, "isolate_s must be 0, or from 2 to 60"),
+        ({TimedFault.FREEZE: 5, TimedFault.ISOLATE: 5}, "only one of freeze_s, isolate_s"),
+    ],
+)
+def test_a_drill_has_one_bounded_fault(durations_s: dict[TimedFault, int], error: str) -> None:
+    with pytest.raises(ApiError, match=error):
+        parse_drill(M1, durations_s, "")
+
+
+@pytest.mark.parametrize("fault", TimedFault)
+def test_only_the_new_drills_need_upgraded_masters(fault: TimedFault) -> None:
+    error = validate_supported(parse_drill(M1, {fault: 10}, ""), {"m1": 2, "m2": 1})
+    assert (error is None) == (fault is TimedFault.FREEZE)
+
+
+def test_a_drill_is_active_until_its_fault_ends() -> None:
+    changes = LeaderChanges(CollectorRegistry(), started_at_ms=0)
+    drill = BeginDiskDrill(M1, 5, JobName(""))
+    changes.on_applied(Entry(1, 1_000, drill))
+    assert changes.find_active_drill(5_999) == drill
+    assert changes.find_active_drill(6_000) is None

@@ -16,7 +16,14 @@ from master.registry.agents import (
 from master.registry.backups import RecordBackup, RecordBackupFailure, ReleaseHold, SetRecoveryKey
 from master.registry.command import Command
 from master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
-from master.registry.failovers import BeginDrill, Reconnection, Reconnections, RecordFailover
+from master.registry.failovers import (
+    BeginDiskDrill,
+    BeginDrill,
+    BeginIsolationDrill,
+    Reconnection,
+    Reconnections,
+    RecordFailover,
+)
 from master.registry.frameworks import (
     AdmitFramework,
     MarkFrameworkDisconnected,
@@ -190,6 +197,8 @@ EVERY_COMMAND: Final[list[Command]] = [
     AdoptRules(2),
     ConfirmQuorum(),
     BeginDrill(MasterId("m1"), 5, JobName("drill-1")),
+    BeginDiskDrill(MasterId("m1"), 5, JobName("drill-1")),
+    BeginIsolationDrill(MasterId("m1"), 5, JobName("drill-1")),
     RecordFailover(
         epoch=2,
         old_leader=MasterId("m1"),

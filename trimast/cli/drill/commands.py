@@ -22,7 +22,7 @@ from trimast.cli.drill.faults import AgentFault, Fault, LeaderFault, Recovery
 from trimast.cli.errors import Failed, InvalidUsage, SignalReceived, run_async
 from trimast.cli.local.commands import json_option, kill_local_leader, local_cluster_errors
 from trimast.local.lifecycle import bring_down, bring_up
-from trimast.model.drill import FREEZE_MAX_S, FREEZE_MIN_S, RECOVERY_MAX_S
+from trimast.model.drill import DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
 
 TASKS_DEFAULT: Final = 6
 TEMPORARY_CLUSTER_RESOURCES: Final = "cpus:4;mem:2048;disk:1024"
@@ -79,9 +79,19 @@ def _drill_options(command: CommandT) -> CommandT:
     return command
 
 
+def _seconds_option(fault: TimedFault, *, default: int) -> Callable[[CommandT], CommandT]:
+    return click.option(
+        "--seconds",
+        type=click.IntRange(*DURATION_BOUNDS_S[fault]),
+        default=default,
+        show_default=True,
+        help="Duration of the fault. It ends by itself, even if this command is killed.",
+    )
+
+
 @click.group()
 def drill() -> None:
-    """Kill or freeze processes of your cluster, and verify that no work is lost or duplicated."""
+    """Cause faults in your cluster, and verify that no work is lost or duplicated."""
 
 
 @drill.command("kill-leader")
@@ -92,17 +102,37 @@ def drill_kill_leader(**options: Any) -> None:
     The cluster refuses unless all masters are ready. Exits with 0 only if the canary jobs prove
     that nothing was lost, duplicated or restarted.
     """
-    _run(Options(**options), lambda masters: LeaderFault(masters, 0))
+    _run(Options(**options), LeaderFault)
 
 
 @drill.command("freeze-leader")
-@click.option(
-    "--seconds", type=click.IntRange(FREEZE_MIN_S, FREEZE_MAX_S), default=5, show_default=True
-)
+@_seconds_option(TimedFault.FREEZE, default=5)
 @_drill_options
 def freeze_leader(seconds: int, **options: Any) -> None:
     """Freeze the leading master (SIGSTOP) for some seconds. Otherwise like kill-leader."""
-    _run(Options(**options), lambda masters: LeaderFault(masters, seconds))
+    _run(Options(**options), lambda masters: LeaderFault(masters, TimedFault.FREEZE, seconds))
+
+
+@drill.command("stall-disk")
+@_seconds_option(TimedFault.STALL_DISK, default=10)
+@_drill_options
+def stall_disk(seconds: int, **options: Any) -> None:
+    """Let the disk syncs of the leading master hang for some seconds.
+
+    The leader must transfer its leadership by itself. Otherwise like kill-leader.
+    """
+    _run(Options(**options), lambda masters: LeaderFault(masters, TimedFault.STALL_DISK, seconds))
+
+
+@drill.command("isolate-leader")
+@_seconds_option(TimedFault.ISOLATE, default=5)
+@_drill_options
+def isolate_leader(seconds: int, **options: Any) -> None:
+    """Partition the leading master from the other masters for some seconds.
+
+    Agents and clients still reach it, and must move to the new leader. Otherwise like kill-leader.
+    """
+    _run(Options(**options), lambda masters: LeaderFault(masters, TimedFault.ISOLATE, seconds))
 
 
 @drill.command("kill-agent")
@@ -130,7 +160,7 @@ def kill_leader(**given: Any) -> None:
     options = Options(**given)
     directory = resolve_masters(options.master, options.directory, options.timeout_s).directory
     if directory is None:
-        _run(options, lambda masters: LeaderFault(masters, 0))
+        _run(options, LeaderFault)
     else:
         kill_local_leader(directory, options.timeout_s, as_json=options.as_json)
 

@@ -19,12 +19,18 @@ from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing
 from trimast.local.lifecycle import cluster_in, kill_member, start_one
 from trimast.local.processes import launchers_under, send
 from trimast.local.startup import wait_until_serving
-from trimast.model.drill import DRILL_PATH, RECOVERY_MAX_S
+from trimast.model.drill import DRILL_PATH, RECOVERY_MAX_S, TimedFault
+from trimast.net.errors import UNKNOWN_EFFECT
 from trimast.net.http_peer import detail_in
 from trimast.net.leader_finder import LeaderFinder, NoLeader
 
 POLL_S: Final = 0.2
-RESPONSE_TIMEOUT_S: Final = 30.0
+_ACTIONS: Final = {
+    None: "kill",
+    TimedFault.FREEZE: "freeze (for {} s)",
+    TimedFault.STALL_DISK: "stall (for {} s) the disk of",
+    TimedFault.ISOLATE: "isolate (for {} s)",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,11 +54,14 @@ class _NoResponse(Exception):
 
 
 class LeaderFault:
-    """Asks the leader to kill itself, or to freeze itself if `freeze_s` is not 0."""
+    """Asks the leader to suffer a fault for `duration_s`, or by default to kill itself."""
 
-    def __init__(self, masters: Masters, freeze_s: int) -> None:
+    def __init__(
+        self, masters: Masters, fault: TimedFault | None = None, duration_s: int = 0
+    ) -> None:
         self._masters = masters
-        self._freeze_s = freeze_s
+        self._fault = fault
+        self._duration_s = duration_s
         self._state: Mapping[str, Any] = {}
 
     async def check(self, canary: str) -> str:
@@ -68,7 +77,7 @@ class LeaderFault:
         cluster = self._state["cluster"]
         if error_text := self._state["quorum_risk"] or self._state["obstacle"]:
             raise Failed(f"the cluster {cluster} refuses the drill: {error_text}")
-        action = f"freeze (for {self._freeze_s} s)" if self._freeze_s else "kill"
+        action = _ACTIONS[self._fault].format(self._duration_s)
         where = self._masters.directory or ", ".join(self._masters.addresses)
         return f"{action} the leader of the cluster {cluster} ({where})"
 
@@ -82,10 +91,10 @@ class LeaderFault:
             before = await self._request("POST", canary, confirm=self._state["cluster"])
         except _NoResponse as error:
             raise Failed(
-                f"the leader did not confirm the drill ({error}); see: trimast audit"
+                f"the leader did not confirm the drill ({error}); {UNKNOWN_EFFECT}: trimast audit"
             ) from error
         began_s = time.monotonic()
-        await asyncio.sleep(self._freeze_s)
+        await asyncio.sleep(self._duration_s)
         while (missing := await self._find_missing(canary, before)) is not None:
             if time.monotonic() - began_s >= RECOVERY_MAX_S:
                 raise Failed(f"the cluster has not recovered after {RECOVERY_MAX_S} s: {missing}")
@@ -103,6 +112,15 @@ class LeaderFault:
             state = await self._request("GET", canary)
         except (_NoResponse, NoLeader) as error:
             return str(error)
+        if (
+            self._fault is not None
+            and state["epoch"] == before["epoch"]
+            and not state["quorum_risk"]
+        ):
+            raise Failed(
+                f"{before['leader']} has kept its leadership throughout the fault; see its log, or "
+                "raise --seconds"
+            )
         if state["failover_epoch"] <= before["epoch"]:
             return f"no other master has taken over from {before['leader']}"
         self._state = state
@@ -116,11 +134,11 @@ class LeaderFault:
             leader = masters.master_at((await finder.find(masters.timeout_s)).http)
         finally:
             await finder.close()
-        query = urlencode({"freeze_s": self._freeze_s, "canary": canary, **more})
-        url, timeout = (
-            leader.url(f"{DRILL_PATH}?{query}"),
-            aiohttp.ClientTimeout(RESPONSE_TIMEOUT_S),
-        )
+        query = {"canary": canary, **more}
+        if self._fault is not None:
+            query[self._fault] = str(self._duration_s)
+        url = leader.url(f"{DRILL_PATH}?{urlencode(query)}")
+        timeout = aiohttp.ClientTimeout(masters.response_timeout_s)
         try:
             async with (
                 aiohttp.ClientSession(timeout=timeout) as session,
@@ -128,9 +146,15 @@ class LeaderFault:
             ):
                 body = await response.read()
         except (aiohttp.ClientError, TimeoutError) as error:
-            raise _NoResponse(f"the leader at {leader} does not respond: {error}") from error
+            reason = str(error) or "timeout"
+            raise _NoResponse(f"the leader at {leader} does not respond: {reason}") from error
         if response.status in {307, 503}:
             raise _NoResponse("the leader has changed")
+        if response.status == 400 and "unknown query parameter" in detail_in(body):
+            raise Failed(
+                f"the leader at {leader} runs a release without this drill; upgrade all masters "
+                "to 1.1 or later"
+            )
         if response.status != 200:
             raise Failed(f"the cluster refuses the drill: {detail_in(body)}")
         state: Mapping[str, Any] = json.loads(body)
