@@ -15,6 +15,7 @@ from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, scheduler_link_pb2_grpc
 from tests.integration.conftest import StartCluster
+from tests.integration.joined_cluster import until
 from tests.integration.registry_client import subscription
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
@@ -144,8 +145,9 @@ def test_invalid_calls_are_refused_with_the_reason(shared_cluster: ClusterFile) 
         status, details = asyncio.run(response_to(shared_cluster, *calls))
         assert status == grpc.StatusCode.INVALID_ARGUMENT
         assert text in details
-    [log] = Path(shared_cluster.directory).rglob("m1/**/access.jsonl")
-    assert '"REVIVE of framework stranger", "refused"' in log.read_text()
+    refusal = '"REVIVE of framework stranger", "refused"'
+    master = shared_cluster.directory / "m1"
+    assert until(lambda: any(refusal in log.read_text() for log in master.rglob("access.jsonl")))
     assert_serves(shared_cluster)
 
 

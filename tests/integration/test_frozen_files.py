@@ -57,7 +57,7 @@ def request_status(cluster: JoinedCluster, user: str, path: str) -> int:
         return connection.ask("GET", path, timeout_s=5).status
 
 
-@pytest.mark.parametrize("leader", ["m2"])
+@pytest.mark.parametrize("leader", ["m1", "m2"])
 def test_a_frozen_disk_blocks_no_request(
     cluster: JoinedCluster, disk: LoopDisk, leader: str
 ) -> None:

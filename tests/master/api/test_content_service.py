@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import os
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -147,5 +148,27 @@ def test_a_reader_waits_while_the_masters_are_away(
             chunks = read_content(lambda: {"m1": finder.channel(next(rounds))}, uri[-64:])
             assert b"".join([chunk async for chunk in chunks]) == DATA
             await finder.close()
+
+    asyncio.run(story())
+
+
+def test_a_download_leaves_a_master_whose_disk_hangs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.net.content.PIECE_TIMEOUT_S", 0.1)
+    name = hashlib.sha256(DATA).hexdigest()
+
+    async def story() -> None:
+        async with masters(tmp_path, 2) as (addresses, _):
+            os.mkfifo(tmp_path / "m1" / name)  # Opening it blocks until it has a writer.
+            (tmp_path / "m2" / name).write_bytes(DATA)
+            finder = LeaderFinder(addresses.values(), random=Random(0))
+            channels = {master: finder.channel(address) for master, address in addresses.items()}
+            try:
+                pieces = [piece async for piece in read_content(lambda: channels, name)]
+            finally:
+                os.close(os.open(tmp_path / "m1" / name, os.O_RDWR))
+                await finder.close()
+            assert b"".join(pieces) == DATA
 
     asyncio.run(story())
