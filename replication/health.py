@@ -1,4 +1,4 @@
-"""What a replica reports about its health, and why leaders change."""
+"""The health report of a replica, and the causes of elections."""
 
 from dataclasses import dataclass
 from enum import StrEnum

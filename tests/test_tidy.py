@@ -25,7 +25,7 @@ _STORAGE = _SHARED | {
     f"replication.{name}"
     for name in (
         *("config", "membership", "observer", "pinned", "replicated_log", "state_machine"),
-        "storage",
+        *("health", "storage"),
     )
 }
 _TRANSPORT = _STORAGE | {"replication.transport"}

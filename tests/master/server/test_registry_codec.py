@@ -158,7 +158,7 @@ def test_unknown_commands_and_wrong_types_are_refused(command: list[object]) -> 
 def test_fields_may_be_added_at_the_end() -> None:
     entry = Entry(0, 1, BeginEpoch(MasterId("m1")))
     assert command_from_bytes(msgpack.encode([0, 1, ["BeginEpoch", "m1"]])) == entry
-    assert command_from_bytes(msgpack.encode([0, 1, ["BeginEpoch", "m1", "new"]])) == entry
+    assert command_from_bytes(msgpack.encode([0, 1, ["BeginEpoch", "m1", "", "new"]])) == entry
 
 
 def test_sets_are_written_in_sorted_order() -> None:

@@ -246,8 +246,8 @@ def _master_problems(
         report = reports.get(master.id)
         error = master.error
         name = f"master {master.id} ({master.http})"
-        if master.impairment in _IMPAIRMENT_REMEDIES:
-            yield Problem(f"{name} is impaired: {error}", _IMPAIRMENT_REMEDIES[master.impairment])
+        if remedy := _IMPAIRMENT_REMEDIES.get(master.impairment or ""):
+            yield Problem(f"{name} is impaired: {error}", remedy)
         elif report is None and not error:
             yield Problem(
                 f"{name} works, but this machine cannot reach it",

@@ -135,7 +135,11 @@ def test_a_majority_of_emptied_disks_needs_a_recovery() -> None:
 @pytest.mark.parametrize(
     ("fields", "tolerance", "problem"),
     [
-        ({"is_short_of_space": True}, 1, "the disk of master m2 (m2:5050) is nearly full"),
+        (
+            {"is_short_of_space": True},
+            1,
+            "master m2 (m2:5050) is impaired: its disk is nearly full",
+        ),
         ({"error": "it lacks files"}, 1, "master m2 (m2:5050) is not ready: it lacks files"),
         ({"version": "1+b"}, 2, "the cluster runs 2 versions"),
         ({"clock_ms": 3_600_000}, 2, "the clock of m2 differs from this machine's by 60m"),
