@@ -53,7 +53,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self._term_file = TermFile.open(directory)
         self._ballot = self._term_file.ballot
         self._durable_ballot = self._flushing_ballot = self._ballot
-        self._index_before_ballot = 0
+        self._dropped_index = 0
         self._small_writes: dict[str, Callable[[], None]] = {}
         self._entries: list[tuple[bytes, int, int]] = []
         self._file = WalFile(directory)
@@ -165,12 +165,10 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     def durable_state(self) -> tuple[Ballot, int]:
         """Return the ballot on disk, and an index that covers all acknowledgements in its term.
 
-        A newer leader may have truncated the log in memory already. A peer that saw the shorter log
-        together with the older term would take this disk for a stale copy.
+        Entries are dropped before the term or the configuration that replaces them is on disk. A
+        peer that saw the shorter log with the older one would take this disk for a stale copy.
         """
-        if self.is_ballot_durable:
-            return self._ballot, self._durable_index
-        return self._durable_ballot, self._index_before_ballot
+        return self._durable_ballot, max(self._durable_index, self._dropped_index)
 
     def add_small_write(self, key: str, write: Callable[[], None]) -> None:
         """Have the next flush call `write` first. It replaces a pending write with the same key."""
@@ -278,8 +276,6 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         ballot = Ballot(term, vote)
         if ballot == self._ballot:
             return
-        if self.is_ballot_durable:
-            self._index_before_ballot = self._durable_index
         self._ballot = ballot
         self.add_small_write("ballot", partial(self._term_file.store, ballot))
 
@@ -297,6 +293,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     def _drop_from(self, kind: RecordKind, index: int) -> None:
         self._record(kind, index, self.term_at(index - 1) or 0)
         del self._entries[index - self.first_index :]
+        self._dropped_index = max(self._dropped_index, self._durable_index)
         self._durable_index = min(self._durable_index, index - 1)
         self._flushing_index = min(self._flushing_index, index - 1)
 
@@ -415,11 +412,13 @@ class Wal(pinned.Journal):  # type: ignore[misc]
                     raise WalDamaged(f"entry {record.index} follows entry {self.last_index}")
                 self._entries.append((_TYPE_BYTE + record.payload, record.index, record.term))
                 self._segments.hold(record.index)
+                self._dropped_index = 0  # The configuration after any void entries has begun.
             case RecordKind.TRUNCATE:
                 if record.index <= self._commit_index:
                     raise WalDamaged(f"entry {record.index} was committed, but then dropped")
                 self._truncate(record.index, record.term)
             case RecordKind.VOID:
+                self._dropped_index = max(self._dropped_index, self.last_index)
                 self._commit_index = min(self._commit_index, record.index - 1)
                 self._commit_index_recorded = self._commit_index
                 self._truncate(record.index, record.term)

@@ -142,3 +142,14 @@ def test_a_log_that_is_truncated_only_in_memory_does_not_look_like_a_stale_disk(
         b.replica.is_disk_frozen = True
         b.receive_append("c", 2, (1, 0), entries(2))
         assert (b.replica.info.term, b.replica.info.last_index) == (1, 4)
+
+
+def test_void_entries_do_not_make_a_disk_look_stale_even_after_a_crash() -> None:
+    with lone_replica() as b:
+        b.receive_append("a", 1, (1, 0), entries(1, 1, 1))
+        b.replica.wal.void_after(2)
+        assert b.replica.info.last_index == 4
+        b.run(0.3)
+        b.replica.crash(power=True)
+        b.replica.start()
+        assert (b.replica.wal.last_index, b.replica.info.last_index) == (2, 4)
