@@ -110,7 +110,8 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         allow_users=config.allow_users,
         snapshot_after_bytes=config.snapshot_after_bytes,
         disk_reserve_bytes=config.disk_reserve_bytes,
-        state_format=VERSION,
+        # Builds between two releases have the older version, but may store new fields.
+        state_format=f"{VERSION}+{COMMAND_VERSION}",
         command_version=COMMAND_VERSION,
         election_timeout_min_ms=config.election_timeout_min_ms,
         election_timeout_max_ms=config.election_timeout_max_ms,
