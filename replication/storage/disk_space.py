@@ -9,6 +9,8 @@ from typing import Final
 import structlog
 
 from replication.observer import LogObserver
+from trimast.process.disk_threads import DiskThreads
+from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger(__name__)
 
@@ -36,14 +38,16 @@ class DiskSpaceMonitor:
         self._observer = observer
         self._on_change = on_change
         self._is_short = False
-        self._timer: asyncio.TimerHandle | None = None
+        self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        self._poll()
+        """Measure once now, so that a full disk is known before the first election."""
+        self.update(shutil.disk_usage(self._path).free)
+        self._task = start_critical_task(self._poll())
 
     def stop(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        if self._task is not None:
+            self._task.cancel()
 
     def update(self, free_bytes: int) -> None:
         """Decide whether the disk is short of space, and report a change."""
@@ -66,11 +70,14 @@ class DiskSpaceMonitor:
             log.info("disk_space_recovered", path=str(self._path), free_bytes=free_bytes)
         self._on_change(is_short)
 
-    def _poll(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(_INTERVAL_S, self._poll)
-        try:
-            free_bytes = shutil.disk_usage(self._path).free
-        except OSError as error:
-            log.error("disk_space_unknown", error=str(error))
-        else:
-            self.update(free_bytes)
+    async def _poll(self) -> None:
+        # Even this call hangs if the server of a network file system does.
+        thread = DiskThreads("raft-disk-space")
+        while True:
+            await asyncio.sleep(_INTERVAL_S)
+            try:
+                usage = await thread.run(shutil.disk_usage, self._path)
+            except OSError as error:
+                log.error("disk_space_unknown", error=str(error))
+            else:
+                self.update(usage.free)
