@@ -33,7 +33,7 @@ _EARLY_RANK_S: Final = 0.05
 _EARLY_RETRY_S: Final = 0.15
 _EARLY_TRIES: Final = 3
 _OUTAGE_TIMEOUTS: Final = 2
-_IMPAIRED_DELAY_TIMEOUTS: Final = 2
+_IMPAIRED_DELAY_TIMEOUTS: Final = 3
 """The number of election timeouts by which an impaired replica waits longer."""
 
 
@@ -91,8 +91,10 @@ class Elections:
         self._pre_votes: tuple[int, set[str]] | None = None
         self._votes: tuple[int, set[str]] = (0, set())
         self._transfer_term = 0
-        self._defers_until_s: float | None = None
+        self._defers_since_s: float | None = None
         self.is_short_of_space = False
+        self._timer_set_s = now_s()
+        self._timer_delay_s = 0.0
         self._contact_term = 0
         self._awaited_term = 0
         self._campaign_s: float | None = None
@@ -132,7 +134,7 @@ class Elections:
         self._next_cause = ElectionCause.HEARTBEAT_TIMEOUT
         self._leader_contact_s = self._heartbeat_s = self._now_s()
         self._candidate_s = self._elected_s = None
-        self._defers_until_s = None
+        self._defers_since_s = None
         self._early_tries = 0
         self._pre_votes = None
         self._set_staggered_timer()
@@ -172,12 +174,9 @@ class Elections:
         if not self._may_campaign():
             self._restart_timer()
             return
-        if self._leader_is_alive():
-            # The timeouts have grown since the timer was set.
-            self._set_staggered_timer()
-            return
-        is_impaired = self.is_short_of_space or self._health.report.impairment is not None
-        if is_impaired and self._peers and self._should_defer():
+        if self._should_wait_longer():
+            recheck_s = self._heartbeat_interval_s * self._random.uniform(0.5, 1.0)
+            self.deadline_s = self._now_s() + recheck_s
             return
         if self._early_tries > 0:
             self._early_tries -= 1
@@ -328,7 +327,7 @@ class Elections:
         self._campaign_s = None
         # If this replica campaigns again before it has followed another one, it was not replaced.
         self._next_cause = ElectionCause.QUORUM_LOST
-        self._defers_until_s = None
+        self._defers_since_s = None
 
     def _blame_impaired_leader(self) -> None:
         """Name the impairment of a leader whose heartbeats have stopped, if it has reported one."""
@@ -336,12 +335,22 @@ class Elections:
             impairment = self._health.impairment_of(self._core.leader_id)
             self._next_cause = ElectionCause.from_impairment(impairment) or self._next_cause
 
-    def _should_defer(self) -> bool:
-        if self._defers_until_s is None:
-            self._restart_timer()
-            self._defers_until_s = self.deadline_s + _IMPAIRED_DELAY_TIMEOUTS * self._timeouts.max_s
-        self.deadline_s = max(self.deadline_s, self._defers_until_s)
-        return self._now_s() < self._defers_until_s
+    def _should_wait_longer(self) -> bool:
+        """Return whether the timer has fired too early, given the current delays and health.
+
+        Timers are set to the configured timeouts, since both may change before they fire.
+        """
+        now_s = self._now_s()
+        scale = self._timeouts.scale
+        scaled_deadline_s = self._timer_set_s + scale * self._timer_delay_s
+        if scale > 1 and not self._early_tries and now_s < scaled_deadline_s:
+            return True
+        is_impaired = self.is_short_of_space or self._health.report.impairment is not None
+        if not is_impaired or not self._peers:
+            return False
+        if self._defers_since_s is None:
+            self._defers_since_s = now_s
+        return now_s < self._defers_since_s + _IMPAIRED_DELAY_TIMEOUTS * self._timeouts.max_s
 
     def _leader_is_alive(self) -> bool:
         if self._core.is_leader:
@@ -364,10 +373,15 @@ class Elections:
         if rank is None:
             self._restart_timer()
             return
-        slot_s = (self._timeouts.max_s - self._timeouts.min_s) / len(self._peers)
         place = rank + 0.25 + 0.5 * self._random.random()
-        self.deadline_s = self._leader_contact_s + self._timeouts.min_s + slot_s * place
+        self._set_timer(place / len(self._peers))
 
     def _restart_timer(self) -> None:
-        spread_s = self._timeouts.max_s - self._timeouts.min_s
-        self.deadline_s = self._now_s() + self._timeouts.min_s + spread_s * self._random.random()
+        self._set_timer(self._random.random())
+
+    def _set_timer(self, fraction: float) -> None:
+        """Set the timer to a point between the minimum timeout (0) and the maximum (1)."""
+        spread_s = self._timeouts.base_max_s - self._timeouts.base_min_s
+        self._timer_delay_s = self._timeouts.base_min_s + spread_s * fraction
+        self._timer_set_s = self._now_s()
+        self.deadline_s = self._timer_set_s + self._timer_delay_s

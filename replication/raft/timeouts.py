@@ -20,34 +20,39 @@ _CPU_WAITS_KEPT: Final = 4
 
 
 class ElectionTimeouts:
-    """The current bounds of the election timeout of one replica."""
+    """The current bounds of the election timeout of one replica.
+
+    Attributes:
+        base_min_s, base_max_s: The configured bounds.
+        scale: The current multiple of these bounds, from 1 to 8.
+    """
 
     def __init__(self, config: ReplicationConfig, now_s: Callable[[], float]) -> None:
-        self._base_min_s: Final = config.election_timeout_min_ms / 1000
-        self._base_max_s: Final = config.election_timeout_max_ms / 1000
+        self.base_min_s: Final = config.election_timeout_min_ms / 1000
+        self.base_max_s: Final = config.election_timeout_max_ms / 1000
         self._now_s = now_s
         self._peak_scale = 1.0
         self._peak_s = now_s()
         self._cpu_waits_s = deque([0.0] * _CPU_WAITS_KEPT, maxlen=_CPU_WAITS_KEPT)
-        self._scale = 1.0
+        self.scale = 1.0
 
     @property
     def min_s(self) -> float:
-        return self._base_min_s * self._scale
+        return self.base_min_s * self.scale
 
     @property
     def max_s(self) -> float:
-        return self._base_max_s * self._scale
+        return self.base_max_s * self.scale
 
     def record_delay(self, delay_s: float) -> None:
         """Record that a message from a live peer was this late."""
-        scale = _MARGIN * delay_s / self._base_min_s
+        scale = _MARGIN * delay_s / self.base_min_s
         if scale > 1.0:
             self._raise_to(scale)
 
     def back_off(self) -> None:
         """Double the timeouts, because an election has produced no leader."""
-        self._raise_to(2 * self._scale)
+        self._raise_to(2 * self.scale)
 
     def record_cpu_wait(self, wait_s: float) -> None:
         """Record how long this process waited to run, and let older delays decay.
@@ -71,5 +76,5 @@ class ElectionTimeouts:
         return self._peak_scale * math.exp2(-half_lives)
 
     def _update_scale(self) -> None:
-        cpu_scale = min(_MARGIN * max(self._cpu_waits_s) / self._base_min_s, _SCALE_MAX)
-        self._scale = max(1.0, cpu_scale, self._decayed_peak())
+        cpu_scale = min(_MARGIN * max(self._cpu_waits_s) / self.base_min_s, _SCALE_MAX)
+        self.scale = max(1.0, cpu_scale, self._decayed_peak())
