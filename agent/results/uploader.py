@@ -10,7 +10,7 @@ thread and one sync, and their reports share one entry in the masters' log.
 import asyncio
 import threading
 import time
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -30,6 +30,7 @@ from agent.runtime.errors import report_internal_error
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import LaunchId
 from trimast.net.result_store import FILE_SCHEME, StoreError
+from trimast.process.fair_slots import FairSlots
 
 log = structlog.get_logger()
 
@@ -125,7 +126,7 @@ class Uploader:
         self._loop = asyncio.get_running_loop()
         self._uploads: dict[LaunchId, _Upload] = {}
         self._queues: dict[tuple[str, str], _Queue] = {}
-        self._running = Counter[str]()
+        self._slots = FairSlots("uploads", THREADS_MAX, per_user_max=THREADS_PER_USER)
         self._threads = DaemonThreads()
         self._timer: asyncio.TimerHandle | None = None
         self._is_dispatch_due = False
@@ -166,7 +167,7 @@ class Uploader:
             while queue.waiting and self._has_thread_for(queue):
                 if uploads := queue.take():
                     queue.running.add(uploads)
-                    self._running[queue.user] += 1
+                    self._slots.acquire_nowait(queue.user)
                     work: Callable[..., None] = (
                         self._try_batch if uploads[0].may_batch else self._try
                     )
@@ -175,8 +176,7 @@ class Uploader:
                 del self._queues[name]
 
     def _has_thread_for(self, queue: _Queue) -> bool:
-        is_full = len(queue.running) >= THREADS_PER_QUEUE or self._running.total() >= THREADS_MAX
-        return not is_full and self._running[queue.user] < THREADS_PER_USER
+        return len(queue.running) < THREADS_PER_QUEUE and self._slots.has_room(queue.user)
 
     def _try_batch(self, *uploads: _Upload) -> None:
         """Store the small uploads of a batch. Runs in a thread."""
@@ -200,7 +200,7 @@ class Uploader:
     def _release_thread(self, uploads: tuple[_Upload, ...], *, has_succeeded: bool) -> None:
         queue = self._queues[uploads[0].queue_name]
         queue.running.remove(uploads)
-        self._running -= Counter([queue.user])
+        self._slots.release(queue.user)
         if has_succeeded:
             queue.success_s = time.monotonic()
         self._dispatch()

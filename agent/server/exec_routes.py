@@ -28,11 +28,12 @@ from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcess, ExecProcesses
 from agent.runtime.terminals import Terminals
 from agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import record_refused, record_run
-from trimast.auth.call_limits import ClientCalls, TooManyCalls, usable_limit
+from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.net.http_server import json_error
 from trimast.net.relay import run_until_first_done
+from trimast.process.fair_slots import NoFreeSlot
 
 
 class ExecRefused(Exception):
@@ -352,7 +353,7 @@ class TerminalHandler:
                     raise ExecRefused(503, reason)
                 with self._clients.counting(current_principal()):
                     last = await serve(request, client)
-            except (ExecRefused, TooManyCalls) as error:
+            except (ExecRefused, NoFreeSlot) as error:
                 last = {"error": str(error)}
             finally:
                 self._attached -= 1

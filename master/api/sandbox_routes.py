@@ -29,7 +29,7 @@ from master.api.attempt_results import (
 from master.api.router import ApiError, Call, Count, route
 from master.registry.ownership import owner_of_task
 from trimast.auth.access_log import record_read, record_refused
-from trimast.auth.call_limits import ClientCalls, TooManyCalls, usable_limit
+from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.http_guard import on_behalf_of
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
@@ -40,6 +40,7 @@ from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.file_range import FileRange
 from trimast.net.http_peer import HttpPeer, detail_in
 from trimast.net.result_store import NotStored, list_stored
+from trimast.process.fair_slots import NoFreeSlot
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity
@@ -473,7 +474,7 @@ class SandboxRoutes:
         try:
             with self._downloads_by_user.counting(current_principal()):
                 yield
-        except TooManyCalls as error:
+        except NoFreeSlot as error:
             raise ApiError(429, str(error)) from None
         finally:
             self._downloads -= 1

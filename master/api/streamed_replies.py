@@ -11,8 +11,9 @@ import structlog
 from google.protobuf.message import Message
 
 from master.server.grpc_status import abort
-from trimast.auth.call_limits import ClientCalls, TooManyCalls, usable_limit
+from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal
+from trimast.process.fair_slots import NoFreeSlot
 
 log = structlog.get_logger()
 
@@ -52,7 +53,7 @@ class StreamedReplies:
         try:
             with self._clients.counting(current_principal()):
                 yield
-        except TooManyCalls as too_many:
+        except NoFreeSlot as too_many:
             await abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, str(too_many))
         except TimeoutError:
             log.warning("slow_reader_disconnected", peer=context.peer())

@@ -26,7 +26,7 @@ from master.auth.permissions import validate_method_access
 from master.server.grpc_status import abort
 from master.server.streams import IdleStreams
 from trimast.auth.access_log import record_refused
-from trimast.auth.call_limits import ClientCalls, TooManyCalls, usable_limit
+from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import (
     ANYBODY,
     Principal,
@@ -37,6 +37,7 @@ from trimast.auth.principal import (
 from trimast.net.metrics import RESPONSE_BUCKETS_S
 from trimast.net.open_files import REMEDY
 from trimast.process.clock import monotonic_ms
+from trimast.process.fair_slots import NoFreeSlot
 
 log = structlog.get_logger()
 
@@ -229,7 +230,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
                     yield
                 finally:
                     self._open[caller] -= 1
-        except TooManyCalls as too_many:
+        except NoFreeSlot as too_many:
             record_refused(await describe_call(method, request), str(too_many))
             self._count_refusal(caller, context.peer())
             await _refuse(context, request, grpc.StatusCode.RESOURCE_EXHAUSTED, str(too_many))

@@ -36,7 +36,7 @@ from master.views.executors_of import executors_of
 from master.views.registry_view import JOBS_FRAMEWORK
 from master.views.roles import shares_of_offers, shares_of_tasks
 from protos.mesos.v1.master import master_pb2
-from trimast.auth.call_limits import TooManyCalls, is_limited, usable_limit
+from trimast.auth.call_limits import is_limited, usable_limit
 from trimast.auth.principal import current_principal
 from trimast.mesos.calls import encoded
 from trimast.mesos.codecs.statuses import task_state_to_proto
@@ -46,6 +46,7 @@ from trimast.model.agent_link import Welcome
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
 from trimast.process.clock import wall_ms
+from trimast.process.fair_slots import NoFreeSlot
 
 log = structlog.get_logger()
 
@@ -128,10 +129,10 @@ class ClusterWatch:
     # Watchers
 
     def join(self, content_type: str) -> tuple[int, Watcher]:
-        """Add a watcher. Raises `TooManyCalls` if there is no room."""
+        """Add a watcher. Raises `NoFreeSlot` if there is no room."""
         principal, watching = current_principal(), len(self._watchers)
         if is_limited(principal) and watching >= usable_limit(principal, WATCHERS_MAX):
-            raise TooManyCalls(
+            raise NoFreeSlot(
                 f"{watching} clients watch this master; the remaining slots are reserved"
             )
         if len(self._watchers) >= WATCHERS_MAX:

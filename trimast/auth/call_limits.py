@@ -1,6 +1,5 @@
 """Limits the open calls and streams per user, so that one cannot exhaust the shared limits."""
 
-from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
@@ -10,12 +9,9 @@ from trimast.auth.access_log import record_refused
 from trimast.auth.principal import Principal, current_principal
 from trimast.model.access import OPERATOR_RESERVE_DIVISOR
 from trimast.net.http_server import json_error
+from trimast.process.fair_slots import UNLIMITED, FairSlots, NoFreeSlot
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
-
-
-class TooManyCalls(Exception):
-    """A user has too many open calls."""
 
 
 class ClientCalls:
@@ -26,25 +22,16 @@ class ClientCalls:
     """
 
     def __init__(self, calls_max: int) -> None:
-        self._max = calls_max
-        self._open: Counter[str] = Counter()
+        self._slots = FairSlots("open calls", UNLIMITED, per_user_max=calls_max)
 
     @contextmanager
     def counting(self, principal: Principal) -> Iterator[None]:
-        """Count a call while it is open. Raises TooManyCalls."""
+        """Count a call while it is open. Raises NoFreeSlot."""
         if not is_limited(principal):
             yield
             return
-        name = principal.name
-        if self._open[name] >= self._max:
-            raise TooManyCalls(f"{name} has reached the limit of open calls ({self._max})")
-        self._open[name] += 1
-        try:
+        with self._slots.hold_nowait(principal.name):
             yield
-        finally:
-            self._open[name] -= 1
-            if not self._open[name]:
-                del self._open[name]
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
@@ -52,7 +39,7 @@ class ClientCalls:
         try:
             with self.counting(current_principal()):
                 return await handler(request)
-        except TooManyCalls as reason:
+        except NoFreeSlot as reason:
             record_refused(f"{request.method} {request.path}", str(reason))
             return json_error(429, str(reason))
 

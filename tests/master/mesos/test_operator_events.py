@@ -27,11 +27,11 @@ from tests.master.led_cluster import (
     a_welcome,
 )
 from tests.virtual_time_loop import run_in_virtual_time
-from trimast.auth.call_limits import TooManyCalls
 from trimast.auth.principal import Principal, acting_for
 from trimast.mesos.calls import JSON, PROTOBUF
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
+from trimast.process.fair_slots import NoFreeSlot
 
 
 class Watched:
@@ -168,7 +168,7 @@ def test_the_last_places_are_for_operators(monkeypatch: pytest.MonkeyPatch) -> N
         with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.VIEWER))):
             for _ in range(9):
                 watched.listen()
-            with pytest.raises(TooManyCalls, match="9 clients watch this master"):
+            with pytest.raises(NoFreeSlot, match="9 clients watch this master"):
                 watched.listen()
         watched.listen()
         assert watched.count("watchers") == 10

@@ -6,10 +6,11 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
-from trimast.auth.call_limits import ClientCalls, TooManyCalls, usable_limit
+from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import Principal, acting_for, unrestricted
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
+from trimast.process.fair_slots import NoFreeSlot
 
 ANN = Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))
 BEN = Principal(IdentityKind.USER, "ben", Grant(Level.VIEWER))
@@ -20,7 +21,7 @@ AGENT = Principal(IdentityKind.AGENT, "S1", None)
 def test_calls_are_counted_for_each_client_until_they_finish() -> None:
     calls = ClientCalls(1)
     with calls.counting(ANN):
-        with pytest.raises(TooManyCalls, match=r"ann has reached the limit of open calls \(1\)"):
+        with pytest.raises(NoFreeSlot, match=r"ann has reached the limit of open calls \(1\)"):
             calls.counting(ANN).__enter__()
         with calls.counting(BEN):
             pass
