@@ -48,6 +48,7 @@ from master.registry.backups import ReleaseHold
 from master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
 from master.registry.jobs.cron import RunCronJob
 from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from master.registry.jobs.routes import validate_route_labels
 from master.registry.jobs.starts import PrefetchInstances, StartInstances
 from master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
 from master.registry.jobs.surges import SurgeInstances
@@ -92,6 +93,10 @@ def on_command_requested(
         error = command.validate_capacity(state.registry, by, budget)
         if error is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, error)
+            return [RespondToOperator(event.request, refusal, 0)]
+        error = validate_route_labels(state.registry, command.info, by, is_enrolled=is_enrolled)
+        if error is not None:  # A follower of release 1.0 could hang while it parses the labels.
+            refusal = Refused(RefusalReason.JOB_EXISTS, f"labels: {error}")
             return [RespondToOperator(event.request, refusal, 0)]
     if (
         isinstance(command, SetRoles)

@@ -18,6 +18,7 @@ from master.registry.commands import COMMANDS
 from master.registry.jobs.attempts import JobAttempts
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.reports import UpdateInstanceStatuses
+from master.registry.jobs.submission import SubmitJob
 from master.registry.pool_records import PoolMachine, PoolRecord
 from master.registry.records import (
     AgentRecord,
@@ -34,6 +35,7 @@ from master.registry.snapshot import RegistrySnapshot
 from master.registry.state import RegistryState
 from master.registry.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
 from master.registry.usage import UsageKey
+from master.server.compat.routes import add_routes, add_routes_to_versions
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, TokenRecord
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, JobName, MasterId
@@ -88,6 +90,8 @@ def command_from_bytes(data: bytes) -> Entry:
     except ValueError as error:
         raise BadMessage(f"not a registry command: {error}") from error
     _deduplicate_command(entry.command)
+    if isinstance(entry.command, SubmitJob):
+        add_routes(entry.command.info)
     return entry
 
 
@@ -322,7 +326,7 @@ class SnapshotDecoder:
             case "operations":
                 state.add_operation(record)
             case "jobs":
-                state.jobs.restore(record.to_record())
+                state.jobs.restore(add_routes_to_versions(record.to_record()))
             case "past_jobs":
                 state.jobs.put_past(record.to_record())
             case "attempts":

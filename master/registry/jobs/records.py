@@ -12,6 +12,7 @@ from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.results import job_prefix
+from trimast.model.jobs.routes import Routes
 from trimast.model.resources import Resources
 from trimast.model.status_update import CallCounts
 from trimast.model.value import Value
@@ -204,7 +205,9 @@ class JobRecord(Value):
             check=None,
             health_check=None,
         )
-        info = replace(self.info, template=template, items=(), after=(), constraints=())
+        info = replace(
+            self.info, template=template, items=(), after=(), constraints=(), routes=None
+        )
         counts = self.call_counts and _CALLS.pack(*astuple(self.calls))
         small = replace(self, info=info, failures=self.failures[-1:], call_counts=counts)
         return replace(small, good=None, rejected=None, met=())
@@ -236,10 +239,19 @@ class JobRecord(Value):
         return job_prefix(self.owner, self.info.name, self.index, self.submitted_at_ms)
 
     @property
+    def versions(self) -> list[JobInfo]:
+        """The specifications that the job may run, also after a rollback or a retry."""
+        good = None if self.good is None else self.good.info
+        return [info for info in (self.info, good, self.rejected) if info is not None]
+
+    @property
+    def route_claims(self) -> set[str]:
+        return {claim for info in self.versions if info.routes for claim in info.routes.claims}
+
+    @property
     def stored_uris(self) -> list[Uri]:
         """The files on the masters that the job may need, also for a rollback or a retry."""
-        versions = (self.info, self.good and self.good.info, self.rejected)
-        uris = (uri for info in versions if info for uri in info.template.command.uris)
+        uris = (uri for info in self.versions for uri in info.template.command.uris)
         return [uri for uri in uris if uri.is_stored]
 
     @property
@@ -334,7 +346,7 @@ def size_of_strings(value: Any) -> int:
         return _STRING_BYTES + _length(value) if value else 0
     if isinstance(value, bytes):
         return len(value)
-    if isinstance(value, Resources):
+    if isinstance(value, Resources | Routes):  # Release 1.0 must arrive at the same size.
         return 0
     if isinstance(value, Value):
         return sum(map(size_of_strings, astuple(value)))

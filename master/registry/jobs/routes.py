@@ -2,124 +2,49 @@
 
 Traefik merges the labels of all services into one configuration. So the names of routers, services
 and middlewares, and the host names in rules, belong to the first user who has a job with them.
-Source of the syntax: Traefik, "Routing configuration with Nomad" and "Rules and priority".
+The labels were parsed before the proposal: see `trimast/model/jobs/routes.py`.
 """
-
-import re
-from collections.abc import Iterator
-from functools import lru_cache
-from typing import Final
 
 from master.registry.command import Commit
 from master.registry.state import RegistryState
 from trimast.model.access import Verb, validate_permission
+from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
-
-_OBJECT: Final = re.compile(r"traefik\.(?:http|tcp|udp)\.(\w+)\.([^.]+)\.(.*)")
-_NAME: Final = r"[\w-]+"
-_LABEL: Final = re.compile(
-    rf"traefik\.(enable|nomad\.\w+|(http|tcp|udp|tls)\.[a-z]+\.{_NAME}(\.{_NAME}(\[\d\d?\])?)+)",
-    re.ASCII | re.IGNORECASE,
-)
-# White space is matched possessively. Otherwise the space between two arguments could belong to
-# either of them, and a rule that does not match would be tried in every combination.
-_MATCHER: Final = r"!?\s*+\w+\((?:\s*+(?:`[^`]*`|\"[^\"\\]*\")\s*+,?)*\)"
-_HOST: Final = re.compile(r"(?:Host|HostSNI)\(\s*[`\"]([a-z0-9_.-]+?)\.?[`\"]\s*\)", re.I)
-_TOKEN: Final = re.compile(rf"\s*+({_MATCHER}|&&|\|\||[()])")
-_REFERENCES: Final = {"service": "services", "middlewares": "middlewares"}
-_Labels = tuple[tuple[str, str], ...]
 
 
 def validate_routes(state: RegistryState, info: JobInfo, commit: Commit) -> str | None:
-    """Return an error if a service would claim a route of another user, or None."""
-    if not info.is_service:
-        return None
-    for key in _keys_of(info.template.labels):
-        if not _LABEL.fullmatch(key):
-            return (
-                f"{key!r:.80} is not a setting of Traefik, such as traefik.http.routers.web.rule;"
-                " its names may have only ASCII letters, digits, - and _"
-            )
-    if not commit.by:
-        return None
+    """Return an error if the user may not publish the routes of a service, or None."""
+    error = validate_route_labels(state, info, commit.by, is_enrolled=commit.is_enrolled)
+    if error is not None or info.routes is None or not commit.by:
+        return error
     known = state.jobs.records.get(info.name)
     owner = commit.by if known is None else known.owner
-    grant = state.access.grant_of(commit.by)
-    is_operator = not commit.is_enrolled or not validate_permission(commit.by, grant, Verb.OPERATE)
-    labels = info.template.labels
-    if not is_operator and (error := _validate_confined(labels)):
-        return error
-    claims = _claims_of(info.name, labels)
-    for job in state.jobs.records.values() if claims else ():
-        if job.info.is_service and job.owner != owner:
-            versions = filter(None, (job.info, job.good.info if job.good else None, job.rejected))
-            others = (_claims_of(each.name, each.template.labels) for each in versions)
-            if taken := sorted(claims.intersection(claim for each in others for claim in each)):
-                return (
-                    f"the {taken[0]} belongs to the service {job.info.name} of {job.owner};"
-                    " choose another one, or have that job forgotten"
-                )
-    return None
+    first_claim_of: dict[JobName, str] = {}
+    for claim in info.routes.claims:
+        for claimant, names in state.jobs.route_claims.get(claim, {}).items():
+            if claimant != owner:
+                for name in names:
+                    first_claim_of.setdefault(name, claim)
+    if not first_claim_of:
+        return None
+    # The error goes to the audit log, so it must not depend on the order of the index.
+    rival = min(first_claim_of, key=lambda name: (state.jobs.records[name].index, name))
+    return (
+        f"the {first_claim_of[rival]} belongs to the service {rival} of "
+        f"{state.jobs.records[rival].owner}; choose another one, or have that job forgotten"
+    )
 
 
-@lru_cache(1_024)
-def _claims_of(name: str, labels: _Labels) -> frozenset[str]:
-    """Return phrases such as "host name a.example.org" for all that a service defines or uses."""
-    # Without labels, Traefik derives a router, a service and a host name from the job's name.
-    own = re.sub("[^a-z0-9]+", "-", name.lower()).strip("-")
-    claims = {f"Traefik name {kind}.{own}" for kind in ("routers", "services")}
-    claims.add(f"host name {own}")
-    for kind, key, setting, value in _settings_of(labels):
-        claims.add(f"Traefik name {kind}.{key}")
-        if setting == "rule":
-            claims.update(f"host name {host.lower()}" for host in _HOST.findall(value))
-        elif kind == "routers" and setting in _REFERENCES:
-            used = (each.strip().lower().removesuffix("@nomad") for each in value.split(","))
-            claims.update(f"Traefik name {_REFERENCES[setting]}.{e}" for e in used if "@" not in e)
-    return frozenset(claims)
-
-
-def _keys_of(labels: _Labels) -> Iterator[str]:
-    """Yield the keys that Traefik reads. Ownership holds only if we read each one as it does."""
-    keys = (label.partition("=")[0].strip() for label, _ in labels)
-    return (key for key in keys if key.casefold().startswith("traefik."))
-
-
-def _settings_of(labels: _Labels) -> Iterator[tuple[str, str, str, str]]:
-    for label, text in labels:
-        key, _, value = f"{label}={text}".partition("=")  # As Traefik splits the tag.
-        if found := _OBJECT.fullmatch(key.strip().lower()):
-            yield found[1], found[2], found[3], value
-
-
-def _validate_confined(labels: _Labels) -> str | None:
-    """Return an error if a router could get requests for host names that it does not name."""
-    if any(key.lower().startswith("traefik.tls.") for key in _keys_of(labels)):
-        return "only operators may change traefik.tls, which applies to all services"
-    for kind, key, setting, value in _settings_of(labels):
-        if kind == "routers" and setting == "rule" and not _names_hosts(value):
-            return (
-                f"the rule of the router {key:.40} must be limited to host names, as in"
-                " Host(`web.example.org`) && PathPrefix(`/api`); only operators may publish others"
-            )
-        if setting == "service" and value.strip().lower().endswith("@internal"):
-            return f"only operators may publish {value:.40}"
-    return None
-
-
-def _names_hosts(rule: str) -> bool:
-    """Return whether each alternative of a rule requires a literal host name."""
-    # For each open parenthesis: whether all its earlier alternatives do, and the current one.
-    levels, position = [[True, False]], 0
-    while found := _TOKEN.match(rule, position):
-        token, position = found[1], found.end()
-        if token == "(":
-            levels.append([True, False])
-        elif token == ")" and levels[1:]:
-            is_limited = all(levels.pop())
-            levels[-1][1] |= is_limited
-        elif token == "||":
-            levels[-1] = [all(levels[-1]), False]
-        else:
-            levels[-1][1] |= bool(_HOST.fullmatch(token))
-    return not rule[position:].strip() and levels == [[True, True]]
+def validate_route_labels(
+    state: RegistryState, info: JobInfo, user: str, *, is_enrolled: bool
+) -> str | None:
+    """Return an error if the labels are malformed or need an operator, or None."""
+    routes = info.routes
+    if routes is None:
+        return None
+    if routes.syntax_error:
+        return routes.syntax_error
+    if not user or not is_enrolled or not routes.operator_only:
+        return None
+    is_operator = validate_permission(user, state.access.grant_of(user), Verb.OPERATE) is None
+    return None if is_operator else routes.operator_only

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.collections import add, add_to, drop_key
+from master.registry.collections import add, add_key, add_to, drop_key
 from master.registry.jobs.attempts import ROWS_PER_PAGE, AttemptTable
 from master.registry.jobs.records import Instance, JobRecord, JobState, size_of
 from trimast.model.ids import AgentId, JobName
@@ -39,6 +39,7 @@ class JobsState:
         sizes: The memory of each job in `records`, in bytes; see `records.py`.
         bytes_of: The sum of `sizes` for each owner.
         open_of: The number of unfinished jobs of each owner.
+        route_claims: The services with each claim of `Routes`, by owner.
         attempts: The finished attempts of the jobs in `records`, and of small ones in `past`.
     """
 
@@ -56,6 +57,7 @@ class JobsState:
     sizes: dict[JobName, int] = field(default_factory=dict)
     bytes_of: Counter[str] = field(default_factory=Counter)
     open_of: Counter[str] = field(default_factory=Counter)
+    route_claims: dict[str, dict[str, dict[JobName, None]]] = field(default_factory=dict)
     attempts: AttemptTable = field(default_factory=AttemptTable)
 
     def is_producing(self, name: JobName, fence: int) -> bool:
@@ -219,10 +221,16 @@ class JobsState:
         if before is not None:
             add(self.bytes_of, before.owner, -self.sizes.pop(name))
             add(self.open_of, before.owner, -(before.ended_at_ms is None))
+            for claim in before.route_claims:
+                drop_key(self.route_claims[claim], before.owner, name)
+                if not self.route_claims[claim]:
+                    del self.route_claims[claim]
         if after is not None:
             self.sizes[name] = size_of(after)
             add(self.bytes_of, after.owner, self.sizes[name])
             add(self.open_of, after.owner, after.ended_at_ms is None)
+            for claim in after.route_claims:
+                add_key(self.route_claims.setdefault(claim, {}), after.owner, name)
 
     def _age(self, name: JobName) -> tuple[int, int]:
         """Return a sort key by finish time. A snapshot does not keep the order of `finished`."""

@@ -19,6 +19,7 @@ from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.choices import PORTS_MAX, OomPolicy, Strategy
 from trimast.model.jobs.cron import Cron
 from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
+from trimast.model.jobs.routes import Routes
 from trimast.model.jobs.secrets import VARIABLES as SECRET_VARIABLES
 from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
 from trimast.model.resources import Resources
@@ -153,6 +154,7 @@ class JobInfo(Value):
         calls: how many calls the instances make together, or 0 if they count none.
         final_exit_codes: exit codes after which an instance is not started again.
         scale: if set, the leader chooses `count`.
+        routes: what the labels of a service mean for Traefik; None for other jobs.
     """
 
     name: JobName
@@ -191,6 +193,7 @@ class JobInfo(Value):
     final_exit_codes: tuple[int, ...]
     scale: Scale | None
     secrets: tuple[SecretUse, ...]
+    routes: Routes | None = None
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""
@@ -217,7 +220,7 @@ class JobInfo(Value):
 def _task_fields(job: JobInfo) -> dict[str, Any]:
     names = ("template", "items", "is_filled_in", "ports", "health_port", "kill_signal")
     of_process = ("cwd", "output", "error", "has_stdin", "outputs", "store", "is_default_store")
-    others = ("oom_policy", "calls", "secrets")
+    others = ("oom_policy", "calls", "secrets", "routes")
     return {name: getattr(job, name) for name in (*names, *of_process, *others)}
 
 

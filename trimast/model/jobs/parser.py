@@ -24,6 +24,7 @@ from trimast.model.jobs.names import ANY_END
 from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
 from trimast.model.jobs.results import NO_STORE, normalize_store
+from trimast.model.jobs.routes import Routes, check_route_size, parse_routes
 from trimast.model.jobs.secrets import validate_secret_name, validate_variable
 from trimast.model.jobs.spec import (
     MAX_DELAY_MIN,
@@ -119,9 +120,17 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         final_exit_codes=tuple(sorted(set(spec.final_exit_codes))),
         scale=scale,
         secrets=_build_secrets(spec),
+        routes=_build_routes(spec, template),
     )
     check_job(job)
     return job
+
+
+def _build_routes(spec: JobSpec, template: TaskInfo) -> Routes | None:
+    if not spec.service:
+        return None
+    check_route_size(template.labels)
+    return parse_routes(spec.name or "", template.labels)
 
 
 def _build_update(spec: JobSpec, template: TaskInfo) -> UpdatePace:

@@ -1,11 +1,15 @@
 """Only its owner can claim a route."""
 
 import pytest
+from msgspec.structs import replace
 
-from master.registry.command import Commit
+from master.registry.command import Commit, Entry
 from master.registry.jobs.routes import validate_routes
-from master.registry.jobs.submission import SubmitJob
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.snapshot import capture
 from master.registry.state import RegistryState
+from master.server.registry_codec import SnapshotDecoder, command_to_bytes, snapshot_chunks
+from master.server.registry_log import RegistryLog
 from trimast.model.access import Grant, Level
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
@@ -80,3 +84,29 @@ def test_developers_have_the_usual_labels_but_no_global_ones() -> None:
 def test_a_long_rule_without_its_closing_parenthesis_is_refused() -> None:
     rule = "Host(" + " ".join(["`a`"] * 45)
     assert "must be limited to host names" in str(claim("user-b", {RULE: rule}))
+
+
+def test_long_labels_are_refused_with_their_limit() -> None:
+    with pytest.raises(ValueError, match="labels: those for Traefik must have at most 16384"):
+        a_service("web", {RULE: "x" * 20_000})
+
+
+def test_a_log_of_release_1_0_with_a_malformed_rule_is_replayed() -> None:
+    stored = replace(a_service("web", {RULE: "Host(" + " ".join(["`a`"] * 45)}), routes=None)
+    entry = Entry(0, 0, SubmitJob(stored), by="user-b", is_enrolled=True)
+    assert "must be limited to host names" in str(RegistryLog().apply(2, command_to_bytes(entry)))
+
+
+def test_routes_in_a_snapshot_of_release_1_0_are_owned_until_their_job_is_forgotten() -> None:
+    labels = {RULE: "Host(`a.example.org`)"}
+    stored = replace(a_service("web", labels), routes=None)
+    old_state = RegistryState()
+    SubmitJob(stored).apply(old_state, Commit(1, 0, by="user-a"))
+    decoder = SnapshotDecoder()
+    for chunk in snapshot_chunks(capture(old_state)):
+        decoder.take(chunk)
+    commit = Commit(2, 0, by="user-b")
+    assert "of user-a" in str(validate_routes(decoder.state, a_service("mine", labels), commit))
+    for action in (JobAction.CANCEL, JobAction.FORGET):
+        ControlJob(stored.name, action).apply(decoder.state, commit)
+    assert decoder.state.jobs.route_claims == {}

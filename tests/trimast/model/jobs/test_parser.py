@@ -33,7 +33,9 @@ def test_services_have_other_defaults() -> None:
 def test_a_stored_job_has_no_defaults_that_could_drift() -> None:
     """`lost_after` once had one default in the parser, and another one in `JobInfo`."""
     for stored in (JobInfo, UpdatePace, Cron):
-        assert all(field.required for field in msgspec.structs.fields(stored))
+        # Release 1.0 has stored jobs without routes.
+        fields = msgspec.structs.fields(stored)
+        assert all(field.required for field in fields if field.name != "routes")
 
 
 def test_null_counts_as_absent() -> None:
