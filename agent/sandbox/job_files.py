@@ -41,7 +41,7 @@ from trimast.model.command import is_output_name
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.choices import DELETED_HEADER, ROTATED
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
-from trimast.model.jobs.patterns import has_wildcard
+from trimast.model.jobs.patterns import has_wildcard, validate_pattern
 from trimast.net.file_range import FileRange
 from trimast.net.http_server import json_error
 from trimast.process.open_beneath import open_beneath
@@ -96,6 +96,8 @@ def add_job_files_route(
         else:
             found, denial = find_runs(sandboxes, job, int(since), numbers or (), int(attempt))
         pattern = request.query.get("pattern", "*")
+        if error := validate_pattern(pattern):
+            raise web.HTTPBadRequest(text=f"pattern: {error}")
         what = f"{pattern} in the sandboxes of job {job}"
         if denial and (attempt is not None or not found):
             record_refused(f"read {what}", denial)

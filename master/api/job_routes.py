@@ -49,6 +49,7 @@ from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
+from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.refusal import Refused
@@ -200,6 +201,8 @@ class JobRoutes:
             owner: Only the jobs of this user.
             search: Only jobs whose name, owner or state contains each of these words, in any case.
         """
+        if error := validate_pattern(name):
+            raise ApiError(400, f"name: {error}")
         registry = call.registry
         completed = completed or state not in _UNFINISHED
         words = search.lower().split()

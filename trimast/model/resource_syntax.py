@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal
 from typing import Final
 
 from trimast.model.resource_kind import validate_resource_name
@@ -84,7 +84,7 @@ def scalar_milli_from_text(name: str, text: str) -> int:
     number, factor = (text, 1) if found is None else (found[1], 1024 ** _UNITS.index(found[2]))
     try:
         milli = (Decimal(number) * 1000 * factor).to_integral_value()
-    except (InvalidOperation, ValueError):
+    except (ArithmeticError, ValueError):
         units = " with or without MB, GB or TB" if name in _IN_MIB else ""
         raise ValueError(f"{name} is not a number{units}: {text!r}") from None
     if not milli.is_finite() or not 0 <= milli <= SCALAR_MILLI_MAX:

@@ -1,6 +1,8 @@
 """Amounts of resources. Integers, so that sums are exact and identical on every master."""
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
+from operator import itemgetter
 from typing import Final, Self, TypeVar
 
 from trimast.model.value import Value
@@ -10,6 +12,8 @@ RANGE_END_MAX: Final = 2**63 - 1
 
 Span = tuple[int, int]
 """First and last number of a range, inclusive."""
+_FIRST: Final = itemgetter(0)
+_LAST: Final = itemgetter(1)
 
 
 class Resources(Value):
@@ -122,15 +126,15 @@ class Resources(Value):
         """Return the intersection: the smaller of the two amounts of each resource."""
         if other.covers(self):
             return self
+        scalars = dict(other.scalars)
         ranges, sets = dict(other.ranges), dict(other.sets)
         return Resources.of(
-            {name: min(milli, other.scalar_milli(name)) for name, milli in self.scalars},
+            {name: min(milli, scalars.get(name, 0)) for name, milli in self.scalars},
             {
                 name: [
                     (max(first, begin), min(last, end))
                     for first, last in spans
-                    for begin, end in ranges.get(name, ())
-                    if max(first, begin) <= min(last, end)
+                    for begin, end in _overlapping(ranges.get(name, ()), first, last)
                 ]
                 for name, spans in self.ranges
             },
@@ -220,19 +224,25 @@ def _merged(spans: Iterable[Span]) -> tuple[Span, ...]:
     return tuple(merged)
 
 
+def _overlapping(spans: tuple[Span, ...], first: int, last: int) -> tuple[Span, ...]:
+    """Return those of the normalised spans that contain a number from `first` to `last`.
+
+    A request may have thousands of spans, so comparing every pair would stall the masters.
+    """
+    begin = bisect_left(spans, first, key=_LAST)
+    end = bisect_right(spans, last, begin, key=_FIRST)
+    return spans[begin:end]
+
+
 def _spans_cover(spans: tuple[Span, ...], wanted: tuple[Span, ...]) -> bool:
-    return all(
-        any(first <= begin and end <= last for first, last in spans) for begin, end in wanted
-    )
+    return not any(_without(wanted, spans))
 
 
 def _without(spans: tuple[Span, ...], taken: tuple[Span, ...]) -> Iterator[Span]:
     """Yield `spans` minus `taken`. Both must be normalised."""
     for first, last in spans:
         begin = first
-        for taken_first, taken_last in taken:
-            if taken_last < begin or taken_first > last:
-                continue
+        for taken_first, taken_last in _overlapping(taken, first, last):
             if begin < taken_first:
                 yield begin, taken_first - 1
             begin = taken_last + 1

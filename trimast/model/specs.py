@@ -168,6 +168,9 @@ def _load_value(value: Any, kind: Any, alternatives: tuple[Alternative, ...], pa
     if isinstance(value, dict) and (nested := _spec_among(alternatives)):
         return load_spec(nested, value, f"{path}.")
     if isinstance(value, list) and get_origin(alternatives[0].type) is list:
+        items_max = alternatives[0].meta.max_length
+        if items_max is not None and len(value) > items_max:
+            raise ValueError(f"{path}: must have at most {items_max} items, not {len(value)}")
         [item_kind] = get_args(alternatives[0].type)
         if _spec_among(of_items := _alternatives(item_kind)):
             return [_load_value(item, item_kind, of_items, path) for item in value]

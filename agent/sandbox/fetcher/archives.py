@@ -25,6 +25,8 @@ from trimast.process.durable_files import write_all
 
 HEADER_BYTES_MAX: Final = 8 * MIB
 """The largest header, or central directory of a zip file, that is read into memory."""
+EXTENDED_HEADER_BYTES_MAX: Final = 16 * 1024
+"""The largest pax header. Not every Python parses these in linear time."""
 LINK_BYTES_MAX: Final = 4096
 _SPECIAL_BITS: Final = stat.S_ISUID | stat.S_ISGID
 
@@ -132,10 +134,19 @@ def _unpack_gz(
         os.close(target)
 
 
+class _BoundedTarInfo(tarfile.TarInfo):
+    def _proc_pax(self, archive: tarfile.TarFile) -> Any:
+        if not 0 <= self.size <= EXTENDED_HEADER_BYTES_MAX:
+            limit = EXTENDED_HEADER_BYTES_MAX
+            raise FetchFailed(f"one of its headers is larger than {limit} bytes")
+        archive.pax_headers = {}  # Global headers would be copied for every later member.
+        return super()._proc_pax(archive)  # type: ignore[misc]
+
+
 def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
     bounded: Any = _BoundedReads(file)
     directories: list[tuple[str, float]] = []
-    with tarfile.open(fileobj=bounded, mode="r:") as archive:
+    with tarfile.open(fileobj=bounded, mode="r:", tarinfo=_BoundedTarInfo) as archive:
         for member in _members(archive):
             budget.entry()
             if member.isreg():

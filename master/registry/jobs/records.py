@@ -261,11 +261,7 @@ class JobRecord(Value):
     @property
     def never_tried(self) -> Iterator[int]:
         """The instances without an open attempt: first those to restart, then new ones."""
-        again = self._again_wanted
-        while again:
-            lowest = again & -again
-            again ^= lowest
-            yield lowest.bit_length() - 1
+        yield from numbers_in(self._again_wanted)
         new = range(self.next, self.info.count)
         yield from (n for n in new if not self.withdrawn >> n & 1) if self.withdrawn else new
 
@@ -317,6 +313,14 @@ class JobRecord(Value):
     def _again_wanted(self) -> int:
         """The bit set `again`, without the instances beyond a lowered `count`."""
         return self.again & ((1 << self.info.count) - 1) if self.again else 0
+
+
+def numbers_in(bits: int) -> Iterator[int]:
+    """Yield the members of a bit set in ascending order."""
+    while bits:
+        lowest = bits & -bits
+        bits ^= lowest
+        yield lowest.bit_length() - 1
 
 
 _STRING_BYTES: Final = 56

@@ -1,6 +1,5 @@
 """Commands about whole jobs: submit, update, hold, release, cancel, retry and restart."""
 
-import re
 from enum import StrEnum
 from itertools import islice
 
@@ -11,7 +10,14 @@ from master.registry.jobs.command import JobCommand, validate_start
 from master.registry.jobs.dependencies import dependents_of, validate_dependencies, validate_inputs
 from master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from master.registry.jobs.limits import JobBudget, make_room, validate_budget
-from master.registry.jobs.records import CronState, JobRecord, JobState, StableVersion, size_of_info
+from master.registry.jobs.records import (
+    CronState,
+    JobRecord,
+    JobState,
+    StableVersion,
+    numbers_in,
+    size_of_info,
+)
 from master.registry.jobs.reports import FAILURES_MAX
 from master.registry.jobs.routes import validate_routes
 from master.registry.jobs.state import JobsState
@@ -244,8 +250,8 @@ def _retry_some(jobs: JobsState, job: JobRecord, chosen: int) -> JobRecord:
     if not chosen:
         return job
     failed, records = job.failed & ~chosen, jobs.attempts.of(job.info.name)
-    left = islice(re.finditer("1", f"{failed:b}"[::-1]), FAILURES_MAX)
-    failures = tuple(filter(None, (records.latest(found.start()) for found in left)))
+    left = islice(numbers_in(failed), FAILURES_MAX)
+    failures = tuple(filter(None, map(records.latest, left)))
     job = replace(job, again=job.again | chosen, failed=failed, failures=failures)
     return replace(
         job.without_repeated_calls(), cancelled="", first_attempt=job.highest_attempt + 1

@@ -18,6 +18,9 @@ from cronsim import CronSim, CronSimError
 from trimast.model.jobs.choices import Overlap
 from trimast.model.value import Value
 
+SCHEDULE_CHARS_MAX: Final = 500
+"""Enough to list every value of every field."""
+TIME_ZONE_CHARS_MAX: Final = 100
 _CHANGE_MS: Final = 3 * 3_600_000
 """Local times within this distance of a clock change may be out of order."""
 _VALID: Final = {
@@ -55,6 +58,10 @@ class Cron(Value):
 
 def check_cron(cron: Cron) -> None:
     """Raise a ValueError that names the invalid field, if there is one."""
+    if len(cron.schedule) > SCHEDULE_CHARS_MAX:
+        raise ValueError(f"the schedule must have at most {SCHEDULE_CHARS_MAX} characters")
+    if len(cron.time_zone) > TIME_ZONE_CHARS_MAX:
+        raise ValueError(f"the time zone must have at most {TIME_ZONE_CHARS_MAX} characters")
     _zone(cron.time_zone)
     if next_due_ms(cron, 0) is None:
         raise ValueError(f"{cron.schedule!r} is never due")

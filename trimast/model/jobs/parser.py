@@ -37,7 +37,7 @@ from trimast.model.jobs.spec import (
     parse_signal,
 )
 from trimast.model.jobs.validation import check_job
-from trimast.model.ports import as_resources, ports_in, variable_of
+from trimast.model.ports import as_resources, number_of_ports, variable_of
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import Resources
 from trimast.model.specs import field_errors, load_spec
@@ -70,7 +70,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         outputs = tuple(map(normalize_output, spec.outputs))
     with field_errors("results"):
         store = _choose_store(spec, default_store)
-    input_from = tuple(map(JobName, dict.fromkeys(spec.input_from)))
+    input_from = dict.fromkeys(map(JobName, spec.input_from))
     after = [text for text in spec.after if text.removesuffix(ANY_END) not in input_from]
     items, array_limit = _build_items(spec)
     given = spec.scale
@@ -111,7 +111,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         error=spec.error,
         has_stdin=spec.stdin,
         outputs=outputs,
-        input_from=input_from,
+        input_from=tuple(input_from),
         store=store,
         is_default_store=bool(store) and store == default_store,
         kill_signal=parse_signal(spec.kill_signal),
@@ -173,7 +173,7 @@ def _build_template(
     if static := [
         e.host_port for e in (container.port_mappings if container else ()) if e.host_port
     ]:
-        if ports_in(resources):
+        if number_of_ports(resources):
             raise ValueError("publish: cannot be combined with ports in `resources`")
         resources += as_resources(static)
     return TaskInfo(

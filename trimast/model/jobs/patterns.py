@@ -6,6 +6,22 @@ from typing import Final
 
 BOTH_STREAMS: Final = "std???"
 """The pattern with which a reader asks for stdout and stderr."""
+PATTERN_CHARS_MAX: Final = 4096
+CLASSES_MAX: Final = 16
+_ESCAPES: Final = ("[*]", "[?]", "[[]")
+
+
+def validate_pattern(pattern: str) -> str | None:
+    """Return an error if a user's pattern would be costly to compile or to match, or None."""
+    if len(pattern) > PATTERN_CHARS_MAX:
+        return f"must have at most {PATTERN_CHARS_MAX} characters"
+    for escape in _ESCAPES:
+        pattern = pattern.replace(escape, "_")
+    if pattern.count("[") > CLASSES_MAX:
+        return f"must have at most {CLASSES_MAX} character classes such as [a-z]"
+    if "[" in pattern and sum(not part[:1].isascii() for part in pattern.split("-")) > CLASSES_MAX:
+        return f"must have at most {CLASSES_MAX} ranges of characters outside ASCII"
+    return None
 
 
 def matches_output(path: str, pattern: str) -> bool:
@@ -35,6 +51,8 @@ def normalize_output(pattern: str) -> str:
             f"{pattern[:80]!r} must be a path or pattern below the sandbox (examples: model.pt, "
             "plots/, '*.csv')"
         )
+    if error := validate_pattern(pattern):
+        raise ValueError(f"{pattern[:80]!r} {error}")
     return "/".join(parts) or "*"
 
 

@@ -11,7 +11,7 @@ from trimast.model.jobs.choices import CALLERS_MAX
 from trimast.model.jobs.info import ITEM, JobInfo, output_path, run_info, task_of
 from trimast.model.jobs.names import NAME_CHARS_MAX, TIME_CHARS, validate_job_name
 from trimast.model.jobs.placeholders import substitute_item
-from trimast.model.ports import ports_in
+from trimast.model.ports import number_of_ports, ports_in
 from trimast.model.strings import ARGUMENT_BYTES_MAX, validate_argument
 from trimast.model.task import network_of, validate_task_settings
 
@@ -21,6 +21,12 @@ SERVICE_COUNT_MAX: Final = 10_000
 PATH_BYTES_MAX: Final = 4095
 SHOWN_CHARS: Final = 40
 """How many characters of an invalid string an error message shows."""
+CONSTRAINTS_MAX: Final = 1_000
+RESOURCE_PARTS_MAX: Final = 1_000
+"""The scheduler compares each constraint, and each amount, range and item, with many agents."""
+STATIC_PORTS_MAX: Final = 65_535
+EXPANSION_CHARS_MAX: Final = 2 * 1024 * 1024
+"""The usual limit of Linux for all arguments and variables of a program."""
 GANG_MAX: Final = 200
 """The leader starts all instances of a gang in one event loop iteration."""
 
@@ -59,6 +65,10 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(f"count: a job with `calls` may have at most {CALLERS_MAX} instances")
     if len(job.after) > AFTER_MAX:
         raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
+    if len(job.constraints) > CONSTRAINTS_MAX:
+        raise ValueError(f"constraints: at most {CONSTRAINTS_MAX} are allowed")
+    _check_resources(job)
+    _check_expansion(job)
     _check_ports(job)
     _check_command(job)
     _check_paths(job)
@@ -94,6 +104,39 @@ def _check_schedule(job: JobInfo) -> None:
     if len(job.name) > NAME_CHARS_MAX - TIME_CHARS:
         raise ValueError(
             f"name: the name of a cron job has at most {NAME_CHARS_MAX - TIME_CHARS} characters"
+        )
+
+
+def _check_resources(job: JobInfo) -> None:
+    resources = job.template.resources
+    spans = sum(len(spans) for _, spans in resources.ranges)
+    items = sum(len(items) for _, items in resources.sets)
+    if len(resources.scalars) + spans + items > RESOURCE_PARTS_MAX:
+        raise ValueError(
+            f"resources: must have at most {RESOURCE_PARTS_MAX} amounts, ranges and items"
+        )
+    if number_of_ports(resources) > STATIC_PORTS_MAX:
+        raise ValueError(f"resources: must have at most {STATIC_PORTS_MAX} ports")
+
+
+def _check_expansion(job: JobInfo) -> None:
+    """Refuse a small job whose placeholders would expand to a huge task, before they do."""
+    if not job.items:
+        return
+    command = job.template.command
+    paths = (job.output, job.error)
+    copies = sum(path.count("%") for path in paths)
+    if job.is_filled_in:
+        # An item that Slurm's patterns put into a path may have placeholders of its own.
+        copies += copies * max(item.count("{}") for item in job.items)
+        values = (value for _, value in command.environment)
+        texts = (command.value, *command.arguments, *values, job.cwd, *paths, *job.outputs)
+        copies += sum(text.count("{}") for text in texts)
+    item_chars = max(map(len, job.items))
+    if copies * item_chars > EXPANSION_CHARS_MAX:
+        raise ValueError(
+            f"items: {copies} placeholders for an item of {item_chars} characters exceed the limit"
+            f" of {EXPANSION_CHARS_MAX} characters; read the variable {ITEM} instead"
         )
 
 

@@ -1,0 +1,37 @@
+"""A budget of CPU time that is linear in the size of an input."""
+
+import gc
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, NoReturn
+
+BASE_S: Final = 1.0
+"""Enough for lazy imports."""
+PER_BYTE_S: Final = 20e-6
+"""About ten times what the slowest linear parser needs."""
+
+
+class OverBudget(BaseException):
+    """The code needs more than linear time. No `except Exception` in it can hide that."""
+
+
+@contextmanager
+def cpu_budget(size_bytes: int, *, per_byte_s: float = PER_BYTE_S) -> Iterator[None]:
+    """Interrupt the block when it has used its CPU time. Other processes do not count."""
+    budget_s = BASE_S + per_byte_s * size_bytes
+
+    def interrupt(_number: int, _frame: object) -> NoReturn:
+        raise OverBudget(f"{size_bytes} bytes took more than {budget_s:.1f} s of CPU time")
+
+    previous = signal.signal(signal.SIGVTALRM, interrupt)
+    was_collecting = gc.isenabled()
+    gc.disable()  # The cost of a collection depends on earlier tests.
+    signal.setitimer(signal.ITIMER_VIRTUAL, budget_s)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, previous)
+        if was_collecting:
+            gc.enable()
