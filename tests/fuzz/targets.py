@@ -1,6 +1,6 @@
 """Functions that parse untrusted bytes.
 
-A target returns for any input. An exception is a bug.
+A target returns for any input. An exception is a bug, and so is more than linear time.
 """
 
 import contextlib
@@ -13,12 +13,17 @@ from google.protobuf.message import DecodeError, Message
 from agent.core.records import records_from_bytes
 from agent.launcher.journal_format import JournalDamagedError, read_frames
 from agent.launcher.json_codec import DecodeError as AgentDecodeError
+from master.api.job_parser import parse_job
+from master.api.log_routes import select_lines
 from master.discovery.catalog import AddressReader
 from master.discovery.dns_resolver import HostAddresses, QueryHandler
 from master.leader.presence import StreamId
 from master.mesos.scheduler_codec import event_from_call
+from master.registry.apply import apply
+from master.registry.command import Entry
+from master.registry.jobs.submission import SubmitJob
 from master.registry.state import RegistryState
-from master.server.registry_codec import command_from_bytes
+from master.server.registry_codec import command_from_bytes, command_to_bytes
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.agent import agent_pb2
 from protos.mesos.v1.executor import executor_pb2
@@ -26,6 +31,7 @@ from protos.mesos.v1.master import master_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from replication.storage import configuration_codec, entry, wal_format
 from replication.transport import wire
+from tests.fuzz.cpu_budget import cpu_budget
 from tests.master.discovery.applied_log import FakeAppliedLog
 from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
 from trimast.mesos.json_parser import message_from_json
@@ -35,6 +41,7 @@ from trimast.mesos.zookeeper.nodes import nodes_for
 from trimast.mesos.zookeeper.server import Session
 from trimast.mesos.zookeeper.wire import BadRequest
 from trimast.model.command import Uri, validate_uri
+from trimast.model.jobs.routes import parse_routes
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING
 from trimast.net.messages import BadMessage, check_text
@@ -169,7 +176,33 @@ def dns_query(data: bytes) -> None:
     assert response is None or from_wire(response).id == int.from_bytes(data[:2])
 
 
-TARGETS: Final[Mapping[str, Target]] = {
+def job(data: bytes) -> None:
+    """A job that is accepted can be stored and applied."""
+    try:
+        info = parse_job(data.decode("utf-8", "replace"))
+    except ValueError:
+        return
+    stored = command_to_bytes(Entry(0, 0, SubmitJob(info), by="user"))
+    apply(RegistryState(), 2, command_from_bytes(stored))
+
+
+def traefik_rule(data: bytes) -> None:
+    parse_routes("web", (("traefik.http.routers.r.rule", data.decode("utf-8", "replace")),))
+
+
+def log_lines(data: bytes) -> None:
+    select_lines(data.decode("utf-8", "replace"), 0, "error", 20)
+
+
+def _within_budget(target: Target) -> Target:
+    def run(data: bytes) -> None:
+        with cpu_budget(len(data)):
+            target(data)
+
+    return run
+
+
+_PARSERS: Final[Mapping[str, Target]] = {
     "json_scheduler_call": json_call(scheduler_pb2.Call),
     "json_executor_call": json_call(executor_pb2.Call),
     "json_master_call": json_call(master_pb2.Call),
@@ -188,4 +221,8 @@ TARGETS: Final[Mapping[str, Target]] = {
     "uri": uri,
     "zookeeper_request": zookeeper_request,
     "dns_query": dns_query,
+    "job": job,
+    "traefik_rule": traefik_rule,
+    "log_lines": log_lines,
 }
+TARGETS: Final = {name: _within_budget(target) for name, target in _PARSERS.items()}

@@ -92,6 +92,9 @@ SOUND: Final[Mapping[str, bytes]] = {
     "uri": b"https://example.org/a/b.tar.gz?x=1",
     "zookeeper_request": set_watches(1, ["/mesos/json.info_0000000001"], ["/x"], ["/mesos"]),
     "dns_query": make_query("_port0._tcp.web.trimast", "SRV", use_edns=0).to_wire(),
+    "job": b'{"name":"j","command":"x {}","items":["a"],"cron":"1,2 * * * *","outputs":["*.[ch]"]}',
+    "traefik_rule": b"(Host(`a.org`) || Host(`b.org`)) && !Path(`/a`, `/b` )",
+    "log_lines": b"one\n\x1b[1;31merror\x1b[0m\n",
 }
 
 
@@ -124,3 +127,14 @@ def test_any_bytes_are_read_or_refused(name: str) -> None:
         TARGETS[name](sound[:begin] + between + sound[end:])
 
     takes()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", TARGETS)
+def test_examples_with_a_repeated_part_take_linear_time(name: str) -> None:
+    """Random changes rarely produce the long repetitions on which a parser becomes slow."""
+    sound = SOUND[name]
+    for length in (1, 2, 4, 6):
+        for begin in range(0, len(sound), 1 + len(sound) // 60):
+            repeated = sound[begin : begin + length] * (60_000 // length)
+            TARGETS[name](sound[:begin] + repeated + sound[begin:])
