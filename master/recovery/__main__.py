@@ -17,6 +17,7 @@ from master.recovery.description import (
     directory_lines,
 )
 from master.recovery.encryption import key_option
+from master.recovery.poisoned_log import find_entry_command, void_entry_command
 from master.recovery.quorum_loss import apply_command, plan_command
 from master.recovery.restore import first_master_command, restore_command
 from master.registry.summary import format_counts
@@ -75,7 +76,7 @@ def recover() -> None:
     """Continue with one surviving master after the loss of a majority.
 
     First run `plan`, which changes nothing and shows what may be lost. Then run `apply` on one
-    survivor.
+    survivor. If one log entry stops every master, use `find-entry` and `void-entry` instead.
     """
 
 
@@ -83,6 +84,8 @@ cli.add_command(restore_command)
 cli.add_command(first_master_command)
 recover.add_command(plan_command)
 recover.add_command(apply_command)
+recover.add_command(find_entry_command)
+recover.add_command(void_entry_command)
 
 
 def _print(fields: dict[str, Any], lines: list[str], *, as_json: bool) -> None:

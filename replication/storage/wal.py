@@ -11,9 +11,11 @@ from functools import partial
 from typing import Any, Final
 
 from replication import pinned
+from replication.storage.entry import holds_commands
 from replication.storage.files import Directory
 from replication.storage.snapshot_file import SnapshotInfo
 from replication.storage.term_file import Ballot, TermFile
+from replication.storage.voided_entries import load_voided
 from replication.storage.wal_format import (
     Record,
     RecordKind,
@@ -50,6 +52,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     ) -> None:
         self._directory = directory
         self._segment_bytes_max = segment_bytes_max
+        self._voided = load_voided(directory)
         self._term_file = TermFile.open(directory)
         self._ballot = self._term_file.ballot
         self._durable_ballot = self._flushing_ballot = self._ballot
@@ -234,7 +237,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     def add(self, command: bytes, idx: int, term: int) -> None:
         assert idx == self.last_index + 1, "a gap in the log"
         assert command[:1] == _TYPE_BYTE, "only our own payloads are ever logged"
-        self._entries.append((command, idx, term))
+        self._append(command, idx, term)
         self._record(RecordKind.ENTRY, idx, term, command[1:])
         self._segments.hold(idx)
 
@@ -289,6 +292,11 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self.close()
 
     # Records.
+
+    def _append(self, command: bytes, index: int, term: int) -> None:
+        if self._voided and (index, term) in self._voided and holds_commands(command[1:]):
+            command = _TYPE_BYTE
+        self._entries.append((command, index, term))
 
     def _drop_from(self, kind: RecordKind, index: int) -> None:
         self._record(kind, index, self.term_at(index - 1) or 0)
@@ -410,7 +418,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
             case RecordKind.ENTRY:
                 if record.index != self.last_index + 1:
                     raise WalDamaged(f"entry {record.index} follows entry {self.last_index}")
-                self._entries.append((_TYPE_BYTE + record.payload, record.index, record.term))
+                self._append(_TYPE_BYTE + record.payload, record.index, record.term)
                 self._segments.hold(record.index)
                 self._dropped_index = 0  # The configuration after any void entries has begun.
             case RecordKind.TRUNCATE:
