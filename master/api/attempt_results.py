@@ -6,7 +6,6 @@ the directory of a recorded attempt.
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, TypeVar
@@ -16,7 +15,7 @@ from master.api.router import ApiError, Call
 from master.registry.jobs.records import JobRecord
 from master.views.attempts import OutputLocation, locate_attempt
 from trimast.auth.access_log import record_read, record_refused
-from trimast.auth.principal import current_principal
+from trimast.auth.principal import current_principal, current_user
 from trimast.model.access import Verb
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -32,12 +31,13 @@ from trimast.net.result_store import (
     read_manifest,
     read_verified,
 )
+from trimast.process.disk_threads import DiskThreads
 
 TIMEOUT_S: Final = 30.0
 VERIFIED_BYTES_MAX: Final = 256 * 1024 * 1024
 """The largest file of which a part is served. Its checksum requires reading all of it."""
 CACHED_BYTES_MAX: Final = 64 * 1024
-_POOL: Final = ThreadPoolExecutor(8, thread_name_prefix="store")
+_POOL: Final = DiskThreads("store", 8, current_user=current_user)
 """A store that hangs must not occupy the threads that the rest of the master uses."""
 
 ResultT = TypeVar("ResultT")
@@ -79,7 +79,7 @@ class StoredAttempt:
     async def _run(self, work: Callable[[], ResultT]) -> ResultT:
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                return await asyncio.get_running_loop().run_in_executor(_POOL, work)
+                return await _POOL.run(work)
         except NotStored as error:
             raise ApiError(404, f"in {self.url}, {error}") from None
         except ObjectLost as error:

@@ -5,6 +5,9 @@ from collections.abc import Awaitable, Callable
 from time import process_time
 from typing import Final, TypeVar
 
+from trimast.auth.principal import current_user
+from trimast.process.fair_slots import FairSlots
+
 CHECK_EVERY_S: Final = 0.02
 WAKE_EVERY_CHECKS: Final = 50
 """Queries are also evaluated once a second, since the leader's memory changes without the log."""
@@ -25,7 +28,7 @@ class ChangeWatch:
     def __init__(self, applied_index: Callable[[], int]) -> None:
         self._applied_index = applied_index
         self._changed: asyncio.Future[None] | None = None
-        self._turn = asyncio.Lock()
+        self._turn = FairSlots("blocking queries", 1)
 
     async def wait_until(self, deadline_s: float) -> bool:
         """Wait for a possible change, at most until a time of the event loop.
@@ -44,13 +47,14 @@ class ChangeWatch:
 
     async def throttle(self, evaluate: Callable[[], Awaitable[ResultT]]) -> ResultT:
         """Evaluate a query again, after the others and a rest in proportion to their cost."""
-        await self._turn.acquire()
+        user = current_user()
+        await self._turn.acquire(user)
         began_s = process_time()
         try:
             return await evaluate()
         finally:
             rest_s = min(REST_MAX_S, REST_FACTOR * (process_time() - began_s))
-            asyncio.get_running_loop().call_later(rest_s, self._turn.release)
+            asyncio.get_running_loop().call_later(rest_s, self._turn.release, user)
 
     def _check(self, known_index: int, checks_left: int) -> None:
         assert self._changed is not None

@@ -26,7 +26,7 @@ from typing import Final
 
 from master.registry.jobs.records import JobRecord
 from trimast.auth.call_limits import is_limited, usable_limit
-from trimast.auth.principal import Principal
+from trimast.auth.principal import Principal, current_user
 from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
@@ -195,8 +195,8 @@ class ContentStore:
         self._counts = 0
         self._counting = asyncio.Lock()  # No upload completes while this is held.
         # A frozen file system blocks all writes, but its files can still be served.
-        self._readers = DiskThreads("content-read", THREADS)
-        self._writers = DiskThreads("content-write", THREADS)
+        self._readers = DiskThreads("content-read", THREADS, current_user=current_user)
+        self._writers = DiskThreads("content-write", THREADS, current_user=current_user)
         self._cleanups: set[asyncio.Task[None]] = set()
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         sync_directory(directory.parent)

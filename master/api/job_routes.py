@@ -53,8 +53,9 @@ from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.refusal import Refused
+from trimast.net.large_input import read_input
 from trimast.process.clock import wall_ms
-from trimast.process.event_loop import Slice, read_input, rest, run_in_slices
+from trimast.process.event_loop import Slice, rest, run_in_slices
 
 log = structlog.get_logger()
 

@@ -15,8 +15,10 @@ from master.api.router import ApiError, Call, Count, route
 from master.api.sandbox_routes import SandboxRoutes
 from master.views.attempts import InstanceStates, locate_attempt
 from master.views.failure_groups import hostname_of
+from trimast.auth.principal import current_user
 from trimast.model.access import Verb
 from trimast.net.file_range import FileRange
+from trimast.process.fair_slots import FairSlots
 
 TAIL_BYTES: Final = 4 * 1024
 SEARCHED_BYTES: Final = 1024 * 1024
@@ -31,7 +33,7 @@ OUTPUTS_MAX: Final = 30
 SEARCH_S: Final = 3.0
 """A search starts no further batch after this time."""
 READ_TIMEOUT_S: Final = 6.0
-READS_MAX: Final = 2 * BATCH_SIZE
+READS_MAX: Final = 4 * BATCH_SIZE
 _ESCAPE_SEQUENCE: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 Stream = Literal["stdout", "stderr"]
 
@@ -102,8 +104,8 @@ class JobLogs:
 class LogRoutes:
     def __init__(self, sandboxes: SandboxRoutes) -> None:
         self._sandboxes = sandboxes
-        self._reads = asyncio.Semaphore(READS_MAX)
-        self._large_read = asyncio.Semaphore(1)
+        self._reads = FairSlots("reads of logs", READS_MAX)
+        self._large_reads = FairSlots("large reads of logs", 2)
 
     @route("GET", "/v1/jobs/{name}/logs", Verb.LOGS, is_local=True)
     async def read_logs(
@@ -171,11 +173,9 @@ class LogRoutes:
         searched_bytes = SEARCHED_BYTES_OF_ONE if is_only else SEARCHED_BYTES
         wanted = FileRange(None, searched_bytes if search else TAIL_BYTES)
         lines, omitted, unread, error = list[LogLine](), 0, 0, ""
+        slots = self._large_reads if is_only else self._reads
         try:
-            async with (
-                asyncio.timeout(READ_TIMEOUT_S),
-                self._large_read if is_only else self._reads,
-            ):
+            async with asyncio.timeout(READ_TIMEOUT_S), slots.hold(current_user()):
                 part = await self._sandboxes.read_part(call, found, stream, wanted)
                 limit, unread = LINES_OF_ONE_MAX if is_only else LINES_MAX, part.begin
                 if part.text:

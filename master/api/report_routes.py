@@ -23,11 +23,12 @@ from master.views.job_definition import define_job
 from master.views.job_report import JobReport, report_job
 from master.views.job_rows import InstanceRow, count_calls, instance_row
 from master.views.timeline import Timeline, build_timeline
-from trimast.auth.principal import current_principal
+from trimast.auth.principal import current_principal, current_user
 from trimast.model.access import Verb
 from trimast.model.status_update import CallCounts
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import run_in_slices
+from trimast.process.fair_slots import FairSlots
 
 REUSE_FACTOR: Final = 50
 """A summary is reused for this many times as long as it took, so it costs 2 % of a core at most."""
@@ -64,7 +65,7 @@ class SummaryCache:
 
     def __init__(self) -> None:
         self._entries: dict[Hashable, _Entry] = {}
-        self._turn = asyncio.Lock()
+        self._turn = FairSlots("reports", 1)
 
     async def get(
         self, key: Hashable, steps: Callable[[], Generator[None, None, _Result]], *, is_final: bool
@@ -84,7 +85,7 @@ class SummaryCache:
     ) -> Any:
         reuse_s = 0.0
         try:
-            async with self._turn:
+            async with self._turn.hold(current_user()):
                 began_s = perf_counter()
                 result = await run_in_slices(steps())
                 reuse_s = float("inf") if is_final else REUSE_FACTOR * (perf_counter() - began_s)

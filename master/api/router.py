@@ -35,12 +35,14 @@ from master.server.leader_check import LeaderCheck
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.auth.identity_directory import MASTERS_HEADER
+from trimast.auth.principal import current_user
 from trimast.model.access import Verb
 from trimast.model.encodable import is_encodable
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.net.errors import INDEX_HEADER, ErrorCode
 from trimast.net.http_server import BODIES, BodyRefused, json_error
-from trimast.process.event_loop import read_input
+from trimast.net.large_input import read_input
+from trimast.process.fair_slots import FairSlots
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 WAIT_MAX_MS: Final = 60_000
@@ -222,7 +224,7 @@ class Router:
         self._registry = registry
         self._requests = requests
         # One listing runs at a time, which bounds both their memory and each loop iteration.
-        self._listing_turn = asyncio.Lock()
+        self._listing_turn = FairSlots("listings", 1)
         self._changes = ChangeWatch(lambda: leader_check.replicated_log.status().applied_index)
 
     def mount(self, app: web.Application, owners: Iterable[object]) -> None:
@@ -278,7 +280,7 @@ class Router:
 
         async def evaluate() -> bytes:
             if PageRequest in declared.options:
-                async with self._listing_turn:
+                async with self._listing_turn.hold(current_user()):
                     return await encode_page(await call_handler(), page)
             result = await call_handler()
             return b"{}" if result is None else msgspec.json.encode(result)

@@ -23,10 +23,11 @@ from master.server.leader_check import LeaderCheck
 from master.server.streams import SlowReader
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.auth.http_guard import on_behalf_of
-from trimast.auth.principal import current_principal
+from trimast.auth.principal import current_principal, current_user
 from trimast.mesos.calls import Refusal, parse_call, read_body
 from trimast.net.relay import whole_chunks
 from trimast.process.event_loop import Throttle, rest
+from trimast.process.fair_slots import FairSlots
 from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
@@ -144,7 +145,7 @@ class CallForwarder:
         self._limits = limits
         self._session: aiohttp.ClientSession | None = None
         self._in_progress = 0
-        self._slots = asyncio.Semaphore(IN_PROGRESS_MAX)
+        self._slots = FairSlots("forwarded calls", 2 * IN_PROGRESS_MAX)
         self._streams = ForwardedStreams(throttle, registry)
         self._leader_changed = asyncio.Event()
         self._ending: asyncio.Task[None] | None = None
@@ -238,7 +239,7 @@ class CallForwarder:
             raise _Overloaded(503, f"{limit} calls are being forwarded to the leader already")
         self._in_progress += 1
         try:
-            async with asyncio.timeout(TIMEOUT_S), self._slots:
+            async with asyncio.timeout(TIMEOUT_S), self._slots.hold(current_user()):
                 if STREAM_ID not in request.headers:
                     refuse_if_gone(request)
                 response = await self._send(request, body, address)

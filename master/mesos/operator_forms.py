@@ -16,8 +16,8 @@ from trimast.mesos.calls import Refusal, check_method, read_body
 from trimast.mesos.facts import MASTER
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.legacy_routes import Handler, add_endpoint
+from trimast.net.large_input import read_input
 from trimast.net.messages import BadMessage
-from trimast.process.event_loop import read_input
 
 FIELDS_MAX: Final = 100
 

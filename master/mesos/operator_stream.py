@@ -1,6 +1,5 @@
 """Serves SUBSCRIBE of the operator API: the state of the cluster, then events."""
 
-import asyncio
 from collections.abc import Iterator
 from typing import Final
 
@@ -16,10 +15,12 @@ from master.server.leadership import ActiveLeader
 from master.server.streams import SlowReader
 from master.views.registry_view import take_view
 from protos.mesos.v1.master import master_pb2
+from trimast.auth.principal import current_user
 from trimast.mesos.calls import Refusal, in_slices
 from trimast.mesos.recordio import to_record
 from trimast.mesos.renderer import Renderer
 from trimast.process.event_loop import Throttle
+from trimast.process.fair_slots import FairSlots
 
 log = structlog.get_logger()
 
@@ -36,7 +37,7 @@ class OperatorStream:
         self._throttle = throttle
         self._renderer = renderer
         self._watch = watch
-        self._writing_states = asyncio.Semaphore(STATES_WRITTEN_MAX)
+        self._writing_states = FairSlots("states being sent", 2 * STATES_WRITTEN_MAX)
 
     async def serve(
         self, request: web.Request, leader: ActiveLeader, content_type: str
@@ -52,7 +53,7 @@ class OperatorStream:
             state = await self._renderer.render(
                 ("SUBSCRIBED", content_type), lambda: self._state(leader, content_type)
             )
-            async with self._writing_states:
+            async with self._writing_states.hold(current_user()):
                 # Many clients may wait for the same state; other work runs between them.
                 await self._throttle.acquire()
                 await stream.begin()

@@ -55,8 +55,9 @@ from trimast.mesos.listings import fit_attributes
 from trimast.mesos.resource_formats import fit_resources
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.net.large_input import read_input, size_of
 from trimast.net.messages import BadMessage
-from trimast.process.event_loop import Throttle, read_input, size_of
+from trimast.process.event_loop import Throttle
 
 log = structlog.get_logger()
 

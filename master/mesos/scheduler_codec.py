@@ -42,8 +42,8 @@ from trimast.model.ids import (
 )
 from trimast.model.operation import Operation
 from trimast.model.task import TaskInfo, validate_task_settings
+from trimast.net.large_input import size_of
 from trimast.net.messages import BadMessage, missing_fields, reads_a_message
-from trimast.process.event_loop import size_of
 
 STEPS_MAX: Final = 10_000
 """The limit for one ACCEPT. Frameworks with more tasks send several calls, so that other clients

@@ -31,8 +31,8 @@ from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import scheduler_link_pb2, scheduler_link_pb2_grpc
 from trimast.auth.principal import current_principal
+from trimast.net.large_input import read_input, size_of
 from trimast.net.messages import BadMessage, check_text, in_batches
-from trimast.process.event_loop import read_input, size_of
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 _Request = scheduler_pb2.Call | scheduler_link_pb2.StateCheck

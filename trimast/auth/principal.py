@@ -75,6 +75,11 @@ def current_principal() -> Principal:
     return _current.get()
 
 
+def current_user() -> str:
+    """Return the name under which the current client occupies shared pools."""
+    return _current.get().by
+
+
 def set_current_principal(principal: Principal) -> None:
     """Set the principal of the current asyncio task, which serves only this call."""
     _current.set(principal)

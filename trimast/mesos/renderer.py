@@ -6,8 +6,10 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
+from trimast.auth.principal import current_user
 from trimast.mesos.calls import Refusal
 from trimast.process.event_loop import LISTING_SLICE_S, REST_S, Slice, rest
+from trimast.process.fair_slots import FairSlots
 
 WAITING_MAX: Final = 100
 """The maximum number of different listings that may be requested at the same time."""
@@ -35,7 +37,7 @@ class Renderer:
     ) -> None:
         self._slice_s = slice_s
         self._rest_s = rest_s
-        self._turn = asyncio.Lock()
+        self._turn = FairSlots("listings", 1)
         self._waiting: dict[Hashable, asyncio.Task[bytes]] = {}
         self._begun: set[asyncio.Task[bytes]] = set()
         self._asked = Counter(
@@ -73,7 +75,7 @@ class Renderer:
         return await asyncio.shield(task)
 
     async def _make(self, key: Hashable, begin: Callable[[], Iterator[bytes]]) -> bytes:
-        async with self._turn:
+        async with self._turn.hold(current_user()):
             del self._waiting[key]
             with self._duration.time():
                 return await join_pieces(begin(), self._slice_s, self._rest_s)

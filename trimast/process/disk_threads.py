@@ -6,6 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import ParamSpec, TypeVar
 
+from trimast.process.fair_slots import FairSlots
+
 _Arguments = ParamSpec("_Arguments")
 _Result = TypeVar("_Result")
 
@@ -15,12 +17,19 @@ class DiskThreads:
 
     `asyncio.to_thread` has only a few threads, which also resolve host names and parse large
     requests. A hung disk would soon occupy them all.
+
+    Args:
+        count: The threads that one user can occupy. As many again remain for all other users.
+        current_user: Returns the user of the calling task, if the operations serve users.
     """
 
-    def __init__(self, name: str, count: int = 1) -> None:
-        self._executor = ThreadPoolExecutor(count, thread_name_prefix=name)
+    def __init__(
+        self, name: str, count: int = 1, *, current_user: Callable[[], str] = lambda: ""
+    ) -> None:
+        self._executor = ThreadPoolExecutor(2 * count, thread_name_prefix=name)
         # Calls wait here, because the queue of the executor would also keep the cancelled ones.
-        self._idle_threads = asyncio.Semaphore(count)
+        self._threads = FairSlots(f"{name} threads", 2 * count)
+        self._current_user = current_user
 
     async def run(
         self,
@@ -29,12 +38,13 @@ class DiskThreads:
         **keywords: _Arguments.kwargs,
     ) -> _Result:
         """Call `operation` in a thread. Once it has a thread, cancellation does not stop it."""
-        await self._idle_threads.acquire()
+        user = self._current_user()
+        await self._threads.acquire(user)
         call = partial(operation, *arguments, **keywords)
         result = asyncio.get_running_loop().run_in_executor(self._executor, call)
-        result.add_done_callback(self._on_done)
+        result.add_done_callback(partial(self._on_done, user))
         return await asyncio.shield(result)
 
-    def _on_done(self, result: asyncio.Future[_Result]) -> None:
-        self._idle_threads.release()
+    def _on_done(self, user: str, result: asyncio.Future[_Result]) -> None:
+        self._threads.release(user)
         result.exception()  # Otherwise asyncio logs the error of a call that was cancelled.

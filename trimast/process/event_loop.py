@@ -7,11 +7,10 @@ leader.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 from time import perf_counter
-from typing import Final, ParamSpec, TypeVar, cast
+from typing import Final, TypeVar, cast
 
-from google.protobuf.message import Message
 from prometheus_client import CollectorRegistry, Histogram
 
 SLICE_S: Final = 0.005
@@ -95,36 +94,6 @@ async def run_in_slices(steps: Generator[None, None, _Result]) -> _Result:
         if part.is_over:
             await rest()
             part = Slice()
-
-
-# Large input is parsed in a thread, so that heartbeats and other clients do not wait for it. A few
-# megabytes take up to half a second, and a leader that is unresponsive for that long loses its
-# leadership. Python switches threads every 5 ms.
-
-_Arguments = ParamSpec("_Arguments")
-_Value = TypeVar("_Value")
-
-LARGE_BYTES: Final = 64 * 1024
-
-
-def size_of(message: Message) -> int:
-    """Return the size in bytes. Unlike `ByteSize`, this accepts missing required fields."""
-    return len(message.SerializePartialToString())
-
-
-async def read_input(
-    size_bytes: int,
-    read: Callable[_Arguments, _Value],
-    *arguments: _Arguments.args,
-    **named: _Arguments.kwargs,
-) -> _Value:
-    """Call `read`, in a thread if the input is large.
-
-    `read` must not use anything that the event loop changes.
-    """
-    if size_bytes < LARGE_BYTES:
-        return read(*arguments, **named)
-    return await asyncio.to_thread(read, *arguments, **named)
 
 
 _BUCKETS_S: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)

@@ -9,16 +9,9 @@ from prometheus_client import CollectorRegistry
 
 from protos.mesos.v1 import mesos_pb2
 from tests.virtual_time_loop import VirtualTimeLoop
+from trimast.net.large_input import LARGE_BYTES, read_input, size_of
 from trimast.process import event_loop
-from trimast.process.event_loop import (
-    LARGE_BYTES,
-    LoopWatch,
-    Slice,
-    Throttle,
-    read_input,
-    rest,
-    size_of,
-)
+from trimast.process.event_loop import LoopWatch, Slice, Throttle, rest
 
 
 class IterationCounter:
