@@ -1,6 +1,7 @@
 """Resolves DNS queries to service addresses, or forwards them to another server."""
 
 import asyncio
+import re
 import socket
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -8,7 +9,6 @@ from functools import lru_cache
 from ipaddress import ip_address
 from itertools import islice
 from random import Random
-from re import fullmatch
 from struct import Struct
 from typing import Any, Final, NamedTuple
 
@@ -167,17 +167,17 @@ def parse_service_name(labels: Sequence[str]) -> ServiceName | None:
         labels: The labels before `trimast`, in lower case.
     """
     *below, job = labels
-    if not fullmatch(r"[a-z0-9_-]+", job):
+    if not re.fullmatch(r"[a-z0-9_-]+", job):
         return None
     number = None
-    if below and fullmatch(r"0|[1-9]\d*", below[-1]):
+    if below and re.fullmatch(r"0|[1-9]\d*", below[-1]):
         number = int(below.pop())
     match below:
         case []:
             return ServiceName(JobName(job), number)
         case ["_tcp" | "_udp"]:
             return ServiceName(JobName(job), number, kinds=())
-        case [port, "_tcp" | "_udp"] if found := fullmatch(r"_port(0|[1-9]\d*)", port):
+        case [port, "_tcp" | "_udp"] if found := re.fullmatch(r"_port(0|[1-9]\d*)", port):
             return ServiceName(JobName(job), number, int(found[1]), (SRV,))
         case _:
             return None

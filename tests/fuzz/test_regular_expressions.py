@@ -1,10 +1,10 @@
 """Every regular expression and glob of the product has been reviewed for its running time.
 
-`regular_expressions.txt` has a line for each: a verdict, the file, and the expression. The verdicts:
+`regular_expressions.txt` has a line for each: a verdict, the file, and the expression. Verdicts:
 
     linear    It takes linear time however it is used. This is tested.
     anchored  It takes linear time with `match` or `fullmatch`, its only uses. This is tested.
-    bounded   The length of the input is limited before it is used.
+    bounded   Its input, or the glob of a user, is limited or validated first.
     trusted   No other user chooses the input.
 """
 
@@ -33,7 +33,7 @@ def find_expressions() -> Iterator[tuple[str, str]]:
         for path in sorted((ROOT / top).rglob("*.py")):
             source = path.read_text(encoding="utf-8")
             name = str(path.relative_to(ROOT))
-            assert not re.search(r"from re import|import re as|import regex", source), name
+            assert not re.search(r"from re import|import re as|import regex\b", source), name
             if re.search(r"\bre\.|fnmatch|pattern=", source):
                 calls = (node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Call))
                 yield from ((name, found) for call in calls for found in _patterns_of(call, name))

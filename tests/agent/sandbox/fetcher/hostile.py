@@ -102,6 +102,7 @@ TARS: dict[str, tuple[Callable[[], bytes], str]] = {
         "exceeds the limit of 50 entries",
     ),
     "huge header": (huge_header, "one of its headers is larger than"),
+    "long extended header": (lambda: tar(a_file("x" * 20_000)), "larger than 16384 bytes"),
     "negative size": (negative_size, "one of its headers"),
     "garbage": (lambda: bytes(range(256)) * 20, "cannot be unpacked as tar"),
     "empty": (lambda: b"", "cannot be unpacked as tar"),
