@@ -65,6 +65,8 @@ class AuditLog:
         """
         if at <= self._last:
             return
+        if entry.is_refusal_folded and isinstance(outcome, Refused):
+            return
         action = str(entry.command)[:ACTION_MAX]
         refusal = outcome.detail[:REASON_MAX] if isinstance(outcome, Refused) else None
         self._write(at, entry.at_ms, entry.by, action, refusal)

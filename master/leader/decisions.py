@@ -103,8 +103,19 @@ def on_command_requested(
         and (error := validate_role_limits(state, command)) is not None
     ):
         return [RespondToOperator(event.request, Refused(RefusalReason.INVALID, error), 0)]
-    request = event.request
-    return [propose(state, command, now_ms, request, by, is_enrolled=is_enrolled, budget=budget)]
+    # Masters of release 1.0 would record the refusal, and their audit logs would differ.
+    is_folded = event.is_refusal_folded and state.registry.rules_version >= 2
+    proposal = propose(
+        state,
+        command,
+        now_ms,
+        event.request,
+        by,
+        is_enrolled=is_enrolled,
+        budget=budget,
+        is_refusal_folded=is_folded,
+    )
+    return [proposal]
 
 
 def on_command_decided(

@@ -255,12 +255,15 @@ def propose(
     *,
     is_enrolled: bool = False,
     budget: JobBudget | None = None,
+    is_refusal_folded: bool = False,
 ) -> Propose:
     """Return the effect that proposes a command.
 
     Args:
         by: The user who requested the command.
-        is_enrolled, budget: See `Entry`.
+        is_enrolled, budget, is_refusal_folded: See `Entry`.
     """
-    entry = Entry(state.epoch, state.wall_ms(now_ms), command, by, is_enrolled, budget)
+    entry = Entry(
+        state.epoch, state.wall_ms(now_ms), command, by, is_enrolled, budget, is_refusal_folded
+    )
     return Propose(entry, correlation_id)

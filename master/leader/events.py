@@ -215,13 +215,14 @@ class CommandRequested:
     Attributes:
         request: The request id for the response.
         by: The user, for the audit log.
-        is_enrolled: See `Entry`.
+        is_enrolled, is_refusal_folded: See `Entry`.
     """
 
     request: int
     command: Command
     by: str = ""
     is_enrolled: bool = False
+    is_refusal_folded: bool = False
 
 
 @dataclass(frozen=True, slots=True)

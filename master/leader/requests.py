@@ -24,7 +24,14 @@ _NON_REQUEST_COMMANDS: Final = (
     AdmitAgent | AdmitFramework | LaunchTask | LaunchGroup | UpdateInstanceStatuses
 )
 """Commands whose correlation ids are not request ids. See `CommandDecided`."""
-_PER_ATTEMPT_FIELDS: Final = {"link_id", "stream_id", "request", "offer_ids", "by"}
+_PER_ATTEMPT_FIELDS: Final = {
+    "link_id",
+    "stream_id",
+    "request",
+    "offer_ids",
+    "by",
+    "is_refusal_folded",
+}
 """The fields that differ when a client retries a request."""
 
 

@@ -25,7 +25,7 @@ from trimast.process.fair_slots import FairSlots
 log = structlog.get_logger()
 
 STATES_WRITTEN_MAX: Final = 16
-"""The maximum number of clients that receive the state at once, each from a copy in memory."""
+"""How many clients of one user may receive the state at once, each from a copy in memory."""
 STATE_READ_TIMEOUT_S: Final = 30.0
 
 

@@ -70,6 +70,8 @@ class Entry(Value):
         is_enrolled: Whether `by` is a user with a certificate. The registry stores the permissions
             of such users and checks them again when it applies the command. For others, such as
             local users of the leader's machine, only the leader checks.
+        is_refusal_folded: Whether a refusal stays out of the audit log, because the user has had
+            too many. The leader decides that, so that all masters write the same lines.
     """
 
     epoch: int
@@ -78,3 +80,4 @@ class Entry(Value):
     by: str = ""
     is_enrolled: bool = False
     budget: JobBudget | None = None
+    is_refusal_folded: bool = False

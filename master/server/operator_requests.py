@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import time
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -10,6 +11,7 @@ from master.leader.effects import RespondToOperator
 from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent, PauseRequested
 from master.registry.auth import RecordAction
 from master.server.leadership import ActiveLeader
+from master.server.refusal_counts import RefusalCounts
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import Principal, current_principal
 from trimast.model.refusal import RefusalReason, Refused
@@ -25,6 +27,8 @@ class LeadershipLost(Exception):
 class OperatorRequests:
     def __init__(self) -> None:
         self._numbers = itertools.count(1)
+        self._refusals = RefusalCounts(time.monotonic)
+        self._requesters: dict[int, tuple[ActiveLeader, str]] = {}
         self._waiting: dict[int, asyncio.Future[RespondToOperator | None]] = {}
 
     async def execute(
@@ -53,7 +57,14 @@ class OperatorRequests:
             record_refused(_describe(request), error)
             return RespondToOperator(number, Refused(RefusalReason.NOT_ALLOWED, error), 0)
         if isinstance(request, CommandRequested) and not request.by:
-            request = replace(request, by=principal.by, is_enrolled=principal.is_enrolled)
+            request = replace(
+                request,
+                by=principal.by,
+                is_enrolled=principal.is_enrolled,
+                is_refusal_folded=self._refusals.is_folded(principal.by),
+            )
+            # The count must not depend on a client that waits for its response.
+            self._requesters[number] = (leader, principal.by)
         return await self._submit_and_wait(leader, number, request)
 
     async def record(self, leader: ActiveLeader, action: str) -> None:
@@ -90,12 +101,22 @@ class OperatorRequests:
         future = self._waiting.pop(effect.request, None)
         if future is not None and not future.done():
             future.set_result(effect)
+        requester = self._requesters.pop(effect.request, None)
+        if requester is not None and effect.index and isinstance(effect.outcome, Refused):
+            self._count_refusal(*requester)
+
+    def _count_refusal(self, leader: ActiveLeader, user: str) -> None:
+        summary = self._refusals.record(user)
+        if summary is not None and user:
+            record = CommandRequested(0, RecordAction(summary), user)
+            asyncio.get_running_loop().call_soon(leader.submit, record)
 
     def fail_all(self) -> None:
         """Fail all pending requests after leadership is lost.
 
         They may or may not still be committed.
         """
+        self._requesters.clear()
         waiting, self._waiting = self._waiting, {}
         for future in waiting.values():
             if not future.done():

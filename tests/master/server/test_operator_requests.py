@@ -1,6 +1,7 @@
 """Operators receive the leader's response, or an error if leadership is lost."""
 
 import asyncio
+import itertools
 import json
 from collections.abc import Callable
 from pathlib import Path
@@ -9,19 +10,24 @@ from typing import Any, cast
 
 import pytest
 
-from master.leader.effects import RespondToOperator
+from master.auth.audit import AuditLog
+from master.leader.decisions import on_command_requested
+from master.leader.effects import Propose, RespondToOperator
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
+from master.registry.apply import apply
 from master.registry.epochs import ConfirmQuorum
 from master.registry.jobs.records import JobRecord
+from master.registry.jobs.submission import ControlJob, JobAction
 from master.registry.outcome import APPLIED
 from master.registry.state import RegistryState
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import LeadershipLost, OperatorRequests
+from tests.master.led_cluster import LedCluster
 from trimast.auth.access_log import NAME, AccessLog
-from trimast.auth.principal import Principal, acting_for
+from trimast.auth.principal import Principal, acting_for, unrestricted
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import TaskId
+from trimast.model.ids import JobName, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
@@ -135,3 +141,32 @@ def test_open_requests_fail_when_leadership_is_lost() -> None:
             await waiting
 
     asyncio.run(story())
+
+
+def test_a_flood_of_refused_commands_is_folded_in_the_audit_log(tmp_path: Path) -> None:
+    audit = AuditLog(tmp_path)
+    cluster = LedCluster()
+    requests = OperatorRequests()
+    indexes = itertools.count(2)
+    cancel = ControlJob(JobName("missing"), JobAction.CANCEL)
+
+    def commit(event: LeaderEvent) -> None:
+        assert isinstance(event, CommandRequested)
+        [proposal] = on_command_requested(cluster.leader.state, event, now_ms=0)
+        assert isinstance(proposal, Propose)
+        index = next(indexes)
+        outcome = apply(cluster.leader.state.registry, index, proposal.entry)
+        audit.record((index, 0), proposal.entry, outcome)
+        requests.resolve(RespondToOperator(event.request, outcome, index))
+
+    async def flood() -> None:
+        for user in ["user-b"] * 1_000 + ["user-a"]:
+            with acting_for(unrestricted(user)):
+                await requests.execute(reign_that(commit), lambda n: CommandRequested(n, cancel))
+            await asyncio.sleep(0)
+
+    asyncio.run(flood())
+    audit.sync()
+    lines = [json.loads(line) for line in audit.lines("", 0)]
+    assert [line["by"] for line in lines if "refused" in line] == ["user-b"] * 50 + ["user-a"]
+    assert "send 800 refused requests" in lines[-2]["action"]
