@@ -1,6 +1,7 @@
 """The health report of a replica, and the causes of elections."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import assert_never
 
@@ -17,6 +18,10 @@ class HealthReport:
         cpu_wait_s: How long its event loop usually waits before it can run.
         unreachable: The members from which it receives no reports.
         can_commit: False if it leads, but a majority of the members cannot write.
+        round_trip_s: The time in which it can exchange a message with a majority.
+        sent_s: The time of this report, on the sender's clock.
+        echoes: For each peer, `sent_s` of its last report plus the time since that arrived. The
+            peer subtracts this from its own clock, which leaves the round-trip time.
     """
 
     impairment: Impairment | None = None
@@ -24,6 +29,9 @@ class HealthReport:
     cpu_wait_s: float = 0.0
     unreachable: tuple[str, ...] = ()
     can_commit: bool = True
+    round_trip_s: float = 0.0
+    sent_s: float = 0.0
+    echoes: Mapping[str, float] = field(default_factory=dict)
 
     def describe_impairment(self) -> str | None:
         """Return the impairment as a clause for people, or None if there is none."""
@@ -38,6 +46,10 @@ class HealthReport:
                 return f"its disk is slow: a sync takes {self.disk_delay_s * 1000:.0f} ms"
             case Impairment.CPU_STARVED:
                 return f"it is starved of CPU time: it waits {self.cpu_wait_s * 1000:.0f} ms to run"
+            case Impairment.OUT_OF_FILES:
+                return "it has run out of file descriptors"
+            case Impairment.LINKS_SLOW:
+                return f"its network is slow: a round trip takes {self.round_trip_s * 1000:.0f} ms"
             case Impairment.LINK_DOWN:
                 return f"it cannot reach {', '.join(self.unreachable)}"
             case _:
@@ -59,6 +71,8 @@ class ElectionCause(StrEnum):
     DISK_STALLED = "disk_stalled"
     DISK_SLOW = "disk_slow"
     CPU_STARVED = "cpu_starved"
+    OUT_OF_FILES = "out_of_files"
+    LINKS_SLOW = "links_slow"
 
     @property
     def is_impairment(self) -> bool:

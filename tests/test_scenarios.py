@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.cluster.lasting_faults import TRUE_STATES
+from tests.simulation.raft.lasting_faults import LASTING_FAULTS
 from tests.simulation.raft.profiles import PROFILES
 
 TESTS = Path(__file__).parent
@@ -27,7 +28,7 @@ def test_the_tables_are_complete() -> None:
 
 @pytest.mark.parametrize("heading", [FAULTS, SCENARIOS])
 def test_each_row_names_existing_tests(heading: str) -> None:
-    simulated = {*PROFILES, *(fault.__name__ for fault in TRUE_STATES)}
+    simulated = {*PROFILES, *LASTING_FAULTS, *(fault.__name__ for fault in TRUE_STATES)}
     for number, row in read_rows(heading).items():
         references = set(re.findall(r"`([^`]+)`", row))
         assert references, f"row {number} names no test"

@@ -59,7 +59,7 @@ class RecordFailover(Command):
         restarted: The number of job instances that restarted elsewhere because their agent was
             lost.
         cause: Why the election took place, or "" if a master of release 1.0 won it.
-        was_impaired: Whether the old leader gave way because of its disk or its CPU.
+        was_impaired: Whether the old leader gave way because it was impaired.
     """
 
     epoch: int

@@ -17,6 +17,8 @@ _EXPLANATIONS: Final = {
     ElectionCause.DISK_STALLED: "the disk of {} stalled",
     ElectionCause.DISK_SLOW: "the disk of {} was slow",
     ElectionCause.CPU_STARVED: "{} was starved of CPU time",
+    ElectionCause.OUT_OF_FILES: "{} ran out of file descriptors",
+    ElectionCause.LINKS_SLOW: "the network of {} was slow",
 }
 
 

@@ -2,7 +2,7 @@
 
 The engine never blocks or starts anything, so both an event loop and the simulator can drive it.
 After `wake`, the driver calls `step`, runs what `take_flush` and `take_job` return, and calls
-`step` again at `next_deadline_s`. It also calls `cpu_sampled` several times per second.
+`step` again at `next_deadline_s`. It also calls `process_sampled` several times per second.
 """
 
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from replication.node.fail_stop import FailStop
 from replication.observer import LogObserver
 from replication.raft.applier import Applier
 from replication.raft.compaction import Compactor
-from replication.raft.health_monitor import HealthMonitor
+from replication.raft.health_monitor import HealthMonitor, ProcessSample
 from replication.raft.proposals import Proposals
 from replication.raft.timeouts import ElectionTimeouts
 from replication.reconfiguration.participation import Participation
@@ -304,13 +304,13 @@ class Engine:
         if not self._has_stopped:
             self._check_health()
 
-    def cpu_sampled(self, wait_s: float) -> None:
-        """Record how long the driver had to wait before it could run, and check the health."""
+    def process_sampled(self, sample: ProcessSample) -> None:
+        """Record a sample of this process, and check the health if that is due."""
         if self._has_stopped:
             return
         with self._fail_stop:
-            self._health.record_cpu_wait(wait_s)
-            self._timeouts.record_cpu_wait(wait_s)
+            self._health.record_sample(sample)
+            self._timeouts.record_cpu_wait(sample.wait_s)
             if self._health.is_check_due:
                 self._check_health()
 

@@ -12,10 +12,10 @@ import structlog
 from replication.config import ReplicationConfig
 from replication.health import ElectionCause
 from replication.membership import ChangeListener, MembershipChange, MembershipStatus
-from replication.node.cpu_sampler import CpuSampler
 from replication.node.engine import Engine
 from replication.node.fail_stop import FailStop, Fatal
 from replication.node.listening_clock import ListeningClock
+from replication.node.process_sampler import ProcessSampler
 from replication.node.workers import Flusher, JobThread
 from replication.observer import LogObserver, NullObserver
 from replication.reconfiguration.repair import open_log
@@ -100,7 +100,7 @@ class RaftLog:
             wake=self._wake,
             fail_stop=self._fail_stop,
         )
-        self._cpu_sampler = CpuSampler(self._engine.cpu_sampled, random)
+        self._process_sampler = ProcessSampler(self._engine.process_sampled, random)
         self._flusher = Flusher(
             config.replica_id,
             engine=self._engine,
@@ -183,7 +183,7 @@ class RaftLog:
         try:
             started._net.start()
             started._space.start()
-            started._cpu_sampler.start()
+            started._process_sampler.start()
         except BaseException:
             await started.stop()
             raise
@@ -256,7 +256,7 @@ class RaftLog:
         called.
         """
         self._engine.stop()
-        self._cpu_sampler.stop()
+        self._process_sampler.stop()
         self._space.stop()
         self._cancel_timer()
         await self._net.close()
@@ -338,7 +338,7 @@ class RaftLog:
 
     def _on_failure(self, fatal: Fatal) -> None:
         self._net.abort()
-        self._cpu_sampler.stop()
+        self._process_sampler.stop()
         self._space.stop()
         self._cancel_timer()
         self._flusher.cancel()

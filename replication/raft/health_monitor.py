@@ -1,4 +1,4 @@
-"""Measures this replica's disk and CPU, and compares them with those of its peers.
+"""Measures this replica's disk, CPU and links, and compares them with those of its peers.
 
 Raft's heartbeats prove only that a leader runs, not that it makes progress (Huang et al., "Gray
 Failure", HotOS 2017). No constant can say what is too slow either, since another leader helps only
@@ -8,6 +8,7 @@ majority. Every other component reads that one verdict. Safety never depends on 
 
 from collections import deque
 from collections.abc import Callable, Collection
+from dataclasses import dataclass
 from statistics import fmean, median_low
 from typing import Final
 
@@ -29,6 +30,7 @@ If all disks become slow at once, an idle peer needs up to 2.5 s to notice and r
 """
 _SLOWER_FACTOR: Final = 5
 _DISK_DELAY_FLOOR_S: Final = 0.1
+_ROUND_TRIP_FLOOR_S: Final = 0.1
 _CPU_WAIT_FLOOR_S: Final = 0.01
 """Delays below these floors are not worth an election, however fast the peers are."""
 _QUORUM_CPU_WAIT_MAX_S: Final = 0.025
@@ -37,8 +39,36 @@ _STALL_MAX_S: Final = 10.0
 """The bounds of the age at which a sync is stalled. Between them, it depends on earlier syncs."""
 
 
-def _is_negligible(*, disk_delay_s: float, cpu_wait_s: float) -> bool:
-    return disk_delay_s <= _DISK_DELAY_FLOOR_S and cpu_wait_s <= _CPU_WAIT_FLOOR_S
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProcessSample:
+    """The state of this process when one timer fired.
+
+    Attributes:
+        late_s: How late the timer was.
+        wait_s: The part of that time which the work of this process does not explain.
+    """
+
+    late_s: float
+    wait_s: float
+    can_open_files: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Peer:
+    """The latest report of a peer. `received_s` is real time, and `expires_s` listening time."""
+
+    report: HealthReport
+    received_s: float
+    expires_s: float
+    round_trip_s: float
+
+
+def _is_negligible(*, disk_delay_s: float, cpu_wait_s: float, round_trip_s: float) -> bool:
+    return (
+        round_trip_s <= _ROUND_TRIP_FLOOR_S
+        and disk_delay_s <= _DISK_DELAY_FLOOR_S
+        and cpu_wait_s <= _CPU_WAIT_FLOOR_S
+    )
 
 
 class _TypicalDelay:
@@ -84,11 +114,14 @@ class HealthMonitor:
         self._listening_s = listening_s
         self._sync_time = _TypicalDelay()
         self._cpu_wait = _TypicalDelay()
+        self._loop_lag = _TypicalDelay()
+        self._round_trip = _TypicalDelay()
+        self._can_open_files = True
         self._sync_started_s: float | None = None
         self._sync_finished_s = real_s()
         self._next_check_s = real_s() + _CHECK_INTERVAL_S
         self._suspected_since_s: dict[Impairment, float] = {}
-        self._peer_reports: dict[str, tuple[HealthReport, float]] = {}
+        self._peers: dict[str, _Peer] = {}
         self.report = HealthReport()
         self.is_outpaced = False
 
@@ -108,7 +141,9 @@ class HealthMonitor:
     def is_fast(self) -> bool:
         """Whether none of the last few checks has found a delay worth mentioning."""
         return _is_negligible(
-            disk_delay_s=self._sync_time.worst_s, cpu_wait_s=self._cpu_wait.worst_s
+            disk_delay_s=self._sync_time.worst_s,
+            cpu_wait_s=self._cpu_wait.worst_s,
+            round_trip_s=self._round_trip.worst_s,
         )
 
     @property
@@ -131,21 +166,29 @@ class HealthMonitor:
             self._sync_time.record(sync_s)
             self._sync_finished_s = self._real_s()
 
-    def record_cpu_wait(self, wait_s: float) -> None:
-        self._cpu_wait.record(wait_s)
+    def record_sample(self, sample: ProcessSample) -> None:
+        self._cpu_wait.record(sample.wait_s)
+        self._loop_lag.record(sample.late_s)
+        self._can_open_files = sample.can_open_files
 
     def record_report(self, peer: str, report: HealthReport) -> None:
-        self._peer_reports[peer] = (report, self._listening_s() + _REPORT_LIFETIME_S)
+        now_s = self._real_s()
+        self._peers[peer] = _Peer(
+            report=report,
+            received_s=now_s,
+            expires_s=self._listening_s() + _REPORT_LIFETIME_S,
+            round_trip_s=max(0.0, now_s - report.echoes.get(self._replica_id, now_s)),
+        )
 
     def forget(self, peer: str) -> None:
-        self._peer_reports.pop(peer, None)
+        self._peers.pop(peer, None)
 
     def report_of(self, peer: str | None) -> HealthReport | None:
         """Return the peer's current report, or None. Release 1.0 sends no reports."""
-        if peer not in self._peer_reports:
+        known = self._peers.get(peer or "")
+        if known is None or self._listening_s() >= known.expires_s:
             return None
-        report, expires_s = self._peer_reports[peer]
-        return report if self._listening_s() < expires_s else None
+        return known.report
 
     def impairment_of(self, peer: str | None) -> Impairment | None:
         report = self.report_of(peer)
@@ -154,7 +197,11 @@ class HealthMonitor:
     def rank_as_leader(self, peer: str) -> tuple[bool, bool]:
         """Return a key that is highest for peers that are neither impaired nor about to be."""
         report = self.report_of(peer) or HealthReport()
-        is_fast = _is_negligible(disk_delay_s=report.disk_delay_s, cpu_wait_s=report.cpu_wait_s)
+        is_fast = _is_negligible(
+            disk_delay_s=report.disk_delay_s,
+            cpu_wait_s=report.cpu_wait_s,
+            round_trip_s=report.round_trip_s,
+        )
         return report.impairment is None, is_fast
 
     def check(
@@ -172,15 +219,16 @@ class HealthMonitor:
             can_commit: See `HealthReport`.
         """
         self._next_check_s = self._real_s() + _CHECK_INTERVAL_S
-        self._sync_time.close_interval()
-        self._cpu_wait.close_interval()
+        self._measure_round_trip(voters)
+        for delay in (self._sync_time, self._cpu_wait, self._loop_lag, self._round_trip):
+            delay.close_interval()
         unreachable = tuple(peer for peer in voters if self.report_of(peer) is None)
-        suspicions = self._compare_with_peers(voters)
+        suspicions = self._compare_with_peers(voters, is_leader=leader_id == self._replica_id)
         if broken_links := self._find_broken_links(unreachable, leader_id):
             unreachable = tuple(sorted({*unreachable, *broken_links}))
             suspicions.append(Impairment.LINK_DOWN)
         impairment = self._confirm(suspicions)
-        self.is_outpaced = impairment in (Impairment.CPU_STARVED, Impairment.DISK_SLOW)
+        self.is_outpaced = impairment not in (None, Impairment.LINK_DOWN)
         if self._is_disk_stalled():
             impairment = Impairment.DISK_STALLED
         elif is_short_of_space:
@@ -192,8 +240,24 @@ class HealthMonitor:
                 cpu_wait_s=self._cpu_wait.value_s,
                 unreachable=unreachable,
                 can_commit=can_commit,
+                round_trip_s=self._round_trip.value_s,
+                sent_s=self._real_s(),
+                echoes=self._echoes(),
             )
         )
+
+    def _echoes(self) -> dict[str, float]:
+        now_s = self._real_s()
+        return {
+            name: peer.report.sent_s + now_s - peer.received_s for name, peer in self._peers.items()
+        }
+
+    def _measure_round_trip(self, voters: Collection[str]) -> None:
+        """Record the round trip to the farthest peer that this replica needs for a majority."""
+        round_trips_s = [self._peers[name].round_trip_s for name in voters if self.report_of(name)]
+        needed = majority_of(len(voters) + 1) - 1
+        if 0 < needed <= len(round_trips_s):
+            self._round_trip.record(sorted(round_trips_s)[needed - 1])
 
     def _disk_delay_s(self) -> float:
         return max(self._sync_time.value_s, self.sync_age_s)
@@ -202,7 +266,7 @@ class HealthMonitor:
         limit_s = max(_STALL_MIN_S, _SLOWER_FACTOR * self._sync_time.value_s)
         return self.sync_age_s >= min(limit_s, _STALL_MAX_S)
 
-    def _compare_with_peers(self, voters: Collection[str]) -> list[Impairment]:
+    def _compare_with_peers(self, voters: Collection[str], *, is_leader: bool) -> list[Impairment]:
         """Return the respects in which a healthy majority is far faster than this replica."""
         reports = [self.report_of(peer) for peer in voters]
         healthy = [report for report in reports if report and report.impairment is None]
@@ -211,15 +275,24 @@ class HealthMonitor:
             return []
         quorum_cpu_wait_s = sorted(report.cpu_wait_s for report in healthy)[quorum_size - 1]
         quorum_disk_delay_s = sorted(report.disk_delay_s for report in healthy)[quorum_size - 1]
+        quorum_round_trip_s = sorted(report.round_trip_s for report in healthy)[quorum_size - 1]
         if quorum_cpu_wait_s > _QUORUM_CPU_WAIT_MAX_S:
             # All are starved. The leader suffers most, and so would its successor.
             return []
+        # A busy event loop sees syncs and messages late, which is no fault of its disk or links.
+        lag_s = self._loop_lag.worst_s
+        cpu_limit_s = max(_CPU_WAIT_FLOOR_S, _SLOWER_FACTOR * quorum_cpu_wait_s)
+        disk_limit_s = max(_DISK_DELAY_FLOOR_S, _SLOWER_FACTOR * (quorum_disk_delay_s + lag_s))
+        link_limit_s = max(_ROUND_TRIP_FLOOR_S, _SLOWER_FACTOR * (quorum_round_trip_s + lag_s))
         suspicions: list[Impairment] = []
-        # The CPU comes first, because the syncs of a starved process take long too.
-        if self._cpu_wait.value_s > max(_CPU_WAIT_FLOOR_S, _SLOWER_FACTOR * quorum_cpu_wait_s):
+        if not self._can_open_files:
+            suspicions.append(Impairment.OUT_OF_FILES)
+        if self._cpu_wait.value_s > cpu_limit_s:
             suspicions.append(Impairment.CPU_STARVED)
-        if self._disk_delay_s() > max(_DISK_DELAY_FLOOR_S, _SLOWER_FACTOR * quorum_disk_delay_s):
+        if self._disk_delay_s() > disk_limit_s:
             suspicions.append(Impairment.DISK_SLOW)
+        if is_leader and self._round_trip.value_s > link_limit_s:
+            suspicions.append(Impairment.LINKS_SLOW)
         return suspicions
 
     def _find_broken_links(self, unreachable: Collection[str], leader_id: str | None) -> list[str]:

@@ -20,7 +20,7 @@ log = structlog.get_logger(__name__)
 _RETRY_INTERVAL_S: Final = 1.0
 """The minimum time between two transfers, since each blocks proposals."""
 _TRANSFERS_MAX: Final = 2
-_SLOW_CAUSES: Final = (ElectionCause.CPU_STARVED, ElectionCause.DISK_SLOW)
+_SLOW_CAUSES: Final = (ElectionCause.CPU_STARVED, ElectionCause.DISK_SLOW, ElectionCause.LINKS_SLOW)
 _PROOF_MS: Final = 7_000
 """A leader that is still fast after this time proves that its election has helped."""
 _STAY_MS: Final = 600_000

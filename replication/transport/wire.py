@@ -73,6 +73,9 @@ def encode_health_report(report: HealthReport) -> bytes:
         cpu_wait_us=round(report.cpu_wait_s * 1e6),
         unreachable=report.unreachable,
         cannot_commit=not report.can_commit,
+        round_trip_us=round(report.round_trip_s * 1e6),
+        sent_us=round(report.sent_s * 1e6),
+        echoes_us={peer: round(echo_s * 1e6) for peer, echo_s in report.echoes.items()},
     )
     return pb.RaftFrame(health_report=wire).SerializeToString()
 
@@ -84,6 +87,9 @@ def _get_health_report(wire: pb.RaftHealthReport) -> HealthReport:
         cpu_wait_s=wire.cpu_wait_us / 1e6,
         unreachable=tuple(wire.unreachable),
         can_commit=not wire.cannot_commit,
+        round_trip_s=wire.round_trip_us / 1e6,
+        sent_s=_check_number(wire.sent_us, 0) / 1e6,
+        echoes={peer: echo_us / 1e6 for peer, echo_us in wire.echoes_us.items()},
     )
 
 

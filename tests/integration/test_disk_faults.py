@@ -162,15 +162,16 @@ def test_a_master_whose_disk_fails_exits_with_the_reason_and_does_not_retry(
     assert trace.read_text(encoding="utf-8").count("(INJECTED)") == 1
 
 
+@pytest.mark.parametrize("chosen", [leader, follower])
 def test_a_disk_that_lies_about_a_write_loses_nothing_acknowledged(
-    start_cluster: StartCluster, tmp_path: Path
+    start_cluster: StartCluster, tmp_path: Path, chosen: Chosen
 ) -> None:
     """The call reports one written byte, but writes none, so the rest follows a hole."""
     cluster = start_cluster(masters=3, agents=0)
 
     async def story() -> None:
         async with writing(cluster) as writer:
-            victim = await follower(cluster)
+            victim = await chosen(cluster)
             async with injected(victim, tmp_path / "trace", "pwrite64:retval=1:when=3"):
                 await writer.until_more(20)
             kill_member(cluster_in(cluster.directory), victim.id)

@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import os
+import resource
 import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -11,7 +13,7 @@ from typing import Any
 import pytest
 
 from tests.bench.limping.faults import FAULTS
-from tests.bench.limping.quorums import Masters
+from tests.bench.limping.quorums import Masters, Member
 from tests.bench.replication import processes
 from tests.integration import joined_cluster
 from tests.integration.joined_cluster import JoinedCluster, until
@@ -68,6 +70,34 @@ def test_a_job_array_runs_exactly_once_through_a_fault(tmp_path: Path, fault_nam
     assert sorted(map(int, ledger.read_text().split())) == list(range(INSTANCES))
 
 
+class MastersWithBlockedLogs(Masters):
+    """Masters whose standard error is a full pipe that nobody reads."""
+
+    def __init__(self, pipe: Path) -> None:
+        super().__init__("trimast", IMPORT_ROOT)
+        self._pipe = pipe
+
+    def log_of(self, member: Member) -> Path:
+        return self._pipe
+
+
+def test_a_blocked_standard_error_prevents_no_election_and_no_write(tmp_path: Path) -> None:
+    pipe = tmp_path / "stderr"
+    os.mkfifo(pipe)
+
+    async def write_through_each() -> None:
+        quorum = MastersWithBlockedLogs(pipe)
+        async with quorum.running(3, has_proxy=False):
+            await quorum.await_leader()
+            for member in quorum.members:
+                await quorum.write(member)
+
+    with open(os.open(pipe, os.O_RDWR | os.O_NONBLOCK), "wb", buffering=0) as unread:
+        while unread.write(bytes(4096)):
+            pass
+        asyncio.run(write_through_each())
+
+
 @pytest.fixture
 def disks(tmp_path: Path) -> Iterator[list[LoopDisk]]:
     with ExitStack() as stack:
@@ -112,3 +142,18 @@ def test_all_views_name_a_frozen_disk(cluster: JoinedCluster, disks: list[LoopDi
             assert read_status(cluster)["problems"][0]["problem"] == CANNOT_COMMIT
             assert CANNOT_COMMIT in cluster.run("health", third, code=1)
     assert until(lambda: read_status(cluster)["healthy"])
+
+
+@pytest.mark.parametrize("number", [0, 1], ids=["leader", "follower"])
+def test_a_master_without_descriptors_is_reported_and_does_not_lead(
+    cluster: JoinedCluster, number: int
+) -> None:
+    def is_reported() -> bool:
+        status = read_status(cluster)
+        victim = status["masters"][number]
+        others_are_healthy = sum(master["healthy"] for master in status["masters"]) == 2
+        return others_are_healthy and not victim["healthy"] and status["leader"] != victim["id"]
+
+    resource.prlimit(cluster.pid(cluster.machines[number]), resource.RLIMIT_NOFILE, (3, 3))
+    assert until(is_reported)
+    cluster.run("submit", "--", "true")

@@ -13,6 +13,9 @@ class Impairment(StrEnum):
     DISK_STALLED = "disk_stalled"
     DISK_SLOW = "disk_slow"
     CPU_STARVED = "cpu_starved"
+    OUT_OF_FILES = "out_of_files"
+    LINKS_SLOW = "links_slow"
+    """It leads, and is far from the others. A distant follower is healthy."""
     LINK_DOWN = "link_down"
     """It cannot reach a running member, so the two could not elect the next leader together."""
 

@@ -53,7 +53,7 @@ class MasterStatus:
         clock_ms: Its wall clock, in milliseconds since the Unix epoch.
         certificates: The expiry time of each certificate, in milliseconds since the Unix epoch.
         members: The members of the quorum.
-        impairment: `disk_full`, `disk_stalled`, `disk_slow`, `cpu_starved`, `link_down`, or null.
+        impairment: Why the quorum cannot rely on it, such as `disk_stalled`; or null.
         can_commit: Whether it knows a leader, and a majority that can write follows that leader.
     """
 

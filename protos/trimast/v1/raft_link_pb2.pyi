@@ -142,11 +142,34 @@ class RaftHealthReport(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class EchoesUsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     IMPAIRMENT_FIELD_NUMBER: _builtins.int
     DISK_DELAY_US_FIELD_NUMBER: _builtins.int
     CPU_WAIT_US_FIELD_NUMBER: _builtins.int
     UNREACHABLE_FIELD_NUMBER: _builtins.int
     CANNOT_COMMIT_FIELD_NUMBER: _builtins.int
+    ROUND_TRIP_US_FIELD_NUMBER: _builtins.int
+    SENT_US_FIELD_NUMBER: _builtins.int
+    ECHOES_US_FIELD_NUMBER: _builtins.int
     impairment: _builtins.str
     """Why the quorum cannot rely on the sender, such as "disk_stalled", or empty."""
     disk_delay_us: _builtins.int
@@ -155,9 +178,17 @@ class RaftHealthReport(_message.Message):
     """How long its event loop usually waits before it can run."""
     cannot_commit: _builtins.bool
     """The sender leads, but a majority of the members cannot write."""
+    round_trip_us: _builtins.int
+    """The time in which it can exchange a message with a majority."""
+    sent_us: _builtins.int
+    """The time of this report, on the sender's monotonic clock."""
     @_builtins.property
     def unreachable(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The members from which it receives no reports."""
+
+    @_builtins.property
+    def echoes_us(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """For each peer, sent_us of its last report plus the time since that report arrived."""
 
     def __init__(
         self,
@@ -167,10 +198,13 @@ class RaftHealthReport(_message.Message):
         cpu_wait_us: _builtins.int = ...,
         unreachable: _abc.Iterable[_builtins.str] | None = ...,
         cannot_commit: _builtins.bool = ...,
+        round_trip_us: _builtins.int = ...,
+        sent_us: _builtins.int = ...,
+        echoes_us: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cannot_commit", b"cannot_commit", "cpu_wait_us", b"cpu_wait_us", "disk_delay_us", b"disk_delay_us", "impairment", b"impairment", "unreachable", b"unreachable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cannot_commit", b"cannot_commit", "cpu_wait_us", b"cpu_wait_us", "disk_delay_us", b"disk_delay_us", "echoes_us", b"echoes_us", "impairment", b"impairment", "round_trip_us", b"round_trip_us", "sent_us", b"sent_us", "unreachable", b"unreachable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -48,6 +48,10 @@ def break_disk(victim: Replica) -> None:
     victim.disk.fault = failing("sync")
 
 
+def exhaust_files(victim: Replica) -> None:
+    victim.can_open_files = False
+
+
 def throttle(victim: Replica, *, applies: Callable[[], bool] = lambda: True) -> None:
     """Let a replica run for 3 ms of every 100 ms, as a cgroup's CPU quota does."""
     if applies():
@@ -85,6 +89,7 @@ LASTING_FAULTS: Final = {
     "slow_disk": LastingFault(slow_down_disk(0.3), Impairment.DISK_SLOW, 0.3),
     "very_slow_disk": LastingFault(slow_down_disk(2.0), Impairment.DISK_SLOW, 0.3),
     "throttled": LastingFault(throttle, Impairment.CPU_STARVED, 0.6),
+    "no_files": LastingFault(exhaust_files, Impairment.OUT_OF_FILES, 0.3),
     "isolated": LastingFault(isolate, None, 1.2),
     "deaf": LastingFault(deafen, None, 2.0),
     "mute": LastingFault(mute, None, 1.2),

@@ -6,11 +6,12 @@ from typing import TYPE_CHECKING
 
 from replication.config import PeerAddress, ReplicationConfig
 from replication.membership import ChangeListener, MembershipChange
-from replication.node import cpu_sampler
+from replication.node import process_sampler
 from replication.node.engine import Engine
 from replication.node.fail_stop import FailStop, Fatal
 from replication.node.listening_clock import ListeningClock
 from replication.observer import NullObserver
+from replication.raft.health_monitor import ProcessSample
 from replication.reconfiguration.repair import open_log
 from replication.reconfiguration.store import MembershipStore
 from replication.replicated_log import ProposalOutcome, ReadListener, TransferListener
@@ -42,6 +43,9 @@ class Replica(RecordedState):
         self.is_up = False
         self.is_paused = False
         self.sync_s = DISK_SYNC_S
+        self.can_open_files = True
+        self.is_busy = False
+        """Whether its own work causes its pauses."""
         self.is_disk_frozen = False
         """Whether writes of the log hang. Snapshots continue, so they get ahead of the log."""
 
@@ -245,11 +249,15 @@ class Replica(RecordedState):
     # The driver.
 
     def _sample_cpu(self, random: Random) -> None:
-        interval_s = random.uniform(*cpu_sampler.INTERVAL_S)
+        interval_s = random.uniform(*process_sampler.INTERVAL_S)
         due_s = self.world.now_s + interval_s
 
         def sample() -> None:
-            self.engine.cpu_sampled(self.world.now_s - due_s)
+            late_s = self.world.now_s - due_s
+            wait_s = 0.0 if self.is_busy else late_s
+            self.engine.process_sampled(
+                ProcessSample(late_s=late_s, wait_s=wait_s, can_open_files=self.can_open_files)
+            )
             self._sample_cpu(random)
 
         self._later(interval_s, sample)

@@ -109,6 +109,28 @@ def test_a_slow_leader_that_stays_is_noticed(monkeypatch: pytest.MonkeyPatch) ->
             check_progress(world, [leader], LASTING_FAULTS["throttled"])
 
 
+@pytest.mark.parametrize("victim", "ab")
+def test_a_distant_replica_follows_and_is_healthy(victim: str) -> None:
+    with simulated(1) as world:
+        settle(world)
+        for ends, link in world.network.links.items():
+            if victim in ends:
+                link.latency_s = 0.15
+        write_for(world, RECOVERY_S + 2)
+        check_progress(world, [], LASTING_FAULTS["isolated"])
+        assert (last_cause(world) is ElectionCause.LINKS_SLOW) == (victim == "a")
+
+
+def test_a_leader_that_is_only_busy_stays() -> None:
+    with simulated(1) as world:
+        leader = settle(world)
+        leader.is_busy = True
+        for _ in range(100):
+            leader.hold_up(0.25)
+            world.run(0.251)
+        assert count_elections(world) == 0
+
+
 def test_a_slow_replica_leads_last() -> None:
     with simulated(1) as world:
         leader = settle(world)

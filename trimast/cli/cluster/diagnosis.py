@@ -37,6 +37,8 @@ _IMPAIRMENT_REMEDIES: Final[Mapping[str, str]] = {
     Impairment.DISK_STALLED: "on its machine, look for a frozen or failing disk: dmesg",
     Impairment.DISK_SLOW: "on its machine, find what else uses the disk: iostat -x 1",
     Impairment.CPU_STARVED: "raise its CPU limit, or move other work off its machine",
+    Impairment.OUT_OF_FILES: "raise its limit of open files (LimitNOFILE), and restart it",
+    Impairment.LINKS_SLOW: "check the network of its machine for congestion and packet loss",
     Impairment.LINK_DOWN: "check that these masters reach each other's Raft port",
 }
 

@@ -14,7 +14,9 @@ const IMPAIRMENTS = {
   disk_stalled: "disk stalled",
   disk_slow: "disk slow",
   cpu_starved: "starved of CPU",
-  link_down: "cannot reach a follower",
+  out_of_files: "out of file descriptors",
+  links_slow: "network slow",
+  link_down: "cannot reach a master",
 };
 
 export function cluster(state, actions) {

@@ -1,10 +1,13 @@
-"""Measures how long the event loop waits before it can run."""
+"""Measures how long the event loop waits before it can run, and whether it can open files."""
 
 import asyncio
+import os
 import time
 from collections.abc import Callable
 from random import Random
 from typing import Final
+
+from replication.raft.health_monitor import ProcessSample
 
 INTERVAL_S: Final = (0.05, 0.2)
 """The range of the random interval. A fixed one would fall into step with a cgroup's CPU period."""
@@ -21,10 +24,18 @@ def estimate_wait_s(*, late_s: float, cpu_time_s: float) -> float:
     return max(0.0, late_s - cpu_time_s / _CPU_SHARE_MIN)
 
 
-class CpuSampler:
-    """Calls `on_sample` several times per second, with the wait of one timer in seconds."""
+def _can_open_files() -> bool:
+    try:
+        os.close(os.eventfd(0))
+    except OSError:
+        return False
+    return True
 
-    def __init__(self, on_sample: Callable[[float], None], random: Random) -> None:
+
+class ProcessSampler:
+    """Calls `on_sample` several times per second."""
+
+    def __init__(self, on_sample: Callable[[ProcessSample], None], random: Random) -> None:
         self._loop = asyncio.get_running_loop()
         self._on_sample = on_sample
         self._random = random
@@ -42,4 +53,7 @@ class CpuSampler:
         late_s = self._loop.time() - due_s
         cpu_time_s = time.process_time() - cpu_time_before_s
         self.start()
-        self._on_sample(estimate_wait_s(late_s=late_s, cpu_time_s=cpu_time_s))
+        wait_s = estimate_wait_s(late_s=late_s, cpu_time_s=cpu_time_s)
+        self._on_sample(
+            ProcessSample(late_s=late_s, wait_s=wait_s, can_open_files=_can_open_files())
+        )
