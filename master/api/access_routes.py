@@ -19,7 +19,7 @@ from master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from trimast.model.access import Grant, Level, TokenRecord, Verb
+from trimast.model.access import Grant, Level, TokenRecord, Verb, validate_granted_roles
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text
 from trimast.model.identity import IdentityKind, is_name
@@ -33,7 +33,8 @@ class Permissions(Body, frozen=True):
 
     Attributes:
         level: What the user may do.
-        roles: Patterns such as `team/*` for the roles that the user may use; empty for all.
+        roles: The roles that the user may use; empty for all. `team/*` stands for all roles below
+            `team`, and `*` is only the default role.
         users: The Unix users that the user's tasks may run as; empty for all.
         priority_max: The highest priority of the user's jobs. Operators may use any.
     """
@@ -200,6 +201,8 @@ class AccessRoutes:
             user: The name of the user.
         """
         _check_name(user)
+        if error := validate_granted_roles(body.roles):
+            raise ApiError(400, f"roles: {error}")
         grant = Grant(body.level, body.roles, body.users, body.priority_max)
         await call.commit(GrantAccess(user, grant))
 

@@ -27,7 +27,7 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
         state.command_version = max(version, command.since)
         state.at_ms = entry.at_ms
         if entry.is_enrolled and isinstance(command, OWNED_COMMANDS):
-            error = validate_access(state, command, entry.by, state.access.grant_of(entry.by))
+            error = validate_access(state, command, entry.by, state.grant_of(entry.by))
             if error is not None:
                 return refused(RefusalReason.NOT_ALLOWED, error)
         commit = Commit(index, entry.at_ms, entry.by, entry.budget, entry.is_enrolled)

@@ -62,7 +62,7 @@ def _validate_room(state: RegistryState, commit: Commit) -> str | None:
 
 
 def _is_administrator(state: RegistryState, user: str) -> bool:
-    grant = state.access.grant_of(user)
+    grant = state.grant_of(user)
     return user.startswith(f"{IdentityKind.MASTER} ") or bool(grant and grant.level is Level.ADMIN)
 
 
@@ -71,8 +71,8 @@ def validate_member(state: RegistryState, user: str, role: str) -> str | None:
 
     A user without `--roles` may run jobs in every role, but is a member of none.
     """
-    grant = state.access.grant_of(user)
-    is_member = grant is not None and grant.roles and grant.validate_run(role, ()) is None
+    grant = state.grant_of(user)
+    is_member = grant is not None and grant.names_role(role)
     if is_member or _is_administrator(state, user):
         return None
     return (

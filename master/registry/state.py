@@ -5,7 +5,7 @@ from collections.abc import Iterator, KeysView, Mapping
 from dataclasses import dataclass, field, fields
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from master.registry.auth_state import AccessState
 from master.registry.collections import (
@@ -44,6 +44,7 @@ from master.registry.retention import (
     truncate_task,
 )
 from master.registry.usage import Usage, UsageKey, record_usage
+from trimast.model.access import GlobGrant, Grant
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
@@ -223,6 +224,13 @@ class RegistryState:
                 amounts += executor.resources
             held[task.participant] = held.get(task.participant, NOTHING) + amounts.amounts
         return held
+
+    def grant_of(self, user: str) -> Grant | None:
+        """Return the user's permissions, with the meaning that the adopted rules give to roles."""
+        grant = self.access.grant_of(user)
+        if grant is None or self.rules_version >= 2:
+            return grant
+        return GlobGrant(*astuple(grant))
 
     def owner_of(self, task: TaskRecord) -> str:
         """Return the user who started the task's framework or job, or "" if unknown."""

@@ -1,12 +1,12 @@
 """Permissions, and the records of identities and tokens."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from enum import IntEnum, StrEnum
 from fnmatch import fnmatchcase
 from typing import Final
 
 from trimast.model.agent import AgentTraits
-from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.identity import IdentityKind
 from trimast.model.value import Value
 
@@ -66,13 +66,15 @@ ALLOWED: Final[Mapping[Level, Mapping[Verb, Extent]]] = {
 
 
 _WILDCARDS: Final = frozenset("*?[")
+GRANTED_ROLES_MAX: Final = 1_000
 
 
 class Grant(Value):
     """The permissions of one user.
 
     Attributes:
-        roles: Patterns such as "team/*" for the roles that the user may use; empty for all.
+        roles: The roles that the user may use; empty for all. "team/*" stands for all roles below
+            "team", and "*" is only the default role.
         users: The Unix users that the user's tasks may run as; empty for all.
         priority_max: The highest allowed job priority, at least 0. Operators may use any.
     """
@@ -90,9 +92,14 @@ class Grant(Value):
         """Whether the user may control everyone's work. Per-user limits do not apply then."""
         return self.extent(Verb.CONTROL) is Extent.ALL
 
+    def names_role(self, role: str) -> bool:
+        """Return whether `roles` has this role, or a pattern for one of its ancestors."""
+        parents = tuple(name.removesuffix("*") for name in self.roles if name.endswith("/*"))
+        return role in self.roles or role.startswith(parents)
+
     def validate_run(self, role: str, users: Iterable[str]) -> str | None:
         """Return an error if this role or one of these Unix users is not allowed, or None."""
-        if self.roles and not any(fnmatchcase(role, pattern) for pattern in self.roles):
+        if self.roles and not self.names_role(role):
             return f"role {role!r} is not among the allowed ones: {', '.join(self.roles)}"
         if self.users:
             for user in users:
@@ -119,6 +126,28 @@ class Grant(Value):
             return DEFAULT_ROLE
         own = (f"{role[:-1]}{client}" if role.endswith("/*") else role for role in self.roles)
         return next((role for role in own if not _WILDCARDS & set(role)), DEFAULT_ROLE)
+
+
+class GlobGrant(Grant):
+    """A grant under version 1 of the registry's rules, in which roles were shell patterns."""
+
+    def names_role(self, role: str) -> bool:
+        return any(fnmatchcase(role, pattern) for pattern in self.roles)
+
+
+def validate_granted_roles(roles: Sequence[str]) -> str | None:
+    """Return an error if these are not valid `roles` of a new grant, or None."""
+    if len(roles) > GRANTED_ROLES_MAX:
+        return f"{len(roles)} roles exceed the limit of {GRANTED_ROLES_MAX}"
+    for role in roles:
+        if len(role) > ROLE_CHARS_MAX:
+            return f"{role[:40]!r}... exceeds the limit of {ROLE_CHARS_MAX} characters"
+        literal = role.removesuffix("/*")
+        if role != DEFAULT_ROLE and not _WILDCARDS.isdisjoint(literal):
+            return f"{role!r} is not valid: a wildcard needs a literal parent, as in eng/*"
+        if error := validate_role(literal):
+            return f"{role!r} {error}"
+    return None
 
 
 FULL_ACCESS: Final = Grant(Level.ADMIN)

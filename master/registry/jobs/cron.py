@@ -51,7 +51,7 @@ class RunCronJob(JobCommand):
                 RefusalReason.NOTHING_TO_DO, f"this run of {self.job} has already been handled"
             )
         if job.is_enrolled:
-            error = validate_start(job.owner, state.access.grant_of(job.owner), job)
+            error = validate_start(job.owner, state.grant_of(job.owner), job)
             if error is not None:
                 state.jobs.put(replace(job, held=error), commit.at_ms)
                 return APPLIED

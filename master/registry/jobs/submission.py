@@ -219,7 +219,7 @@ def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> None:
     for job in sorted(found, key=lambda job: job.index):
         if not job.is_cancelled_by_dependency or validate_dependencies(jobs, job) is not None:
             continue
-        grant = state.access.grant_of(job.owner)
+        grant = state.grant_of(job.owner)
         if not (job.is_enrolled and validate_start(job.owner, grant, job)):
             jobs.put(replace(job, cancelled="", is_cancelled_by_dependency=False), at_ms)
 
