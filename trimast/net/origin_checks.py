@@ -116,6 +116,8 @@ class CrossSiteGuard:
         is_certified = request.secure and _name_in(host) in _CERTIFIED_NAMES
         if not is_certified and not self._names.include(host):
             return OTHER_NAME
+        if _changes_with_any_method(request) and _may_be_from_other_site(request.headers):
+            return OTHER_SITE
         if "jsonp" in request.query:
             # Any web page can load a script from here, and JSONP passes the response to its
             # function.
@@ -128,6 +130,19 @@ class CrossSiteGuard:
         # Browsers send no Origin with scripts. A page can omit the Referer, but not forge it.
         page: str = request.headers.get("Origin") or request.headers.get("Referer") or ""
         return request.method == "GET" and origin_of(page) in self._jsonp_origins
+
+
+def _changes_with_any_method(request: web.Request) -> bool:
+    """Return whether even a link or an image with this URL has an effect, as it has in Mesos."""
+    return "/logging/toggle" in request.path and "level" in request.query
+
+
+def _may_be_from_other_site(headers: Mapping[str, str]) -> bool:
+    site = headers.get("Sec-Fetch-Site")
+    if site is None:
+        # Over plain HTTP, browsers send that header only to loopback addresses.
+        return headers.get("User-Agent", "").startswith("Mozilla/")
+    return site in _ELSEWHERE
 
 
 def is_cross_site(method: str, headers: Mapping[str, str]) -> bool:

@@ -127,3 +127,13 @@ def test_a_server_beyond_loopback_knows_the_full_name_of_its_machine(
         names = HostNames(listens_on)
         names.look_up()
         assert names.include("worker1.corp.example:5051") is is_own
+
+
+@pytest.mark.parametrize("path", ["/logging/toggle", "/master/logging/toggle.json"])
+def test_a_link_on_another_site_cannot_change_the_log_level(path: str) -> None:
+    change = f"{path}?level=1&duration=1mins"
+    link = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
+    assert refusal_of(change, link) == OTHER_SITE
+    assert refusal_of(change, {"User-Agent": "Mozilla/5.0"}) == OTHER_SITE
+    assert refusal_of(change, {"User-Agent": "curl/8"}) is None
+    assert refusal_of(path, link) is None
