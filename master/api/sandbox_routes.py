@@ -536,7 +536,11 @@ class SandboxRoutes:
             raise ApiError(404, f"no agent {agent_id!r} is registered; see: trimast agents")
         if self._session is None:
             self._session = ClientSession()
-        peer, principal = HttpPeer(agent.info.http_address, self._identity), current_principal()
+        key = call.registry.access.key_of_agent(agent_id)
+        if key == "":  # A pooled connection may date from before the revocation.
+            raise ApiError(503, f"{agent_id} cannot be read: this agent was revoked")
+        peer = HttpPeer(agent.info.http_address, self._identity, key=key)
+        principal = current_principal()
         url = peer.url(endpoint).with_query(query)
         headers = on_behalf_of(principal.name) if principal.is_enrolled else {}
         try:

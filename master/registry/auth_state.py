@@ -77,6 +77,13 @@ class AccessState:
         """
         return not self.has_authority or self.names_of_keys.get(key) == (kind, name)
 
+    def key_of_agent(self, agent_id: str) -> str | None:
+        """Return the key by which clients verify an agent; see `AgentRow.key`."""
+        if not self.has_authority:
+            return None
+        identity = self.identities.get((IdentityKind.AGENT, agent_id))
+        return "" if identity is None else identity.keys[0].hex()
+
     def grant_of(self, user: str) -> Grant | None:
         """Return the user's permissions, which are unrestricted without an authority."""
         return self.grants.get(user) if self.has_authority else FULL_ACCESS

@@ -78,6 +78,7 @@ class OutputLocation:
         is_stored: Whether the results are in the job's result store.
         has_output: Whether the attempt is known to have had a process, and so a sandbox.
         numbers: The numbers of the instances, in ascending order.
+        agent_key: The `key` of the agent, as in the list of agents.
     """
 
     state: str
@@ -88,6 +89,7 @@ class OutputLocation:
     is_stored: bool
     has_output: bool
     numbers: list[int]
+    agent_key: str | None = None
 
 
 class InstanceStates:
@@ -219,8 +221,9 @@ def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> Out
     else:
         agent_state = "active" if agent.state is AgentState.ACTIVE else "unreachable"
         http = agent.info.http_address if agent.info.http_port else ""
+    key = registry.access.key_of_agent(agent_id)
     return OutputLocation(
-        state, attempt, agent_id, agent_state, http, is_stored, has_output, numbers
+        state, attempt, agent_id, agent_state, http, is_stored, has_output, numbers, key
     )
 
 

@@ -147,6 +147,7 @@ class InstanceRow:
         ports: The ports of its agent that lead to its PORT, PORT1 and so on.
         exit_code: The exit code, once the instance has exited.
         agent_http: The agent's `host:port`, or "" if it has no HTTP server.
+        agent_key: The `key` of the agent, as in the list of agents.
         gpus: The numbers of the instance's GPUs.
         restart_reason: Why the previous attempt terminated, or "" if there was none.
         last_error_line: The last line of the stderr of an instance that has failed. It is "" for
@@ -182,6 +183,7 @@ class InstanceRow:
     address: str = ""
     version: int | None = None
     failures: int = 0
+    agent_key: str | None = None
 
 
 def job_rows(registry: RegistryState, *, completed: bool) -> Iterator[JobRow]:
@@ -287,6 +289,7 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
         "" if attempt.is_success else attempt.message,
         attempt.shell_status,
         _http_of(registry, attempt.agent_id),
+        agent_key=registry.access.key_of_agent(attempt.agent_id),
         last_error_line=attempt.last_error_line,
         hostname=hostname_of(registry, attempt.agent_id),
         item=item_of(job, attempt.number),
@@ -586,6 +589,7 @@ def _open_row(
         task.agent_id,
         message,
         agent_http=agent_http,
+        agent_key=registry.access.key_of_agent(task.agent_id),
         ports=ports,
         gpus=task.gpus,
         restart_reason=instance.restart_reason,

@@ -52,6 +52,8 @@ class AgentRow:
         gpus: The GPUs in use, each with its task.
         broken_gpus: The GPUs that take no new tasks, each with the reason.
         stall: Why a stalled agent cannot start tasks, or "".
+        key: The SHA-256 of the public key in its certificate, in hexadecimal. It is "" if the agent
+            was revoked, and null if the cluster has no authority.
     """
 
     id: AgentId
@@ -68,6 +70,7 @@ class AgentRow:
     gpus: str
     broken_gpus: str
     stall: str
+    key: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,6 +177,7 @@ def agent_row(
         gpus=gpus_in_use(registry, agent),
         broken_gpus=broken_gpus(agent),
         stall="" if leader is None else leader.agents.stalled.get(agent.agent_id, ""),
+        key=registry.access.key_of_agent(agent.agent_id),
     )
 
 

@@ -6,6 +6,7 @@ from functools import cache
 from pathlib import Path
 
 from trimast.auth.identity_directory import CA_FILE, CERTIFICATE_FILE, KEY_FILE
+from trimast.auth.key_pinning import pin_keys
 
 
 def context_trusting(
@@ -26,14 +27,17 @@ class ClientCertificate:
 
     directory: Path
 
-    def client_context(self) -> ssl.SSLContext:
+    def client_context(self, *, pins_keys: bool = False) -> ssl.SSLContext:
         """Return the TLS context, or raise OSError if a file is missing or invalid."""
-        return _context_of(self.directory, (self.directory / CERTIFICATE_FILE).stat().st_mtime_ns)
+        written_ns = (self.directory / CERTIFICATE_FILE).stat().st_mtime_ns
+        return _context_of(self.directory, written_ns, pins_keys=pins_keys)
 
 
 @cache
-def _context_of(directory: Path, _written_ns: int) -> ssl.SSLContext:
+def _context_of(directory: Path, _written_ns: int, *, pins_keys: bool) -> ssl.SSLContext:
     """Load the TLS context. The modification time invalidates the cache after a renewal."""
     context = context_trusting((directory / CA_FILE).read_bytes())
     context.load_cert_chain(directory / CERTIFICATE_FILE, directory / KEY_FILE)
+    if pins_keys:
+        pin_keys(context)
     return context

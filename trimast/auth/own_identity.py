@@ -22,6 +22,7 @@ from trimast.auth.identity_directory import (
     TlsFilesRefused,
     write_private,
 )
+from trimast.auth.key_pinning import pin_keys
 from trimast.model.identity import Identity
 
 log = structlog.get_logger()
@@ -46,8 +47,7 @@ class OwnIdentity:
         self.version = 0
         self._read()
         self._new_for_server: grpc.ServerCertificateConfiguration | None = None
-        self._server_context = self._new_server_context()
-        self._client_context = self._new_client_context()
+        self._load_contexts()
 
     @property
     def facts(self) -> CertificateFacts:
@@ -97,8 +97,7 @@ class OwnIdentity:
             self._read()
             if (self._authorities, self._certificate) == before:
                 return
-            self._server_context = self._new_server_context()
-            self._client_context = self._new_client_context()
+            self._load_contexts()
         except TlsFilesRefused as error:
             log.error("certificate_kept_old", reason=str(error))
             return
@@ -141,9 +140,9 @@ class OwnIdentity:
         context.sni_callback = use_newest
         return context
 
-    def client_context(self) -> ssl.SSLContext:
-        """Return the client context. Connect with `server_hostname=host_name_of(kind)`."""
-        return self._client_context
+    def client_context(self, *, pins_keys: bool = False) -> ssl.SSLContext:
+        """Return a client context. Connect with the server name that `HttpPeer` chooses."""
+        return self._pinning_context if pins_keys else self._client_context
 
     def _new_server_context(self) -> ssl.SSLContext:
         context = self._new_context(ssl.PROTOCOL_TLS_SERVER)
@@ -153,8 +152,12 @@ class OwnIdentity:
         context.options |= ssl.OP_NO_TICKET
         return context
 
-    def _new_client_context(self) -> ssl.SSLContext:
-        return self._new_context(ssl.PROTOCOL_TLS_CLIENT)
+    def _load_contexts(self) -> None:
+        self._server_context = self._new_server_context()
+        self._client_context = self._new_context(ssl.PROTOCOL_TLS_CLIENT)
+        pinning_context = self._new_context(ssl.PROTOCOL_TLS_CLIENT)
+        pin_keys(pinning_context)
+        self._pinning_context = pinning_context
 
     def _new_context(self, protocol: "ssl._SSLMethod") -> ssl.SSLContext:
         try:

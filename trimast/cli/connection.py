@@ -87,19 +87,20 @@ class Masters:
         with self.api() as api:
             yield JobApi(api, is_local=self.is_local)
 
-    def agent_at(self, http: str) -> HttpPeer:
-        return self._peer(http, IdentityKind.AGENT)
+    def agent_at(self, http: str, key: str | None) -> HttpPeer:
+        """Return the agent with this address and key. Masters of release 1.0 name no key."""
+        return self._peer(http, IdentityKind.AGENT, key)
 
     def master_at(self, http: str) -> HttpPeer:
         return self._peer(self.local_http.get(http, http), IdentityKind.MASTER)
 
-    def _peer(self, http: str, kind: IdentityKind) -> HttpPeer:
+    def _peer(self, http: str, kind: IdentityKind, key: str | None = None) -> HttpPeer:
         directory = self.certificate_directory()
         if directory is None:
             return HttpPeer(http, kind=kind)
         from trimast.auth.client_context import ClientCertificate
 
-        return HttpPeer(http, ClientCertificate(directory), kind)
+        return HttpPeer(http, ClientCertificate(directory), kind, key)
 
     def own_identity(self) -> OwnIdentity | None:
         directory = self.certificate_directory()

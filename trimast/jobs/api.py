@@ -212,7 +212,7 @@ class JobApi:
     def agents(self) -> list[HttpPeer]:
         """Return the reachable agents."""
         return [
-            self.api.peer(row["http"], IdentityKind.AGENT)
+            self.api.peer(row["http"], IdentityKind.AGENT, row.get("key"))
             for row in self.api.list("/v1/agents")
             if row["http"] and row["state"] != "unreachable"
         ]

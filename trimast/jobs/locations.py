@@ -97,7 +97,7 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
             row["attempt"],
             row["agent_id"],
             row["agent_state"],
-            client.api.peer(row["agent_http"], IdentityKind.AGENT) if row["agent_http"] else None,
+            _agent_in(client, row),
             row["is_stored"],
             row["has_output"],
             page["refusal"],
@@ -108,6 +108,12 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
         state = "waiting" if job["ended_at_ms"] is None else "cancelled"
         locations.append(Location(state, range(page["end"], job["count"])))
     return JobLocations(job, locations)
+
+
+def _agent_in(client: JobApi, location: Mapping[str, Any]) -> HttpPeer | None:
+    if not location["agent_http"]:
+        return None
+    return client.api.peer(location["agent_http"], IdentityKind.AGENT, location.get("agent_key"))
 
 
 def require_same_job(before: JobRow, after: JobRow) -> None:

@@ -154,14 +154,14 @@ class ApiClient:
         """Return a client that gives up at this monotonic time."""
         return self.limited_to(_time_left_s(deadline_s))
 
-    def peer(self, address: str, kind: IdentityKind) -> HttpPeer:
+    def peer(self, address: str, kind: IdentityKind, key: str | None = None) -> HttpPeer:
         """Return the means to connect to the HTTP port of a master or an agent."""
         address = self._local_http.get(address, address)
         if self._identity is None:
             return HttpPeer(address, kind=kind)
         from trimast.auth.client_context import ClientCertificate
 
-        return HttpPeer(address, ClientCertificate(self._identity), kind)
+        return HttpPeer(address, ClientCertificate(self._identity), kind, key)
 
     # Requests. In a query, None omits a parameter, and a list repeats it.
 

@@ -23,7 +23,7 @@ PASSWORD_VARIABLE: Final = "TRIMAST_PASSWORD"
 class HasContext(Protocol):
     """A source of a TLS client context: `OwnIdentity` or `ClientCertificate`."""
 
-    def client_context(self) -> "ssl.SSLContext": ...
+    def client_context(self, *, pins_keys: bool = False) -> "ssl.SSLContext": ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,11 +34,14 @@ class HttpPeer:
         address: The server's host:port.
         identity: The identity of this process; None for a cluster without certificates.
         kind: The identity kind of the server.
+        key: The key that the masters have named for an agent; see `AgentRow.key`. With None, every
+            certificate of this kind is accepted.
     """
 
     address: str
     identity: HasContext | None = None
     kind: IdentityKind = IdentityKind.AGENT
+    key: str | None = None
 
     def __str__(self) -> str:
         return self.address
@@ -55,18 +58,17 @@ class HttpPeer:
         """The keyword arguments for aiohttp requests."""
         if self.identity is None:
             return {}
-        return {"ssl": self.identity.client_context(), "server_hostname": self.host_name}
+        return {"ssl": self._context(), "server_hostname": self.host_name}
 
     def opener(self) -> "OpenerDirector":
         """Return a `urllib` opener for blocking requests to `url`."""
         from trimast.net.url_opener import opener_for
 
-        context = None if self.identity is None else self.identity.client_context()
-        return opener_for(context, self.host_name)
+        return opener_for(self._context(), self.host_name)
 
     def connect(self, timeout_s: float) -> ShortConnection:
         """Open a blocking connection, or raise OSError."""
-        context = None if self.identity is None else self.identity.client_context()
+        context = self._context()
         connection = ShortConnection(self.address, context, self.host_name, timeout_s)
         password = os.environb.get(PASSWORD_VARIABLE.encode())
         if password and context is None and self.kind is IdentityKind.MASTER:
@@ -75,8 +77,17 @@ class HttpPeer:
 
     @property
     def host_name(self) -> str:
-        """The DNS name in the server's certificate."""
-        return host_name_of(self.kind)
+        """The server name against which the server's certificate is verified."""
+        if self.key is None:
+            return host_name_of(self.kind)
+        from trimast.auth.key_pinning import server_name_for
+
+        return server_name_for(self.key)
+
+    def _context(self) -> "ssl.SSLContext | None":
+        if self.identity is None:
+            return None
+        return self.identity.client_context(pins_keys=self.key is not None)
 
 
 def detail_of(error: "HTTPError") -> str:

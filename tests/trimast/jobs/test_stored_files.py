@@ -53,7 +53,7 @@ def run_task(served: ServedCluster, *arguments: str) -> Result:
     masters = SimpleNamespace(
         jobs=lambda: nullcontext(served.client),
         api=lambda: nullcontext(served.client.api),
-        agent_at=HttpPeer,
+        agent_at=lambda http, _key: HttpPeer(http),
     )
     with pytest.MonkeyPatch.context() as patch:
         for module in ("commands", "files"):

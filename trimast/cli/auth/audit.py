@@ -145,9 +145,9 @@ def _query_agents(
 ) -> AgentReplies[ReplyT]:
     replies, errors = dict[str, ReplyT](), dict[str, str]()
 
-    def ask(agent_id: str, http: str) -> None:
+    def ask(agent_id: str, http: str, key: str | None) -> None:
         try:
-            with open_from_agent(masters.agent_at(http), path, **query) as reply:
+            with open_from_agent(masters.agent_at(http, key), path, **query) as reply:
                 replies[agent_id] = read(reply)
         except (Failed, OSError, HTTPException, ValueError, KeyError) as error:
             errors[agent_id] = str(error)
@@ -155,7 +155,7 @@ def _query_agents(
     with masters.api() as api:
         rows = list(api.list("/v1/agents"))
     with ThreadPoolExecutor(THREADS) as pool:
-        list(pool.map(lambda row: ask(row["id"], row["http"]), rows))
+        list(pool.map(lambda row: ask(row["id"], row["http"], row.get("key")), rows))
     return AgentReplies(replies, dict(sorted(errors.items())))
 
 

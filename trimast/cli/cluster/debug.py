@@ -115,7 +115,8 @@ class Bundle:
             # Agents that have lost their connection are the most interesting ones.
             order = {"disconnected": 0, "unreachable": 2}
             for agent in sorted(agents, key=lambda row: order.get(row["state"], 1))[:agents_max]:
-                peer, name = masters.agent_at(agent["http"]), agent["id"].replace("/", "_")
+                peer = masters.agent_at(agent["http"], agent.get("key"))
+                name = agent["id"].replace("/", "_")
                 sources += [(f"agents/{name}/{n}", peer, p) for n, p in _AGENT_FILES.items()]
         download = partial(fetch, timeout_s=masters.response_timeout_s)
         with ThreadPoolExecutor(THREADS) as pool:

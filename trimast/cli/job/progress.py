@@ -151,7 +151,7 @@ class JobWatch:
                 _print_message(f"restarting {self._name}: {row['restart_reason']}")
         if row is not None and is_placed and current not in self._followed:
             self._followed.add(current)
-            agent = self._masters.agent_at(row["agent_http"])
+            agent = self._masters.agent_at(row["agent_http"], row.get("agent_key"))
             self._streams = TaskStreams(
                 agent, current, job["index"], shows_output=not self._is_quiet
             )

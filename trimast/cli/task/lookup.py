@@ -130,10 +130,11 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
 
 
 def _agent_of(masters: Masters, task_id: str, agent_id: str) -> HttpPeer:
-    agents = _list(masters, "/v1/agents", name=agent_id)
+    # The filter also matches host names, and another agent may have chosen this id as its own.
+    agents = [row for row in _list(masters, "/v1/agents", name=agent_id) if row["id"] == agent_id]
     if not agents or not agents[0]["http"]:
         raise Failed(f"the agent of {task_id}, {agent_id!r}, is no longer registered")
-    return masters.agent_at(agents[0]["http"])
+    return masters.agent_at(agents[0]["http"], agents[0].get("key"))
 
 
 def wait_for_start(masters: Masters, instance: NotStarted) -> None:

@@ -28,7 +28,7 @@ def test_an_instance_is_found_by_its_records(served: ServedCluster) -> None:
     masters: Any = SimpleNamespace(
         jobs=lambda: nullcontext(served.client),
         api=lambda: nullcontext(served.client.api),
-        agent_at=HttpPeer,
+        agent_at=lambda http, _key: HttpPeer(http),
     )
     served.core.submit(count=5, retries=1)
     with pytest.raises(NotStarted, match=r"job\.4 has not started") as waiting:
