@@ -178,6 +178,10 @@ class RulesFile:
     def rules(self) -> AccessRules:
         return self._rules
 
+    @property
+    def authorities_pem(self) -> bytes:
+        return self._rules.authorities_pem
+
     def keep(self, rules: AccessRules) -> None:
         """Apply the rules and write them to disk."""
         if rules == self._rules:

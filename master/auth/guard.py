@@ -76,7 +76,7 @@ class MasterAccess:
         log_readers: The threads that read these three logs.
         client_calls: The number of open calls of each user.
         users: The local users who may connect.
-        revoked: Called when an identity is revoked.
+        revoked: Called when an identity or an authority is revoked.
         unknown_identities: The latest identities that were refused although the authority has
             signed their certificates, oldest first.
 
@@ -110,6 +110,7 @@ class MasterAccess:
         self.unknown_identities: Final[dict[IdentityKey, None]] = {}
         self._access = access
         self._seal: Seal | None = None
+        self._seen_authorities: set[bytes] = set()
         self._identifier: Identifier | None = None
         if config.identity is not None:
             self._load(config.identity)
@@ -171,6 +172,8 @@ class MasterAccess:
 
         Agents wait at followers, and would otherwise be invited when this master becomes leader.
         """
+        self._on_authorities_changed()
+        self.revoked()
         self._cancel_outdated_calls()
         for each in (self.audit_log, self.launch_log):
             each.record_snapshot(index, at_ms)
@@ -194,12 +197,32 @@ class MasterAccess:
         self.audit_log.record(at, entry, outcome)
         if isinstance(outcome, Refused):
             return
-        if isinstance(entry.command, RevokeIdentity | GrantAccess):
+        if isinstance(entry.command, RevokeIdentity | GrantAccess | FinishRotation):
             self._cancel_outdated_calls()
-        if isinstance(entry.command, RevokeIdentity):
+        if isinstance(entry.command, RevokeIdentity | FinishRotation):
             self.revoked()
         if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
-            self._authority_changed.set()
+            self._on_authorities_changed()
+
+    def _on_authorities_changed(self) -> None:
+        self._seen_authorities |= self._current_authorities()
+        self._authority_changed.set()
+
+    def _current_authorities(self) -> set[bytes]:
+        return {authority.certificate_pem for authority in self._access().authorities}
+
+    def _is_of_replaced_authority(self, certificate: bytes) -> bool:
+        """Return whether a rotation has removed the authority of this certificate.
+
+        An unknown authority does not count: a master that lags behind needs its peers to learn it.
+        """
+        from trimast.auth.identification import is_signed_by_any
+
+        current = self._current_authorities()
+        self._seen_authorities |= current
+        if not current or is_signed_by_any(certificate, b"".join(current)):
+            return False
+        return is_signed_by_any(certificate, b"".join(self._seen_authorities))
 
     def is_revoked_master(self, certificate: bytes) -> bool:
         """Return whether a master's DER-encoded certificate has been revoked.
@@ -211,6 +234,8 @@ class MasterAccess:
 
         from trimast.auth.certificates import facts_of, key_digest
 
+        if self._is_of_replaced_authority(certificate):
+            return True
         parsed, access = x509.load_der_x509_certificate(certificate), self._access()
         key, identity = key_digest(parsed.public_key()), facts_of(parsed).identity
         holder = access.identities.get((identity.kind, identity.name)) if identity else None
@@ -296,6 +321,10 @@ class _RegistryIdentities:
     def __init__(self, access: Callable[[], AccessState], unknown: dict[IdentityKey, None]) -> None:
         self._access = access
         self._unknown = unknown
+
+    @property
+    def authorities_pem(self) -> bytes:
+        return self._access().authorities_pem
 
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
         is_known = self._access().knows(kind, name, key)

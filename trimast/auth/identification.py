@@ -8,7 +8,7 @@ from typing import Final, Protocol
 
 from cryptography import x509
 
-from trimast.auth.certificates import facts_of, key_digest
+from trimast.auth.certificates import facts_of, is_issued_by, key_digest
 from trimast.auth.principal import Principal, Unidentified
 from trimast.model.access import FULL_ACCESS, Grant
 from trimast.model.identity import Identity, IdentityKind
@@ -20,17 +20,23 @@ CERTIFICATES_MAX: Final = 20_000
 class KnownIdentities(Protocol):
     """The identities and permissions that the cluster has given."""
 
+    @property
+    def authorities_pem(self) -> bytes:
+        """The authorities that are trusted now, or b"" if only TLS knows them."""
+
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
         """Return whether a certificate for this name and key is accepted."""
 
     def grant_of(self, client: str) -> Grant | None: ...
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _ParsedCertificate:
     identity: Identity | None
     key: bytes
     not_after: datetime
+    issuer_key: bytes | None = None
+    """The key whose signature was verified, so that a rotation need not verify it again."""
 
 
 class Identifier:
@@ -56,6 +62,12 @@ class Identifier:
             raise Unidentified(
                 f"the certificate of {identity.name} has expired; any trimast command of its owner"
                 " renews it"
+            )
+        authorities_pem = self._known.authorities_pem
+        if authorities_pem and not is_signed_by_any(certificate, authorities_pem):
+            raise Unidentified(
+                f"the certificate of {identity.name} is from an authority that has been replaced: "
+                "connect again with a renewed certificate"
             )
         if not self._known.knows(identity.kind, identity.name, parsed.key):
             raise Unidentified(
@@ -86,10 +98,36 @@ class Identifier:
                 return self._known.grant_of(identity.name)
 
 
+def is_signed_by_any(certificate: bytes, authorities_pem: bytes) -> bool:
+    """Return whether one of the authorities in a non-empty bundle has signed a certificate."""
+    parsed = _parse(certificate)
+    authorities = _authorities_by_key(authorities_pem)
+    if parsed.issuer_key is None:
+        for key, authority in authorities.items():
+            if is_issued_by(_load(certificate), authority):
+                parsed.issuer_key = key
+    return parsed.issuer_key in authorities
+
+
+def key_in(certificate: bytes) -> bytes:
+    """Return the SHA-256 of the public key in a DER or PEM certificate."""
+    return _parse(certificate).key
+
+
+@lru_cache(maxsize=8)
+def _authorities_by_key(authorities_pem: bytes) -> dict[bytes, x509.Certificate]:
+    authorities = x509.load_pem_x509_certificates(authorities_pem)
+    return {key_digest(authority.public_key()): authority for authority in authorities}
+
+
 @lru_cache(maxsize=CERTIFICATES_MAX)
 def _parse(certificate: bytes) -> _ParsedCertificate:
-    is_pem = certificate.startswith(b"-----")
-    load = x509.load_pem_x509_certificate if is_pem else x509.load_der_x509_certificate
-    read = load(certificate)
-    facts = facts_of(read)
-    return _ParsedCertificate(facts.identity, key_digest(read.public_key()), facts.not_after)
+    loaded = _load(certificate)
+    facts = facts_of(loaded)
+    return _ParsedCertificate(facts.identity, key_digest(loaded.public_key()), facts.not_after)
+
+
+def _load(certificate: bytes) -> x509.Certificate:
+    if certificate.startswith(b"-----"):
+        return x509.load_pem_x509_certificate(certificate)
+    return x509.load_der_x509_certificate(certificate)

@@ -34,6 +34,7 @@ class Known:
 
     keys: dict[bytes, tuple[IdentityKind, str]] = field(default_factory=dict)
     grants: dict[str, Grant] = field(default_factory=dict)
+    authorities_pem: bytes = b""
 
     def add(self, kind: IdentityKind, name: str, grant: Grant | None = None) -> Issued:
         certificate = issued(kind, name)

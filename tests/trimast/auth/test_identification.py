@@ -6,7 +6,8 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from tests.trimast.auth.certificates import NOW, Known, issued
+from tests.trimast.auth.certificates import NOW, Known, authority, issued
+from trimast.auth.authority import Authority
 from trimast.auth.identification import Identifier
 from trimast.auth.principal import Principal, Unidentified
 from trimast.model.access import FULL_ACCESS, Grant, Level
@@ -49,3 +50,13 @@ def test_others_are_refused_with_the_reason() -> None:
     known.keys.clear()
     with pytest.raises(Unidentified, match="alice was revoked"):
         identifier(known).principal(alice)
+
+
+def test_a_connection_ends_with_the_authority_of_its_certificate() -> None:
+    old = authority("blue").certificate_pem
+    new = Authority.create("blue", now=NOW, days=1).certificate_pem
+    known = Known(authorities_pem=new + old)
+    certificate = known.add(IdentityKind.USER, "alice").certificate_pem
+    alice = identifier(known).principal(certificate)
+    known.authorities_pem = new
+    assert "has been replaced" in str(identifier(known).validate_connection(certificate, alice))
