@@ -37,6 +37,7 @@ from master.api.role_routes import RoleRoutes
 from master.api.router import Router
 from master.api.sandbox_routes import SandboxRoutes
 from master.api.secret_routes import SecretRoutes
+from master.api.session_routes import SessionRoutes
 from master.api.status_routes import StatusRoutes
 from master.api.task_routes import TaskRoutes
 from master.api.web.routes import WebUi, is_from_web_ui
@@ -317,6 +318,7 @@ async def run_master(config: MasterConfig) -> None:
         LogRoutes(sandboxes),
         RoleRoutes(),
         SecretRoutes(cipher),
+        SessionRoutes(leader_check),
         PoolRoutes(config.default_store, access.identity is None or bool(token_key)),
         TaskRoutes(registry_log.history),
         sandboxes,

@@ -19,13 +19,25 @@ from master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from trimast.model.access import Grant, Level, TokenRecord, Verb, validate_granted_roles
+from master.registry.auth_state import AccessState
+from trimast.auth.principal import current_principal
+from trimast.model.access import (
+    Grant,
+    IdentityRecord,
+    Level,
+    TokenRecord,
+    Verb,
+    validate_granted_roles,
+)
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text
 from trimast.model.identity import IdentityKind, is_name
 from trimast.model.resource_syntax import resources_from_text
+from trimast.model.token_limits import validate_token_limits
+from trimast.process.clock import wall_ms
 
 NDJSON: Final = "application/x-ndjson"
+LOGIN_MAX_MS: Final = 3_650 * 86_400_000
 
 
 class Permissions(Body, frozen=True):
@@ -56,12 +68,38 @@ class Token(Body, frozen=True):
         resources: The most that its agents may offer, such as `cpus:8;mem:16000`.
         attributes: The attributes of its agents, such as `zone:a`.
         is_same_person: It is for the previous holder of a revoked user name.
+        login_ms: How long a user's login with it lasts, in spite of renewals; 0 for no limit.
     """
 
     kind: IdentityKind
     uses: Count
     expires_at_ms: Count
     name: str = ""
+    resources: str = ""
+    attributes: str = ""
+    is_same_person: bool = False
+    login_ms: Annotated[int, msgspec.Meta(ge=0, le=LOGIN_MAX_MS)] = 0
+
+
+@dataclass(frozen=True, slots=True)
+class KnownToken:
+    """A token that the masters have stored.
+
+    Attributes:
+        digest: The SHA-256 of its secret, in hexadecimal.
+        author: The user or master that has created it, or "" if that is unknown.
+        uses: How often it may still be used.
+        kind, name, expires_at_ms, login_ms: As in the request that has created it.
+        resources, attributes, is_same_person: Not reported, and always empty or false.
+    """
+
+    digest: str
+    author: str
+    kind: IdentityKind
+    name: str
+    uses: int
+    expires_at_ms: int
+    login_ms: int
     resources: str = ""
     attributes: str = ""
     is_same_person: bool = False
@@ -90,12 +128,14 @@ class KnownName:
         name: Its id or name.
         keys: The number of its keys. A user has one for each machine.
         addresses: For a master, `raft/grpc/http`, each as `host:port`.
+        expires_at_ms: When the last login of a user ends, or null if one of them never does.
     """
 
     kind: IdentityKind
     name: str
     keys: int
     addresses: str
+    expires_at_ms: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +151,7 @@ class Access:
     """
 
     identities: list[KnownName]
-    tokens: list[Token]
+    tokens: list[KnownToken]
     grants: dict[str, Permissions]
     authorities: list[str]
     has_retired_authority: bool
@@ -144,11 +184,8 @@ class AccessRoutes:
         """Show the machines, users, tokens, permissions and certificate authorities."""
         access = call.registry.access
         return Access(
-            [
-                KnownName(i.kind, i.name, len(i.keys), i.addresses)
-                for i in access.identities.values()
-            ],
-            [Token(t.kind, t.uses, t.ends_at_ms, t.name) for t in access.tokens.values()],
+            [_describe_identity(access, identity) for identity in access.identities.values()],
+            [_describe_token(token) for token in access.tokens.values()],
             {
                 user: Permissions(grant.level, grant.roles, grant.users, grant.priority_max)
                 for user, grant in access.grants.items()
@@ -166,6 +203,13 @@ class AccessRoutes:
         """
         if body.kind is IdentityKind.USER:
             _check_name(body.name)
+        elif body.login_ms:
+            raise ApiError(400, "login_ms: only the logins of users can expire")
+        valid_ms = body.expires_at_ms - wall_ms()
+        if error := validate_token_limits(body.kind, uses=body.uses, valid_ms=valid_ms):
+            raise ApiError(400, error)
+        # Masters of release 1.0 cannot store the author, and an upgrade may need new tokens.
+        author = current_principal().by if call.registry.rules_version >= 2 else ""
         trusted = None
         if body.resources or body.attributes:
             try:
@@ -181,6 +225,8 @@ class AccessRoutes:
             ends_at_ms=body.expires_at_ms,
             trusted=trusted,
             is_same_person=body.is_same_person,
+            author=author,
+            login_ms=body.login_ms,
         )
         await call.commit(CreateToken(record))
 
@@ -305,6 +351,31 @@ class AccessRoutes:
         except OSError as error:
             raise _unreadable(error) from None
         return web.Response(body=body, content_type=NDJSON)
+
+
+def _describe_identity(access: AccessState, identity: IdentityRecord) -> KnownName:
+    expires_at_ms = None
+    if all(key in access.login_expiries for key in identity.keys):
+        expires_at_ms = max(access.login_expiries[key] for key in identity.keys)
+    return KnownName(
+        kind=identity.kind,
+        name=identity.name,
+        keys=len(identity.keys),
+        addresses=identity.addresses,
+        expires_at_ms=expires_at_ms,
+    )
+
+
+def _describe_token(token: TokenRecord) -> KnownToken:
+    return KnownToken(
+        digest=token.digest.hex(),
+        author=token.author,
+        kind=token.kind,
+        name=token.name,
+        uses=token.uses,
+        expires_at_ms=token.ends_at_ms,
+        login_ms=token.login_ms,
+    )
 
 
 def _unreadable(error: OSError) -> ApiError:

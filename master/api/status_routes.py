@@ -22,6 +22,7 @@ from master.views.cluster_counts import agent_state_of
 from master.views.job_health import summarize_jobs
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
+from trimast.model.identity import IdentityKind
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
     TARGETS_PATH,
@@ -29,8 +30,10 @@ from trimast.model.status import (
     BackupSummary,
     ClusterSummary,
     MasterStatus,
+    MasterToken,
     MissingAgent,
 )
+from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.api_client import MASTER_STATUS_PATH
 from trimast.process.build import build_version
 from trimast.process.clock import wall_ms
@@ -146,7 +149,22 @@ class StatusRoutes:
             is_restore_held=registry.restore.is_held,
         )
         paused = {name: pool.error for name, pool in registry.pools.items() if pool.is_paused}
-        return ClusterSummary(agents, summarize_jobs(registry, wall_ms()), backups, paused)
+        return ClusterSummary(
+            agents=agents,
+            jobs=summarize_jobs(registry, wall_ms()),
+            backup=backups,
+            paused_pools=paused,
+            master_tokens=self._list_master_tokens(),
+            master_identities=registry.access.master_ids,
+        )
+
+    def _list_master_tokens(self) -> list[MasterToken]:
+        now_ms = wall_ms()
+        return [
+            MasterToken(token.digest.hex()[:TOKEN_ID_CHARS], token.uses, token.ends_at_ms)
+            for token in self._reader.registry.access.tokens.values()
+            if token.kind is IdentityKind.MASTER and token.uses and token.ends_at_ms > now_ms
+        ]
 
     async def _summarize_agents(self) -> AgentSummary:
         states, versions = Counter[str](), Counter[str]()

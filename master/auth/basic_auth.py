@@ -10,7 +10,7 @@ import re
 import secrets
 import stat
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final, Self
 
@@ -38,9 +38,14 @@ class CredentialsRefused(Exception):
 
 
 class Credentials:
-    """Principals with salted hashes of their secrets. The secrets themselves are not kept."""
+    """Principals with salted hashes of their secrets. The secrets themselves are not kept.
 
-    def __init__(self, secret_of: Mapping[str, str]) -> None:
+    Attributes:
+        granted: The users whose permissions are in the registry. All others are operators.
+    """
+
+    def __init__(self, secret_of: Mapping[str, str], granted: Iterable[str] = ()) -> None:
+        self.granted: Final = frozenset(granted)
         self._salt = secrets.token_bytes(32)
         self._hashes = {name: self._hash(secret) for name, secret in secret_of.items()}
         self._unknown = self._hash(secrets.token_hex())
@@ -50,12 +55,12 @@ class Credentials:
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """Read a file with one `principal secret` pair per line.
+        """Read a file with one `principal secret` pair per line, which `granted` may follow.
 
         Raises:
             CredentialsRefused: The file is unreadable, malformed or accessible to other users.
         """
-        return cls(_parse_secrets(path, _read_private_file(path)))
+        return cls(*_parse_secrets(path, _read_private_file(path)))
 
     def is_valid(self, principal: str, secret: str) -> bool:
         """Return whether the secret is correct.
@@ -88,24 +93,30 @@ def _read_private_file(path: Path) -> str:
         os.close(file)
 
 
-def _parse_secrets(path: Path, text: str) -> dict[str, str]:
+def _parse_secrets(path: Path, text: str) -> tuple[dict[str, str], set[str]]:
+    """Return the secret of each principal, and the principals that are marked as `granted`."""
     found: dict[str, str] = {}
+    granted: set[str] = set()
     # Secrets may contain any other character, including Unicode line breaks and spaces.
     for number, line in enumerate(text.split("\n"), 1):
         words = _WORD.findall(line)
         if not words:
             continue
+        if words[2:] == ["granted"]:
+            granted.add(words[0])
+            words.pop()
         if len(words) != 2 or ":" in words[0]:
             # Do not quote the line: it may contain a secret.
             raise CredentialsRefused(
                 f"{path}, line {number}: expected `principal secret` without a colon in `principal`"
+                "; for another level than operator, append `granted` and use `trimast grant`"
             )
         if words[0] in found:
             raise CredentialsRefused(f"{path}, line {number}: {words[0]} is listed twice")
         found[words[0]] = words[1]
     if not found:
         raise CredentialsRefused(f"{path} has no credentials, so no client could connect")
-    return found
+    return found, granted
 
 
 OPEN_PATHS: Final = frozenset({"/health", "/ready", "/redirect", "/version"})
@@ -188,7 +199,7 @@ class Authentication:
     def principal(self, request: web.Request) -> Principal | None:
         """Return the user whom the request's password authenticates, or None.
 
-        Users who authenticate by password have operator permissions.
+        The user is an operator. The caller looks up the permissions of `Credentials.granted`.
 
         Raises:
             web.HTTPTooManyRequests: Too many wrong passwords came from this address. The correct

@@ -89,15 +89,21 @@ class Signer:
         name: str,
         request: "SigningRequest",
         grant: Grant | None = None,
+        ends_at_ms: int | None = None,
     ) -> bytes:
-        """Return a signed certificate.
+        """Return a signed certificate, which does not outlast a login that ends at `ends_at_ms`.
 
         Raise TlsFilesRefused or NoAuthority if the authority is unusable.
         """
         identity = Identity(self._cluster, kind, name)
         authority = self._authority(record)
+        not_after = None if ends_at_ms is None else datetime.fromtimestamp(ends_at_ms / 1000, UTC)
         return authority.certify(
-            identity, request.key, now=datetime.now(UTC), days=lifetime_days(kind, grant)
+            identity,
+            request.key,
+            now=datetime.now(UTC),
+            days=lifetime_days(kind, grant),
+            not_after=not_after,
         )
 
     def _authority(self, record: AuthorityRecord) -> Authority:

@@ -16,8 +16,9 @@ from msgspec import msgpack
 from prometheus_client import CollectorRegistry
 
 from master.auth.audit import AuditLog, LaunchLog
-from master.auth.basic_auth import Authentication, Credentials, authenticate
+from master.auth.basic_auth import Credentials, CredentialsRefused, authenticate
 from master.auth.grpc_users import GrpcUsers
+from master.auth.http_credentials import HttpCredentials
 from master.auth.interceptor import end_call
 from master.auth.permissions import MASTER_ROUTES
 from master.config import MasterConfig
@@ -34,6 +35,7 @@ from master.registry.auth_state import AccessState, IdentityKey
 from master.registry.backups import SetRecoveryKey
 from master.registry.collections import keep_newest
 from master.registry.command import Entry
+from master.registry.logins import ExpireLogins, ExpireSessions
 from master.registry.outcome import Outcome
 from trimast.auth.access_log import AccessLog
 from trimast.auth.call_limits import ClientCalls
@@ -42,10 +44,11 @@ from trimast.auth.identity_directory import AUTHORITIES_HEADER, FOUNDING_FILE, S
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
 from trimast.model.access import AuthorityRecord, Grant, InitialAccess
-from trimast.model.identity import Identity, IdentityKind
+from trimast.model.identity import Identity, IdentityKind, audit_name
 from trimast.model.refusal import Refused
 from trimast.model.status import TARGETS_PATH
 from trimast.net.grpc_server import start_grpc_server
+from trimast.process.clock import wall_ms
 from trimast.process.disk_threads import DiskThreads
 
 if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
@@ -58,6 +61,7 @@ log = structlog.get_logger()
 
 _CHANGES_OF_AUTHORITY: Final = (CreateAuthority, RotateAuthority, SwitchAuthority, FinishRotation)
 UNKNOWN_IDENTITIES_MAX: Final = 1_000
+EXPIRY_INTERVAL_S: Final = 5.0
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
@@ -94,6 +98,11 @@ class MasterAccess:
         self.cluster: Final = config.cluster
         self._prometheus = prometheus
         self._credentials = Credentials.read(config.credentials) if config.credentials else None
+        if self._credentials and self._credentials.granted and config.identity is None:
+            raise CredentialsRefused(
+                f"{config.credentials}: `granted` needs a cluster with certificates, since others "
+                "have no levels; see trimast init"
+            )
         self.users: Final = LocalUsers(config.allow_users, prometheus)
         self._grpc_users = GrpcUsers(self.users, host=config.host, port=config.grpc_port)
         self._open: dict[asyncio.Task[Any], tuple[bytes, Principal]] = {}
@@ -148,7 +157,7 @@ class MasterAccess:
             self.identity.refresh()
 
     async def run(self, submit: Callable[[LeaderEvent], None]) -> None:
-        """Bootstrap the authority, and then keep the certificate current until cancelled.
+        """Bootstrap the authority, then renew the certificate and expire logins until cancelled.
 
         Args:
             submit: Passes an event to the leader. It does nothing while this master is not the
@@ -156,10 +165,24 @@ class MasterAccess:
         """
         if self.identity is None:
             return
+        await bootstrap_authority(self.identity.directory, self._access, submit)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._keep_certificate_current())
+            tasks.create_task(self._expire_logins(submit))
+
+    async def _expire_logins(self, submit: Callable[[LeaderEvent], None]) -> None:
+        # `on_applied` gets only the commands that have an author.
+        by = audit_name(IdentityKind.MASTER, self._config.id)
+        while True:
+            await asyncio.sleep(EXPIRY_INTERVAL_S)
+            for command in (ExpireLogins(), ExpireSessions()):
+                if command.find_expired(self._access(), wall_ms()):
+                    submit(CommandRequested(0, command, by=by))
+
+    async def _keep_certificate_current(self) -> None:
         from trimast.auth.renewal import CHECK_EVERY_S
 
         disk = DiskThreads("identity")
-        await bootstrap_authority(self.identity.directory, self._access, submit)
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_EVERY_S):
@@ -197,8 +220,10 @@ class MasterAccess:
         self.audit_log.record(at, entry, outcome)
         if isinstance(outcome, Refused):
             return
-        if isinstance(entry.command, RevokeIdentity | GrantAccess | FinishRotation):
+        if isinstance(entry.command, RevokeIdentity | GrantAccess | FinishRotation | ExpireLogins):
             self._cancel_outdated_calls()
+        if isinstance(entry.command, ExpireSessions) and self._http is not None:
+            self._http.close_outdated_connections()
         if isinstance(entry.command, RevokeIdentity | FinishRotation):
             self.revoked()
         if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
@@ -279,16 +304,10 @@ class MasterAccess:
             restrict_to_local_users(app, self.users, open_paths=[TARGETS_PATH])
             authenticate(app, self._config.host, self._credentials, self._prometheus)
             return
-        passwords = (
-            None
-            if self._credentials is None
-            else Authentication(self._credentials, self._prometheus)
+        credentials = HttpCredentials(
+            self._identifier, self._access, self._credentials, self._prometheus
         )
-        self._http = HttpAccess(
-            self._identifier,
-            MASTER_ROUTES,
-            with_password=(lambda _r: None) if passwords is None else passwords.principal,
-        )
+        self._http = HttpAccess(self._identifier, MASTER_ROUTES, find_credential=credentials.find)
         app.middlewares.append(self._http.middleware)
         app.middlewares.append(self.client_calls.middleware)
         app.on_response_prepare.append(self._announce_authorities)

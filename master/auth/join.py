@@ -142,8 +142,9 @@ class JoinRoutes:
             if known is None:
                 raise ApiError(
                     403,
-                    "this cluster does not know the key: it was revoked or never enrolled, or is "
-                    "newer than the backup from which the cluster was restored",
+                    "this cluster does not know the key: it was revoked or never enrolled, its "
+                    "login has expired, or it is newer than the backup from which the cluster was "
+                    "restored",
                 )
             return self._certify(*known, signing)
 
@@ -211,8 +212,13 @@ class JoinRoutes:
         if self._signer is None or not access.has_authority:
             raise ApiError(409, "this master cannot sign certificates yet: try again later")
         grant = access.grant_of(name) if kind is IdentityKind.USER else None
+        ends_at_ms = access.login_expiries.get(signing.key_digest)
+        if ends_at_ms is not None and self._now_ms() >= ends_at_ms:
+            raise ApiError(403, f"the login of {name} has expired: ask for a new token")
         try:
-            certificate = self._signer.certify(access.authorities[0], kind, name, signing, grant)
+            certificate = self._signer.certify(
+                access.authorities[0], kind, name, signing, grant, ends_at_ms
+            )
         except NoAuthority as error:
             raise ApiError(409, f"the authority of the cluster cannot sign: {error}") from None
         record, is_master = access.authorities[0], kind is IdentityKind.MASTER

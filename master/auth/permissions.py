@@ -18,6 +18,7 @@ from master.registry.failovers import BeginDrill
 from master.registry.jobs.command import validate_start
 from master.registry.jobs.records import JobRecord
 from master.registry.jobs.submission import SubmitJob
+from master.registry.logins import CreateLink
 from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from master.registry.ownership import OWNED_COMMANDS, name_of_job, owner_of_task, validate_access
 from master.registry.state import RegistryState
@@ -54,6 +55,8 @@ def validate_event_access(
             return None  # The event comes from a call of the framework itself.
         case ev.CommandRequested(command=EnrollIdentity()):
             return None  # A token is the proof, and the registry checks it.
+        case ev.CommandRequested(command=CreateLink()):
+            return principal.validate_permission(Verb.VIEW)
         case ev.CommandRequested() if isinstance(event.command, OWNED_COMMANDS):
             name, grant = principal.name, principal.grant
             error = validate_access(registry, event.command, name, grant)
@@ -145,7 +148,9 @@ MASTER_ROUTES: Final = Routes(
         ("/(maintenance|machine|logging)(/.*)?", "", Verb.OPERATE),
         ("/(state|state-summary|slaves|frameworks|tasks|roles)(/.*)?", "", Verb.VIEW),
         ("/(flags|help|metrics|files|system)(/.*)?", "", Verb.VIEW),
-        ("/|/page/.*|/watch", "GET HEAD", Verb.VIEW),
+        # A browser needs the code of the web UI before it can open a session.
+        ("/ui|/page/.*", "GET HEAD", None),
+        ("/|/watch", "GET HEAD", Verb.VIEW),
     ]
 )
 

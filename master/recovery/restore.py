@@ -224,6 +224,7 @@ def revoke_lost_masters(access: AccessState) -> None:
     Tokens for agents stay, because provisioned agents join with one whenever they are replaced.
     """
     access.revoke_other_masters(None)
+    access.sessions.clear()  # Links may have been used since, too.
     tokens = access.tokens.items()
     access.tokens = {digest: each for digest, each in tokens if each.kind is IdentityKind.AGENT}
 

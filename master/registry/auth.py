@@ -10,7 +10,7 @@ from master.registry.jobs.cron import format_utc_time
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.state import RegistryState
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
-from trimast.model.identity import IdentityKind
+from trimast.model.identity import IdentityKind, audit_name
 from trimast.model.refusal import RefusalReason, Refused
 
 
@@ -70,6 +70,10 @@ KEYS_MAX: Final = 16
 class CreateToken(AccessCommand):
     token: TokenRecord
 
+    @property
+    def since(self) -> int:
+        return 2 if self.token.author or self.token.login_ms else 1
+
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
         if not access.has_authority:
             return nothing("the cluster has no authority of its own: see trimast init")
@@ -77,6 +81,9 @@ class CreateToken(AccessCommand):
             return refused(
                 RefusalReason.OVERLOADED, f"the limit of {TOKENS_MAX} tokens has been reached"
             )
+        author = self.token.author
+        if author and not access.is_administrator(author):
+            return refused(RefusalReason.NOT_ALLOWED, f"{author} is no longer an administrator")
         name = self.token.name
         if name in access.revoked_users and not self.token.is_same_person:
             return _revoked(access, name)
@@ -125,6 +132,10 @@ class EnrollIdentity(AccessCommand):
         keys = wanted.keys if known is None else (*known.keys, *wanted.keys)
         access.put_identity(replace(wanted, keys=keys, enrolled_at_ms=at_ms, trusted=token.trusted))
         access.tokens[self.token] = replace(token, uses=token.uses - 1)
+        [key] = wanted.keys
+        access.login_expiries.pop(key, None)
+        if token.login_ms:
+            access.login_expiries[key] = at_ms + token.login_ms
         return APPLIED
 
     def _find_moved_master(self, access: AccessState) -> IdentityRecord | None:
@@ -176,7 +187,7 @@ class EnrollIdentity(AccessCommand):
 
 
 class RevokeIdentity(AccessCommand):
-    """Revokes an identity.
+    """Revokes an identity, and the tokens that it has created.
 
     A user also loses their permissions and unused tokens, even if they have never logged in. The
     name cannot be given to anybody else.
@@ -202,6 +213,7 @@ class RevokeIdentity(AccessCommand):
             access.revoked_users[self.name] = at_ms
         if key in access.identities:
             access.remove_identity(key)
+        access.delete_tokens_by(audit_name(self.kind, self.name))
         return APPLIED
 
     def __str__(self) -> str:
@@ -209,7 +221,7 @@ class RevokeIdentity(AccessCommand):
 
 
 class GrantAccess(AccessCommand):
-    """Replaces the permissions of a user.
+    """Replaces the permissions of a user. A former administrator's tokens are deleted.
 
     Attributes:
         grant: The new permissions, or None to remove all of them.
@@ -230,6 +242,8 @@ class GrantAccess(AccessCommand):
             del access.grants[user]
         else:
             access.grants[user] = grant
+        if not access.is_administrator(user):
+            access.delete_tokens_by(user)
         return APPLIED
 
     def __str__(self) -> str:

@@ -1,6 +1,7 @@
 """The part of the registry that says who may use the cluster."""
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Final
@@ -15,16 +16,34 @@ from trimast.model.access import (
     Grant,
     IdentityRecord,
     KnownIdentity,
+    Level,
     TokenRecord,
 )
 from trimast.model.agent import AgentTraits
 from trimast.model.identity import IdentityKind
+from trimast.model.value import Value
 
 TOKENS_MAX: Final = 10_000
 REVOKED_MAX: Final = 1_000
 """Certificates of masters expire after 90 days."""
 
 IdentityKey = tuple[IdentityKind, str]
+
+
+class BrowserSession(Value):
+    """A link from `trimast web --link`, or the session for which a browser has exchanged it.
+
+    Attributes:
+        digest: The SHA-256 of the secret. The registry never stores the secret itself.
+        key: The key of the login that has created the link. The session ends with that login.
+        ends_at_ms: The expiry time, by the leader's wall clock.
+        is_link: Whether the secret only serves to open a session.
+    """
+
+    digest: bytes
+    key: bytes
+    ends_at_ms: int
+    is_link: bool
 
 
 @dataclass(slots=True)
@@ -44,6 +63,8 @@ class AccessState:
         retired_masters: The ids of revoked masters, newest last. They are not given out again.
         revoked_users: The time of each revocation, by the leader's clock. These names still own
             their jobs, frameworks and output, so nobody else may get them.
+        login_expiries: The time at which a login ends, by its key. Other logins do not expire.
+        sessions: The links and sessions of browsers, by digest.
     """
 
     authorities: tuple[AuthorityRecord, ...] = ()
@@ -55,6 +76,8 @@ class AccessState:
     revoked_masters: tuple[bytes, ...] = ()
     revoked_users: dict[str, int] = field(default_factory=dict)
     retired_masters: tuple[str, ...] = ()
+    login_expiries: dict[bytes, int] = field(default_factory=dict)
+    sessions: dict[bytes, BrowserSession] = field(default_factory=dict)
     _rules: AccessRules = NO_RULES
 
     @property
@@ -69,6 +92,10 @@ class AccessState:
     @property
     def authorities_pem(self) -> bytes:
         return b"".join(authority.certificate_pem for authority in self.authorities)
+
+    @property
+    def master_ids(self) -> list[str]:
+        return [name for kind, name in self.identities if kind is IdentityKind.MASTER]
 
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
         """Return whether a certificate for this name and key is accepted.
@@ -87,6 +114,14 @@ class AccessState:
     def grant_of(self, user: str) -> Grant | None:
         """Return the user's permissions, which are unrestricted without an authority."""
         return self.grants.get(user) if self.has_authority else FULL_ACCESS
+
+    def is_administrator(self, author: str) -> bool:
+        """Return whether a name from the audit log is that of a master or an administrator."""
+        kind, _, name = author.rpartition(" ")
+        if kind == IdentityKind.MASTER:
+            return (IdentityKind.MASTER, name) in self.identities
+        grant = self.grants.get(author)
+        return grant is not None and grant.level is Level.ADMIN
 
     def is_limited(self, user: str, *, is_enrolled: bool) -> bool:
         """Return whether per-user limits apply.
@@ -126,9 +161,31 @@ class AccessState:
         keys = self.identities.pop(name).keys
         for key in keys:
             del self.names_of_keys[key]
+        self._end_orphaned_sessions()
         if name[0] is IdentityKind.MASTER:
             self.revoked_masters = (*self.revoked_masters, *keys)[-REVOKED_MAX:]
             self.retired_masters = (*self.retired_masters, name[1])[-REVOKED_MAX:]
+
+    def end_logins(self, keys: Iterable[bytes]) -> None:
+        """Remove logins that have an expiry. Their users keep their permissions."""
+        for key in keys:
+            del self.login_expiries[key]
+            name = self.names_of_keys.pop(key, None)
+            if name is None:
+                continue  # The user was revoked earlier.
+            identity = self.identities[name]
+            if remaining := tuple(other for other in identity.keys if other != key):
+                self.identities[name] = replace(identity, keys=remaining)
+            else:
+                del self.identities[name]
+        self._end_orphaned_sessions()
+
+    def _end_orphaned_sessions(self) -> None:
+        self.sessions = {
+            digest: session
+            for digest, session in self.sessions.items()
+            if session.key in self.names_of_keys
+        }
 
     def revoke_other_masters(self, survivor: str | None) -> None:
         """Revoke all masters except the one that continues the cluster alone, if any."""
@@ -139,8 +196,7 @@ class AccessState:
 
     def new_master_id(self) -> str:
         """Return an id like m4, above those of all present and former masters."""
-        present = (name for kind, name in self.identities if kind is IdentityKind.MASTER)
-        taken = {*present, *self.retired_masters}
+        taken = {*self.master_ids, *self.retired_masters}
         numbers = (int(name[1:]) for name in taken if re.fullmatch(r"m[0-9]{1,9}", name))
         candidates = (f"m{number}" for number in count(max(numbers, default=0) + 1))
         return next(name for name in candidates if name not in taken)
@@ -152,6 +208,12 @@ class AccessState:
             for digest, token in self.tokens.items()
             if token.kind is IdentityKind.USER and token.name == user
         ]
+
+    def delete_tokens_by(self, author: str) -> None:
+        """Delete the tokens that this user or master has created."""
+        for token in list(self.tokens.values()):
+            if token.author and token.author == author:
+                del self.tokens[token.digest]
 
     def put_token(self, token: TokenRecord, at_ms: int) -> None:
         """Store a token and delete the expired ones."""
@@ -172,4 +234,6 @@ class AccessState:
             self.revoked_masters,
             dict(self.revoked_users),
             self.retired_masters,
+            dict(self.login_expiries),
+            dict(self.sessions),
         )

@@ -9,6 +9,7 @@ from master.registry import (
     epochs,
     failovers,
     frameworks,
+    logins,
     maintenance,
     pools,
     reservations,
@@ -22,7 +23,7 @@ from master.registry.jobs import cron, reports, starts, submission, surges
 
 _SUBJECTS: Final = (
     *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, pools, backups),
-    *(submission, starts, reports, surges, cron, auth, secrets, failovers, versions),
+    *(submission, starts, reports, surges, cron, auth, logins, secrets, failovers, versions),
 )
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Raw, msgpack
 from msgspec.structs import astuple, force_setattr, replace
 
+from master.registry.auth_state import BrowserSession
 from master.registry.command import Command, Entry
 from master.registry.commands import COMMANDS
 from master.registry.jobs.attempts import JobAttempts
@@ -153,6 +154,8 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "tokens": list[TokenRecord],
     "grants": list[tuple[str, Grant]],
     "revoked_users": list[tuple[str, int]],
+    "login_expiries": list[tuple[bytes, int]],
+    "sessions": list[BrowserSession],
     "operations": list[OperationRecord],
     "jobs": list[_StoredJob],
     "instances": list[tuple[JobName, int, Instance]],
@@ -217,6 +220,8 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "tokens": access.tokens.values(),
         "grants": access.grants.items(),
         "revoked_users": access.revoked_users.items(),
+        "login_expiries": access.login_expiries.items(),
+        "sessions": access.sessions.values(),
         "operations": snapshot.operations,
         "jobs": (_StoredJob.from_record(job) for job, _ in snapshot.jobs),
         "instances": (
@@ -323,6 +328,10 @@ class SnapshotDecoder:
                 access.grants.update([record])
             case "revoked_users":
                 access.revoked_users.update([record])
+            case "login_expiries":
+                access.login_expiries.update([record])
+            case "sessions":
+                access.sessions[record.digest] = record
             case "operations":
                 state.add_operation(record)
             case "jobs":

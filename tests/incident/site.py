@@ -51,11 +51,14 @@ class Site:
         self.is_settled = False
 
         first = self.masters[0]
-        [self.recovery_key] = RECOVERY_KEY.findall(first.run(SETUP.command("init")).out)
+        printed = first.run(SETUP.command("init")).out
+        [self.recovery_key] = RECOVERY_KEY.findall(printed)
         for machine, name in ((self.laptop, "alice"), (self.alerts.machine, "monitor")):
             [token] = TOKEN.findall(first.run(SETUP.command("token user", NAME=name)).out)
             machine.run(SETUP.command("login", TOKEN=token))
-        in_parallel(lambda each: self.join(each, "master"), self.masters[1:])
+        join_first = SETUP.command("join -", TOKEN=TOKEN.findall(printed)[0])
+        in_parallel(lambda machine: machine.run(join_first), self.masters[1:3])
+        in_parallel(lambda each: self.join(each, "master"), self.masters[3:])
         in_parallel(lambda each: self.join(each, "agent"), self.agents)
         self.alerts.configure()
         self.load.submit(self.laptop)

@@ -325,8 +325,10 @@ def test_all_masters_and_their_disks_are_destroyed(site: Site) -> None:
 
     in_parallel(lambda each: each.run(rejoin), site.agents[1:])
     site.masters = [first, *(site.network.add_machine("master") for _ in range(MASTERS - 1))]
-    for machine in site.masters[1:]:
+    for machine in site.masters[1:3]:
         machine.run(RESTORE.item("Masters").command("join", TOKEN=for_masters))
+    for machine in site.masters[3:]:
+        site.join(machine, "master")
     site.alerts.machine.run(RESTORE.item("Users").command("login", ADDRESS=first.address))
     site.alerts.configure()
     site.alerts.reload()

@@ -154,7 +154,7 @@ def test_the_chart_is_restored_after_the_loss_of_all_masters(
     release.apply(*values)
     backup = f"/var/backups/trimast/{max(backups.glob('*.backup')).name}"
     release.shell("m4", f"echo {key} | trimast init --restore {backup} {AS_THIS_MASTER}")
-    token = release.trimast("m4", "token", "master").strip()
+    token = release.trimast("m4", "token", "master", "--uses", "2").strip()
     for name in ("m5", "m6"):
         release.shell(name, f"echo {token} | trimast join - {AS_THIS_MASTER}")
     for name in ("m4", "m5", "m6"):

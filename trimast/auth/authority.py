@@ -154,11 +154,13 @@ class Authority:
         now: datetime,
         days: int,
         hosts: Iterable[str] = (),
+        not_after: datetime | None = None,
     ) -> bytes:
         """Return a PEM certificate that expires no later than the authority, and its chain.
 
         Args:
             hosts: Addresses and DNS names by which clients such as browsers verify the server.
+            not_after: A time that the certificate must not outlast, whatever `days` is.
 
         Raises:
             NoAuthority: The authority has expired, or the clock is wrong.
@@ -166,6 +168,8 @@ class Authority:
         until = min(now + timedelta(days=days), self.not_after)
         if until <= now:
             raise NoAuthority(f"it has expired at {until}, and the clock says {now}")
+        if not_after is not None:
+            until = min(until, not_after)
         subject = _subject(f"Trimast {identity.kind}", identity.name)
         names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(str(identity))]
         # Without any DNS name, OpenSSL applies name constraints to a user name that has a dot.

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
@@ -28,6 +29,14 @@ ASKED_FROM: Final = "Trimast-Asked-From"
 """The header with the IP address of that user."""
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+
+Credential = Callable[[], Principal]
+"""Returns the current principal for a proof that a client has shown, or raises Unidentified."""
+
+
+class SessionEnded(Unidentified):
+    """The session of a browser is not valid, and asking its user for a password would not help."""
 
 
 class Routes:
@@ -72,7 +81,7 @@ class HttpAccess:
     """Middleware that authenticates and authorizes HTTP requests.
 
     Args:
-        with_password: Returns the principal for the request's password; None if it is not valid.
+        find_credential: Returns the request's valid password or its session; None without either.
         owner_of: Returns the user who started the affected work; None if the request concerns
             something else, or if the handler checks ownership.
         is_missing: Returns whether the request is for a task that has no files here. A user who may
@@ -84,16 +93,16 @@ class HttpAccess:
         identifier: "Identifier",
         routes: Routes,
         *,
-        with_password: Callable[[web.Request], Principal | None] = lambda _request: None,
+        find_credential: Callable[[web.Request], Credential | None] = lambda _request: None,
         owner_of: Callable[[web.Request], str | None] = lambda _request: None,
         is_missing: Callable[[web.Request], bool] = lambda _request: False,
     ) -> None:
         self._identifier = identifier
         self._routes = routes
-        self._with_password = with_password
+        self._find_credential = find_credential
         self._owner_of = owner_of
         self._is_missing = is_missing
-        self._connections: WeakKeyDictionary[web.RequestHandler, tuple[bytes, Principal]] = (
+        self._connections: WeakKeyDictionary[web.RequestHandler, tuple[Credential, Principal]] = (
             WeakKeyDictionary()
         )
 
@@ -111,6 +120,8 @@ class HttpAccess:
             return await handler(request)
         try:
             principal = self._principal(request)
+        except SessionEnded as reason:
+            return json_error(401, str(reason))
         except Unidentified as reason:
             return _unidentified(str(reason))
         owner = self._owner_of(request)
@@ -131,27 +142,39 @@ class HttpAccess:
 
     def _principal(self, request: web.Request) -> Principal:
         """Authenticate the request, or raise Unidentified."""
-        connection = request.get_extra_info("ssl_object")
-        certificate = None if connection is None else connection.getpeercert(binary_form=True)
-        if certificate is not None:
-            principal = self._identifier.principal(certificate)
-            self._connections[request.protocol] = certificate, principal
-            client = request.headers.get(ON_BEHALF_OF)
-            if client is not None and principal.kind is IdentityKind.MASTER:
-                set_forwarded_peer(request.headers.get(ASKED_FROM, ""))
-                return self._with_password(request) or self._identifier.client(client)
+        certificate = certificate_of(request)
+        if certificate is None:
+            credential = self._find_credential(request)
+        else:
+            credential = partial(self._identifier.principal, certificate)
+        if credential is None:
+            raise Unidentified(_UNKNOWN)
+        principal = credential()
+        self._connections[request.protocol] = credential, principal
+        client = request.headers.get(ON_BEHALF_OF)
+        if client is None or certificate is None or principal.kind is not IdentityKind.MASTER:
             return principal
-        with_password = self._with_password(request)
-        if with_password is not None:
-            return with_password
-        raise Unidentified(_UNKNOWN)
+        set_forwarded_peer(request.headers.get(ASKED_FROM, ""))
+        if forwarded := self._find_credential(request):
+            return forwarded()
+        return self._identifier.principal_named(IdentityKind.USER, client)
 
     def close_outdated_connections(self) -> None:
         """Close connections whose identity or permissions changed; streams may last for days."""
-        for connection, presented in list(self._connections.items()):
-            is_outdated = self._identifier.validate_connection(*presented) is not None
+        for connection, (credential, principal) in list(self._connections.items()):
+            try:
+                is_outdated = credential() != principal
+            except Unidentified:
+                is_outdated = True
             if is_outdated and connection.transport is not None:
                 connection.transport.abort()
+
+
+def certificate_of(request: web.Request) -> bytes | None:
+    """Return the client's certificate in DER format, if it has presented one."""
+    connection = request.get_extra_info("ssl_object")
+    certificate: bytes | None = connection and connection.getpeercert(binary_form=True)
+    return certificate
 
 
 def on_behalf_of(client: str) -> dict[str, str]:

@@ -74,7 +74,7 @@ class Identifier:
                 f"{identity.kind} {identity.name} was revoked, or is newer than the backup from "
                 "which the cluster was restored: join or log in again with a new token"
             )
-        return Principal(identity.kind, identity.name, self._grant_of(identity))
+        return self.principal_named(identity.kind, identity.name)
 
     def validate_connection(self, certificate: bytes, before: Principal) -> str | None:
         """Return why an open connection must close, such as a revocation, or None."""
@@ -84,18 +84,15 @@ class Identifier:
             return str(reason)
         return None if now == before else f"the permissions of {now.name} have changed"
 
-    def client(self, name: str) -> Principal:
-        """Return the principal of a user whom the caller has authenticated."""
-        return Principal(IdentityKind.USER, name, self._known.grant_of(name))
-
-    def _grant_of(self, identity: Identity) -> Grant | None:
-        match identity.kind:
+    def principal_named(self, kind: IdentityKind, name: str) -> Principal:
+        """Return the principal of an identity that the caller has authenticated."""
+        match kind:
             case IdentityKind.MASTER:
-                return FULL_ACCESS
+                return Principal(kind, name, FULL_ACCESS)
             case IdentityKind.AGENT:
-                return None
+                return Principal(kind, name, None)
             case IdentityKind.USER:
-                return self._known.grant_of(identity.name)
+                return Principal(kind, name, self._known.grant_of(name))
 
 
 def is_signed_by_any(certificate: bytes, authorities_pem: bytes) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from trimast.model.access import FULL_ACCESS, Extent, Grant, Verb, validate_permission
-from trimast.model.identity import IdentityKind
+from trimast.model.identity import IdentityKind, audit_name
 
 
 class Unidentified(Exception):
@@ -42,9 +42,8 @@ class Principal:
 
     @property
     def by(self) -> str:
-        """The name for logs and ownership. Machines get a prefix, so they cannot pass for users."""
-        is_machine = self.kind in {IdentityKind.AGENT, IdentityKind.MASTER}
-        return f"{self.kind} {self.name}" if is_machine else self.name
+        """The name for logs and ownership."""
+        return audit_name(self.kind, self.name)
 
     def validate_permission(self, verb: Verb, owner: str | None = None) -> str | None:
         """Return an error if the client may not perform this action, or None.

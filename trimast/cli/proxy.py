@@ -16,7 +16,8 @@ from trimast.auth.http_guard import restrict_to_local_users
 from trimast.auth.local_users import LocalUsers
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import Failed, LeaderMissing, run_async
+from trimast.cli.errors import Failed, LeaderMissing, cli_errors, run_async
+from trimast.cli.output import format_duration
 from trimast.mesos.proxy.driver_api import DriverApi, serve_zookeeper
 from trimast.mesos.proxy.liveness import MasterUnresponsive, await_while_responsive
 from trimast.mesos.proxy.v1_api import V1Api
@@ -90,11 +91,32 @@ def proxy(
 
 @click.command("web")
 @port_option
+@click.option(
+    "--link",
+    is_flag=True,
+    help="Instead, print a single-use link that logs any browser in with your permissions.",
+)
 @masters_options
-def open_web(port: int, master: str | None, directory: Path | None, timeout_s: float) -> None:
+def open_web(
+    port: int, link: bool, master: str | None, directory: Path | None, timeout_s: float
+) -> None:
     """Open the web UI of a cluster with certificates, through `trimast proxy`."""
     masters = resolve_masters(master, directory, timeout_s)
-    run_async(lambda: _serve(masters, LOOPBACK, port, opens=True))
+    if link:
+        _print_link(masters)
+    else:
+        run_async(lambda: _serve(masters, LOOPBACK, port, opens=True))
+
+
+def _print_link(masters: Masters) -> None:
+    with cli_errors(), masters.api() as api:
+        link = api.write("POST", "/v1/links")
+    click.echo(link["url"])
+    click.echo(
+        f"The link works once, within {format_duration(link['valid_ms'])}. Whoever opens it has "
+        "your permissions.",
+        err=True,
+    )
 
 
 async def _serve(

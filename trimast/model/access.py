@@ -266,6 +266,9 @@ class TokenRecord(Value):
         ends_at_ms: The expiry time, by the leader's wall clock.
         trusted: The traits that its agents may claim; None to trust their first registration.
         is_same_person: The token is for the previous holder of a revoked user name.
+        author: Who has created the token, as in the audit log. It is "" for the tokens of pools, of
+            offline provisioning and of release 1.0.
+        login_ms: How long a login with this token lasts; 0 for no limit.
     """
 
     digest: bytes
@@ -275,6 +278,8 @@ class TokenRecord(Value):
     ends_at_ms: int
     trusted: AgentTraits | None = None
     is_same_person: bool = False
+    author: str = ""
+    login_ms: int = 0
 
 
 class InitialAccess(Value):

@@ -38,6 +38,12 @@ def identity_from_uris(uris: Iterable[str]) -> Identity | None:
     return None if match is None else Identity(match[1], IdentityKind(match[2]), match[3])
 
 
+def audit_name(kind: IdentityKind | None, name: str) -> str:
+    """Return a name for logs and ownership. Machines get a prefix, so as not to pass for users."""
+    is_machine = kind in {IdentityKind.AGENT, IdentityKind.MASTER}
+    return f"{kind} {name}" if is_machine else name
+
+
 def is_name(text: str) -> bool:
     """Return whether this is a valid name for a cluster or an identity."""
     return re.fullmatch(_NAME, text) is not None

@@ -205,6 +205,21 @@ class BackupSummary:
 
 
 @dataclass(frozen=True, slots=True)
+class MasterToken:
+    """A token with which a master can still join, and get all keys of the cluster.
+
+    Attributes:
+        id: Its id, for `trimast token revoke --id`.
+        uses: How often it may still be used.
+        expires_at_ms: Its expiry, in milliseconds since the Unix epoch.
+    """
+
+    id: str
+    uses: int
+    expires_at_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterSummary:
     """The agents, work and backups of a cluster, according to the registry of one master.
 
@@ -213,12 +228,16 @@ class ClusterSummary:
         jobs: The unfinished jobs.
         backup: The last backup.
         paused_pools: The last error of each pool that is paused.
+        master_tokens: The tokens for masters that can still be used.
+        master_identities: The ids of all machines that have the keys of a master.
     """
 
     agents: AgentSummary
     jobs: JobSummary
     backup: BackupSummary
     paused_pools: dict[str, str] = field(default_factory=dict)
+    master_tokens: list[MasterToken] = field(default_factory=list)
+    master_identities: list[str] = field(default_factory=list)
 
 
 def majority_of(members: int) -> int:

@@ -73,6 +73,11 @@ def _name_in(host: str) -> str | None:
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 _CERTIFIED_NAMES: Final = frozenset({MEMBER_HOST, *map(host_name_of, IdentityKind)})
 _ELSEWHERE: Final = frozenset({"cross-site", "same-site"})
+_PREFLIGHT_HEADERS: Final = {
+    "Access-Control-Allow-Methods": "DELETE",
+    "Access-Control-Allow-Headers": "Authorization",
+    "Access-Control-Max-Age": "600",
+}
 
 OTHER_NAME: Final = (
     "The Host header is not a name of this server: use its address, or see host_names"
@@ -162,7 +167,7 @@ def allow_cross_origin(app: web.Application, is_trusted: Callable[[web.Request],
     @web.middleware
     async def answer_preflight(request: web.Request, handler: _Handler) -> web.StreamResponse:
         if request.method == "OPTIONS" and is_trusted(request):
-            return web.Response(status=204, headers={"Access-Control-Allow-Methods": "DELETE"})
+            return web.Response(status=204, headers=_PREFLIGHT_HEADERS)
         return await handler(request)
 
     async def add_headers(request: web.Request, response: web.StreamResponse) -> None:

@@ -13,6 +13,8 @@ from trimast.net.origin_checks import allow_cross_origin
 
 CONTENT_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript"}
 INDEX_FILE: Final = "index.html"
+SESSION_PAGE: Final = "/ui"
+"""The web UI for browsers with a link. Unlike `/`, it does not ask for a password."""
 NONCE: Final = "{nonce}"
 
 POLICY: Final = (
@@ -41,6 +43,7 @@ class WebUi:
 
     def mount(self, app: web.Application) -> None:
         app.router.add_get("/", self._index)
+        app.router.add_get(SESSION_PAGE, self._index)
         app.router.add_get("/page/{file}", self._file)
         allow_cross_origin(app, lambda request: is_from_web_ui(request, self._directory))
 

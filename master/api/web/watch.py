@@ -10,6 +10,7 @@ import structlog
 from aiohttp import web
 
 from master.api.web.watch_hub import WatchHub, encode, fields_of
+from master.auth.http_credentials import SESSION_PROTOCOL
 from master.server.registry_log import RegistryLog
 from master.views.events import ClusterHistory
 from trimast.auth.call_limits import usable_limit
@@ -55,7 +56,10 @@ class WatchApi:
         if len(self._open) >= usable_limit(current_principal(), WATCHERS_MAX):
             return json_error(503, "too many clients watch this master; use another one")
         socket = web.WebSocketResponse(
-            heartbeat=PING_S, max_msg_size=MESSAGE_BYTES_MAX, compress=False
+            heartbeat=PING_S,
+            max_msg_size=MESSAGE_BYTES_MAX,
+            compress=False,
+            protocols=[SESSION_PROTOCOL],
         )
         if not socket.can_prepare(request).ok:
             return json_error(426, "/watch is a WebSocket; see: trimast events")

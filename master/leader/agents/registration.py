@@ -20,6 +20,7 @@ from master.registry.auth import (
     EnrollIdentity,
     RecordAction,
 )
+from master.registry.logins import SESSION_COMMANDS
 from master.registry.outcome import Outcome
 from master.registry.pools import claimed_id
 from master.registry.records import TaskRecord
@@ -243,6 +244,8 @@ def on_access_decided(
     if isinstance(outcome, Refused) or isinstance(
         command, CreateToken | DeleteToken | RecordAction
     ):
+        return []
+    if isinstance(command, SESSION_COMMANDS):
         return []
     if isinstance(command, EnrollIdentity) and command.identity.kind is IdentityKind.AGENT:
         return []  # Agents do not call each other.

@@ -41,6 +41,7 @@ from master.registry.jobs.starts import (
 )
 from master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction, ScaleJob, SubmitJob
 from master.registry.jobs.surges import SurgeInstances, SurgeStep
+from master.registry.logins import CreateLink, ExpireLogins, ExpireSessions, OpenSession
 from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from master.registry.pool_records import PoolInfo, Stage
 from master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
@@ -216,6 +217,10 @@ EVERY_COMMAND: Final[list[Command]] = [
     ),
     RecordInternalError(b"digest", MasterId("m1")),
     *ACCESS_COMMANDS,
+    CreateLink(b"link", b"key"),
+    OpenSession(b"link", b"session"),
+    ExpireSessions(),
+    ExpireLogins(),
     RecordAgentStall(AGENT, "why"),
     RecordBrokenGpus(AGENT, (BrokenGpu("1", "why"),)),
     SetRecoveryKey("age1recipient"),

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
 from master.registry.apply import apply
+from master.registry.auth_state import BrowserSession
 from master.registry.command import Command, Entry
 from master.registry.commands import COMMANDS
 from master.registry.epochs import BeginEpoch
@@ -291,6 +292,8 @@ def a_full_registry() -> RegistryState:
     failed = JobRecord(replace(jobs[0], name=JobName("past")), 4, 5, failed=1 << 70)
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))
     state.access.revoked_users["carl"] = 7
+    state.access.login_expiries[b"key"] = 8
+    state.access.sessions[b"link"] = BrowserSession(b"link", b"key", 9, is_link=True)
     ended = TaskRecord(FRAMEWORK, a_task(TaskId("t8")), 98, 1_098, TaskState.FINISHED)
     state.completed_tasks[ended.key, ended.fence] = ended
     cpus = Quantities((Quantity("cpus", 0),))

@@ -19,6 +19,7 @@ from trimast.auth.client_context import context_trusting
 from trimast.auth.http_guard import (
     ASKED_FROM,
     ON_BEHALF_OF,
+    Credential,
     HttpAccess,
     Routes,
     restrict_to_local_users,
@@ -74,7 +75,7 @@ def tell(tmp_path: Path, story: Story) -> None:
         access = HttpAccess(
             Identifier("blue", known, now=lambda: NOW),
             ROUTES,
-            with_password=_with_password,
+            find_credential=_with_password,
             owner_of=lambda request: request.query.get("owner"),
             is_missing=lambda request: "missing" in request.query,
         )
@@ -105,10 +106,10 @@ def tell(tmp_path: Path, story: Story) -> None:
     asyncio.run(main())
 
 
-def _with_password(request: web.Request) -> Principal | None:
+def _with_password(request: web.Request) -> Credential | None:
     if request.headers.get("Authorization") != "right":
         return None
-    return Principal(IdentityKind.USER, "marathon", Grant(Level.OPERATOR))
+    return lambda: Principal(IdentityKind.USER, "marathon", Grant(Level.OPERATOR))
 
 
 def test_clients_are_identified_and_their_permissions_checked(tmp_path: Path) -> None:

@@ -10,11 +10,12 @@ from trimast.cli.connection import masters_options, resolve_masters
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
+from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.api_client import quote_name
 
 COLUMNS = (
     *("kind", "id", "level", "roles", "users", "priority_max"),
-    *("machines", "uses_left", "valid_for"),
+    *("machines", "uses_left", "valid_for", "token_id", "author"),
 )
 NOTHING = "nothing"
 
@@ -30,12 +31,7 @@ def access(master: str | None, directory: Path | None, timeout_s: float, as_json
     rows = [_identity_row(each, grants) for each in reply["identities"]]
     named = {each["name"] for each in reply["identities"] if each["kind"] == IdentityKind.USER}
     rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
-    rows += [
-        _row("token", each["name"] or f"for {each['kind']}s")
-        | {"uses_left": each["uses"], "valid_for": format_time_left(each["expires_at_ms"])}
-        for each in reply["tokens"]
-        if each["uses"]
-    ]
+    rows += [_token_row(token) for token in reply["tokens"] if token["uses"]]
     print_rows(
         rows, COLUMNS, as_json=as_json, empty_message="the cluster has no authority of its own"
     )
@@ -84,7 +80,18 @@ def _identity_row(identity: Row, grants: dict[str, Row]) -> Row:
     row = _row(identity["kind"], identity["name"]) | {"machines": identity["keys"]}
     if identity["kind"] == IdentityKind.USER and identity["name"] in grants:
         row |= _permissions(grants[identity["name"]])
+    if expires_at_ms := identity.get("expires_at_ms"):
+        row["valid_for"] = format_time_left(expires_at_ms)
     return row
+
+
+def _token_row(token: Row) -> Row:
+    return _row("token", token["name"] or f"for {token['kind']}s") | {
+        "uses_left": token["uses"],
+        "valid_for": format_time_left(token["expires_at_ms"]),
+        "token_id": token.get("digest", "")[:TOKEN_ID_CHARS],
+        "author": token.get("author"),
+    }
 
 
 def _client_row(name: str, grant: Row) -> Row:

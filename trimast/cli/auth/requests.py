@@ -15,9 +15,12 @@ from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
+from trimast.model.token_limits import TOKEN_LIMITS
 from trimast.net.api_client import Document, quote_name
 
 DAY_MS = 24 * 60 * 60 * 1000
+FIRST_AGENTS = TOKEN_LIMITS[IdentityKind.AGENT].uses_default
+"""How many agents can join with the token that `trimast init` prints."""
 
 
 def change_access(masters: Masters, method: str, path: str, body: Document = None) -> None:

@@ -8,12 +8,24 @@ from typing import Any, TypeVar
 
 import click
 
-from trimast.cli.auth.requests import change_access, grant_permissions, new_token, read_secret
+from trimast.cli.auth.requests import (
+    change_access,
+    grant_permissions,
+    new_token,
+    read_secret,
+    show_access,
+)
 from trimast.cli.connection import Masters, masters_options, resolve_masters
-from trimast.cli.errors import InvalidUsage
-from trimast.cli.machines.token_input import format_token_command, read_token, token_argument
+from trimast.cli.errors import Failed, InvalidUsage
+from trimast.cli.machines.token_input import (
+    STANDARD_INPUT,
+    format_token_command,
+    read_token,
+    token_argument,
+)
 from trimast.model.access import Level
 from trimast.model.identity import IdentityKind, is_name
+from trimast.model.token_limits import TOKEN_ID_CHARS, TOKEN_LIMITS
 from trimast.model.units import duration_ms
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
@@ -35,6 +47,27 @@ def token_options(command: CommandT) -> CommandT:
     return command
 
 
+def _uses_option(kind: IdentityKind) -> Callable[[CommandT], CommandT]:
+    limits = TOKEN_LIMITS[kind]
+    return click.option(
+        "--uses",
+        type=click.IntRange(1, limits.uses_max),
+        default=limits.uses_default,
+        show_default=True,
+        help="How many machines can use the token.",
+    )
+
+
+def _parse_duration(option: str, text: str) -> int:
+    try:
+        parsed_ms = duration_ms(text)
+    except ValueError as error:
+        raise InvalidUsage(f"{option}: {error}") from error
+    if not parsed_ms:
+        raise InvalidUsage(f"{option}: must be longer than 0")
+    return parsed_ms
+
+
 @click.group()
 def token() -> None:
     """Create and invalidate the tokens with which machines and users join the cluster."""
@@ -44,10 +77,7 @@ def _create(
     masters: Masters, kind: IdentityKind, valid: str, *, level: str | None = None, **more: Any
 ) -> None:
     """Create and print a token. If the token is accepted, also give its user this `level`."""
-    try:
-        valid_ms = duration_ms(valid)
-    except ValueError as error:
-        raise InvalidUsage(f"--for: {error}") from error
+    valid_ms = _parse_duration("--for", valid)
     created = new_token(masters, kind, valid_ms=valid_ms, **more)
     if level is not None:
         grant_permissions(masters, more["name"], level)
@@ -63,7 +93,7 @@ def _create(
 @token.command("master")
 @masters_options
 @token_options
-@click.option("--uses", type=click.IntRange(1), default=4, show_default=True)
+@_uses_option(IdentityKind.MASTER)
 def for_masters(
     master: str | None,
     directory: Path | None,
@@ -81,7 +111,7 @@ def for_masters(
 @token.command("agent")
 @masters_options
 @token_options
-@click.option("--uses", type=click.IntRange(1), default=1000, show_default=True)
+@_uses_option(IdentityKind.AGENT)
 @click.option(
     "--resources",
     default="",
@@ -124,7 +154,7 @@ def for_agents(
 @click.argument("name")
 @masters_options
 @token_options
-@click.option("--uses", type=click.IntRange(1), default=1, show_default=True)
+@_uses_option(IdentityKind.USER)
 @click.option(
     "--level",
     type=click.Choice([level.value for level in Level]),
@@ -136,6 +166,12 @@ def for_agents(
     help="Reuse the name of a revoked user who is returning. Nobody else can take the name, "
     "because it still owns that user's work.",
 )
+@click.option(
+    "--login-for",
+    metavar="DURATION",
+    help="End each login with this token after this time, such as 90d. Renewal does not extend "
+    "it.  [default: until the user is revoked]",
+)
 def for_user(
     name: str,
     master: str | None,
@@ -146,12 +182,16 @@ def for_user(
     uses: int,
     level: str | None,
     same_person: bool,
+    login_for: str | None,
 ) -> None:
     """Create a login token for a user or a framework; see trimast login."""
     if not is_name(name):
         raise InvalidUsage(f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'")
     masters = resolve_masters(master, directory, timeout_s)
     secret = None if secret_file is None else read_secret(secret_file)
+    expiry: dict[str, Any] = {}  # Masters of release 1.0 refuse the field.
+    if login_for is not None:
+        expiry["login_ms"] = _parse_duration("--login-for", login_for)
     if level is None:
         click.echo(
             f"# unless {name} has permissions already: trimast grant {name} developer", err=True
@@ -165,17 +205,31 @@ def for_user(
         uses=uses,
         secret=secret,
         is_same_person=same_person,
+        **expiry,
     )
 
 
 @token.command("revoke")
 @token_argument
+@click.option("--id", "token_id", metavar="ID", help="The token's id in `trimast access`.")
 @masters_options
-def revoke(given: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+def revoke(
+    given: str, token_id: str | None, master: str | None, directory: Path | None, timeout_s: float
+) -> None:
     """Invalidate a token before it expires. It is read from standard input or a file."""
-    digest = read_token(given).digest
+    if token_id is not None and given != STANDARD_INPUT:
+        raise InvalidUsage("pass either a token or --id")
     masters = resolve_masters(master, directory, timeout_s)
-    change_access(masters, "DELETE", f"/v1/tokens/{digest.hex()}")
+    digest = read_token(given).digest.hex() if token_id is None else _find_digest(masters, token_id)
+    change_access(masters, "DELETE", f"/v1/tokens/{digest}")
+
+
+def _find_digest(masters: Masters, token_id: str) -> str:
+    for known in show_access(masters)["tokens"]:
+        digest: str = known.get("digest", "")
+        if digest[:TOKEN_ID_CHARS] == token_id:
+            return digest
+    raise Failed(f"--id: there is no token {token_id!r}; see: trimast access")
 
 
 def format_time_left(ends_at_ms: int) -> str:

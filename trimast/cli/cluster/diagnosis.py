@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from trimast.cli.output import format_duration
+from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
 from trimast.model.status import (
     BRAKE_REMEDY,
@@ -19,6 +20,7 @@ from trimast.model.status import (
     failure_tolerance,
     majority_of,
 )
+from trimast.model.token_limits import validate_token_limits
 
 # These limits are those of the alerts in alerts.yml.
 BACKUP_AGE_MAX_MS: Final = 2 * 86_400_000
@@ -138,6 +140,7 @@ def diagnose(
         *_clock_problems(reports, now_ms),
         *_certificate_problems(certificate, now_ms),
         *_version_problems(versions),
+        *(() if summary is None else _master_key_problems(summary, masters, now_ms)),
         *(() if summary is None else _backup_problems(summary.backup, now_ms)),
         *(() if summary is None else _agent_problems(summary, is_local=is_local)),
         *(() if summary is None else _job_problems(summary)),
@@ -303,6 +306,29 @@ def _certificate_problems(first: CertificateExpiry | None, now_ms: int) -> Itera
 def describe_expiry(certificate: CertificateExpiry, now_ms: int) -> str:
     left_ms = certificate.expires_at_ms - now_ms
     return f"expires in {format_duration(left_ms)}" if left_ms > 0 else "has expired"
+
+
+def _master_key_problems(
+    summary: ClusterSummary, masters: list[MasterRow], now_ms: int
+) -> Iterator[Problem]:
+    """Yield who has, or can get, the keys of the cluster without being a member of the quorum."""
+    members = {master.id for master in masters}
+    for name in sorted(set(summary.master_identities) - members):
+        yield Problem(
+            f"{name} has the keys of a master, but is not a member of the quorum",
+            f"if it waits for a partner, join one more master; otherwise: trimast revoke master "
+            f"{name}, and if you do not know that machine: trimast tls rotate",
+        )
+    for token in summary.master_tokens[:NAMED_MAX]:
+        left_ms = token.expires_at_ms - now_ms
+        excess = validate_token_limits(IdentityKind.MASTER, uses=token.uses, valid_ms=left_ms)
+        # A new cluster needs its token until it can tolerate a failure.
+        if excess or failure_tolerance(len(members), len(members)):
+            yield Problem(
+                f"a token for masters is valid for another {format_duration(left_ms)}, and gives "
+                "its holder all keys of the cluster",
+                f"unless a master is about to join: trimast token revoke --id {token.id}",
+            )
 
 
 def _version_problems(versions: Mapping[str, int]) -> Iterator[Problem]:

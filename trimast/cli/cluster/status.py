@@ -140,6 +140,8 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
         yield "Agents", outdated + _format_counts(summary.agents.states)
         yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)
+        if uses := sum(token.uses for token in summary.master_tokens):
+            yield "Tokens", f"{uses} more master{'s' * (uses > 1)} can join; see: trimast access"
     certificate = diagnosis.next_certificate
     if certificate is None:
         yield "Certificates", "none"

@@ -15,7 +15,7 @@ from trimast.auth.bootstrap import bootstrap_identities
 from trimast.auth.identity_directory import CERTIFICATE_FILE, FOUNDING_FILE
 from trimast.auth.known_clusters import clusters_directory, set_login_aside
 from trimast.cli.auth.ca_options import ca_options, load_ca
-from trimast.cli.auth.requests import new_token, show_access
+from trimast.cli.auth.requests import FIRST_AGENTS, new_token, show_access
 from trimast.cli.cluster.backup import replace_recovery_key
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
@@ -175,12 +175,13 @@ def _wait_until_bootstrapped(masters: Masters) -> None:
 
 
 def _print_joins(masters: Masters) -> None:
-    for_masters = new_token(masters, IdentityKind.MASTER, uses=4)
-    for_agents = new_token(masters, IdentityKind.AGENT, uses=1000)
+    for_masters = new_token(masters, IdentityKind.MASTER, uses=2)
+    for_agents = new_token(masters, IdentityKind.AGENT, uses=FIRST_AGENTS)
     print(f"""
 On two more machines, so that the cluster survives the loss of a master:
     {format_token_command(for_masters, "join")}
 On each machine that should run tasks:
     {format_token_command(for_agents, "join")}
 
-These tokens expire in 24 hours. Use `trimast token` to create more, or to add users.""")
+These tokens admit 2 masters and {FIRST_AGENTS} agents, and expire in 24 hours.
+Use `trimast token` to create more, or to add users.""")

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import click
 
-from trimast.cli.auth.requests import new_token
+from trimast.cli.auth.requests import FIRST_AGENTS, new_token
 from trimast.cli.connection import Masters
 from trimast.cli.machines.directories import Machine
 from trimast.cli.machines.token_input import STANDARD_INPUT, format_token_command
@@ -18,8 +18,6 @@ from trimast.model.identity import IdentityKind
 from trimast.process.modules import child_environment, module_command
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
-
-AGENTS_MAX = 10_000
 
 
 def restore_options(command: CommandT) -> CommandT:
@@ -95,8 +93,8 @@ def restore_master(
 
 def print_next_steps(masters: Masters, restored: RestoredCluster) -> None:
     """Print the commands with which masters, agents and users return."""
-    for_masters = new_token(masters, IdentityKind.MASTER, uses=4)
-    for_agents = new_token(masters, IdentityKind.AGENT, uses=AGENTS_MAX)
+    for_masters = new_token(masters, IdentityKind.MASTER, uses=2)
+    for_agents = new_token(masters, IdentityKind.AGENT, uses=FIRST_AGENTS)
     print(f"""Restored the cluster {restored.cluster} from the {restored.description}.
 This machine is its master {restored.master_id}.
 You are logged in as its administrator {restored.user}. The recovery key stays the same.
@@ -112,6 +110,7 @@ On each agent that does not return by itself (its tasks keep running):
 For each user who knows only the addresses of the lost masters:
     trimast login --address {for_agents.addresses[0]}
 These tokens expire in 24 hours. Users who are newer than the backup need `trimast token user`.
+If more than {FIRST_AGENTS} agents are newer, create a token for them: trimast token agent --uses N
 
 New jobs run at once. The work of the lost cluster is held: nothing is run again or killed until
 you release it. When the agents have returned:

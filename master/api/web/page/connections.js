@@ -1,5 +1,7 @@
 // Connections to all masters, so that the page outlives the one that served it.
 
+import { sessionHeaders, sessionProtocols } from "./session.js";
+
 const RETRY_MS = 250;
 const RETRY_MAX_MS = 4000;
 const IDLE_TIMEOUT_MS = 6000;
@@ -75,7 +77,7 @@ export class MasterConnections {
     const connection = needs_leader ? leading : (following ?? connected[0]);
     if (!connection) throw new Error(connected.length > 0 ? "no master leads at this moment" : "no master can be reached");
     const given = Object.entries({ ...query, ...(needs_leader || is_local ? {} : { stale: true }) }).filter(([, value]) => value !== "");
-    const options = { method, body: body && JSON.stringify(body), credentials: "include", cache: "no-store", signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) };
+    const options = { method, headers: sessionHeaders(), body: body && JSON.stringify(body), credentials: "include", cache: "no-store", signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) };
     const response = await fetch(`//${connection.address}${path}?${new URLSearchParams(given)}`, options).catch(() => {
       throw new Error(method === "GET" ? "the master does not respond" : "the master did not respond, so the outcome is unknown");
     });
@@ -92,7 +94,7 @@ class Connection {
     this.address = address;
     this.status = null;
     this.id = null;
-    this.socket = new WebSocket(`${location.protocol === "https:" ? "wss" : "ws"}://${address}/watch?${query}`);
+    this.socket = new WebSocket(`${location.protocol === "https:" ? "wss" : "ws"}://${address}/watch?${query}`, sessionProtocols());
     this.socket.onmessage = ({ data }) => this.on(JSON.parse(data), receive);
     this.socket.onclose = () => this.end(receive, closed);
     this.resetTimeout();

@@ -6,6 +6,7 @@ import { end_ms, moments, SLOWER } from "./failover.js";
 import { page } from "./page.js";
 import { Poller } from "./poller.js";
 import { requests } from "./requests.js";
+import { hasLink, startSession } from "./session.js";
 import { hashOf, isSameView, reduce, routeOf, START } from "./state.js";
 
 const POLL_MS = 250;
@@ -13,6 +14,13 @@ const CLOCK_MS = 1000;
 const REPLAY_PAUSE_MS = 1500;
 /** Requests wait this long for the first connection to a master that can serve them. */
 const CONNECT_MS = 1500;
+
+// A link that is pasted into an open tab changes only the fragment.
+addEventListener("hashchange", () => hasLink() && location.reload());
+await startSession((text) => dispatch({ type: "notified", text })).catch((error) => {
+  document.getElementById("page").textContent = `Cannot log in: ${error.message}`;
+  return new Promise(() => {}); // Without a session, the rest of the page never starts.
+});
 
 let state = { ...START, now: Date.now(), route: routeOf(location.hash) };
 let is_drawing = false;

@@ -219,3 +219,8 @@ def test_an_agent_with_untrusted_claims_is_a_problem() -> None:
     [problem] = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
     assert problem.problem == "agent S7 has claims that the masters do not trust: hostname b"
     assert "trimast agent trust S7" in problem.remedy
+
+
+def test_a_machine_with_the_keys_of_a_master_must_be_a_member() -> None:
+    [found] = diagnose(reports(), replace(SUMMARY, master_identities=[*IDS, "m6"]), 0).problems
+    assert "trimast revoke master m6" in found.remedy

@@ -1,0 +1,65 @@
+// The session of a browser that was logged in by `trimast web --link`.
+//
+// It is not a cookie: a cookie would reach only one master, but every port of its machine, where tasks may listen.
+
+const STORAGE_KEY = "session";
+const LINK_PREFIX = "#link=";
+const RETRY_MS = 500;
+const ATTEMPTS_MAX = 20;
+const CHECK_MS = 5000;
+const BLOB_KEPT_MS = 60000;
+
+/** The secret of this tab's session, or null. */
+let secret = null;
+
+export const hasLink = () => location.hash.startsWith(LINK_PREFIX);
+export const sessionHeaders = () => (secret ? { Authorization: `Bearer ${secret}` } : {});
+export const sessionProtocols = () => (secret ? ["trimast-session", secret] : []);
+
+/** Open or resume the session, if this is the page for sessions. Throws an error for the user. */
+export async function startSession(notify) {
+  if (location.pathname !== "/ui") return;
+  if (hasLink()) {
+    const link = location.hash.slice(LINK_PREFIX.length);
+    history.replaceState(null, "", location.pathname);
+    sessionStorage.setItem(STORAGE_KEY, await exchange(link));
+  }
+  secret = sessionStorage.getItem(STORAGE_KEY);
+  if (!secret) throw new Error("this tab is not logged in; get a link: trimast web --link");
+  addEventListener("click", (event) => download(event).catch((error) => notify(error.message)));
+  setInterval(() => reportEnd(notify), CHECK_MS);
+}
+
+/** Exchange the link for a new secret. The request is repeated for as long as an election takes. */
+async function exchange(link) {
+  const bytes = crypto.getRandomValues(new Uint8Array(32));
+  const chosen = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  const body = JSON.stringify({ link, secret: chosen });
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+    const response = await fetch("/v1/sessions", { method: "POST", body, signal: AbortSignal.timeout(CHECK_MS) }).catch(() => null);
+    if (response?.ok) return chosen;
+    if (response && response.status !== 503) throw new Error((await response.json()).error);
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+  }
+  throw new Error("the leader cannot be reached, or this browser does not trust its certificate");
+}
+
+/** A refused WebSocket does not say why, so the end of the session would look like an outage. */
+async function reportEnd(notify) {
+  const response = await fetch("/v1/permissions", { headers: sessionHeaders() }).catch(() => null);
+  if (response?.status === 401) notify((await response.json()).error);
+}
+
+/** A link cannot carry the session's header, so its file is fetched here. */
+async function download(event) {
+  const link = event.target.closest("a[href^='//']");
+  if (!link) return;
+  event.preventDefault();
+  const response = await fetch(link.href, { headers: sessionHeaders() });
+  if (!response.ok) throw new Error((await response.json()).error);
+  const saver = document.createElement("a");
+  saver.href = URL.createObjectURL(new Blob([await response.blob()], { type: "application/octet-stream" }));
+  saver.download = new URL(link.href).searchParams.get("path").split("/").at(-1);
+  saver.click();
+  setTimeout(() => URL.revokeObjectURL(saver.href), BLOB_KEPT_MS);
+}

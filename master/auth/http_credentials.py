@@ -1,0 +1,80 @@
+"""Identifies the HTTP clients of a cluster with certificates that present none themselves."""
+
+from collections.abc import Callable
+from functools import partial
+from hashlib import sha256
+from typing import TYPE_CHECKING, Final
+
+from aiohttp import web
+from prometheus_client import CollectorRegistry
+
+from master.auth.basic_auth import Authentication, Credentials
+from master.registry.auth_state import AccessState
+from trimast.auth.http_guard import Credential, SessionEnded
+from trimast.auth.principal import Principal
+from trimast.model.identity import IdentityKind
+from trimast.process.clock import wall_ms
+
+if TYPE_CHECKING:  # See `master/auth/guard.py`.
+    from trimast.auth.identification import Identifier
+
+SESSION_PROTOCOL: Final = "trimast-session"
+"""Browsers cannot add headers to a WebSocket, so they offer this subprotocol and the secret."""
+
+
+class HttpCredentials:
+    """The passwords and the browser sessions that a master accepts.
+
+    Args:
+        access: Returns the current access state of the registry.
+    """
+
+    def __init__(
+        self,
+        identifier: "Identifier",
+        access: Callable[[], AccessState],
+        passwords: Credentials | None,
+        prometheus: CollectorRegistry,
+    ) -> None:
+        self._identifier = identifier
+        self._access = access
+        self._basic: Authentication | None = None
+        self._granted = frozenset[str]()
+        if passwords is not None:
+            self._basic = Authentication(passwords, prometheus)
+            self._granted = passwords.granted
+
+    def find(self, request: web.Request) -> Credential | None:
+        """Return the request's session or valid password, or raise web.HTTPTooManyRequests."""
+        if secret := _session_secret_in(request):
+            return partial(self._identify_session, digest_of_secret(secret))
+        principal = None if self._basic is None else self._basic.principal(request)
+        if principal is None:
+            return None
+        if principal.name in self._granted:
+            return partial(self._identify_user, principal.name)
+        return lambda: principal
+
+    def _identify_user(self, name: str) -> Principal:
+        # `grant_of` would allow everything on a master that has not received the registry yet.
+        return Principal(IdentityKind.USER, name, self._access().grants.get(name))
+
+    def _identify_session(self, digest: bytes) -> Principal:
+        access = self._access()
+        session = access.sessions.get(digest)
+        if session is None or session.is_link or wall_ms() >= session.ends_at_ms:
+            raise SessionEnded("the session has ended; get a new link: trimast web --link")
+        return self._identifier.principal_named(*access.names_of_keys[session.key])
+
+
+def digest_of_secret(secret: str) -> bytes:
+    """Return the digest by which the registry knows a link or a session."""
+    return sha256(secret.encode(errors="replace")).digest()
+
+
+def _session_secret_in(request: web.Request) -> str:
+    scheme, _, secret = request.headers.get("Authorization", "").partition(" ")
+    if scheme.lower() == "bearer":
+        return secret
+    protocol, _, secret = request.headers.get("Sec-WebSocket-Protocol", "").partition(",")
+    return secret.strip() if protocol == SESSION_PROTOCOL else ""

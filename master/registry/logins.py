@@ -1,0 +1,124 @@
+"""Commands about logins that expire, and about the sessions of browsers."""
+
+from typing import ClassVar, Final
+
+from master.registry.auth import AccessCommand, invalid, nothing
+from master.registry.auth_state import AccessState, BrowserSession
+from master.registry.outcome import APPLIED, Outcome, refused
+from trimast.model.refusal import RefusalReason, Refused
+
+LINK_MS: Final = 5 * 60_000
+SESSION_MS: Final = 12 * 3_600_000
+SESSIONS_MAX: Final = 32
+"""The links and sessions of one login. This also bounds what a viewer can write to the log."""
+
+
+class CreateLink(AccessCommand):
+    """Stores a link with which one browser can act for a login.
+
+    Attributes:
+        digest, key: See `BrowserSession`.
+    """
+
+    SINCE: ClassVar[int] = 2
+
+    digest: bytes
+    key: bytes
+
+    def validate(self, access: AccessState) -> Refused | None:
+        """Return the refusal that the command would get, or None."""
+        if self.key not in access.names_of_keys:
+            return invalid("the cluster does not know this login: see trimast login")
+        if sum(session.key == self.key for session in access.sessions.values()) >= SESSIONS_MAX:
+            return refused(
+                RefusalReason.OVERLOADED,
+                f"this login has reached the limit of {SESSIONS_MAX} links and browser sessions; "
+                "wait until one expires, or use trimast web without --link",
+            )
+        return None
+
+    def change(self, access: AccessState, at_ms: int) -> Outcome:
+        if refusal := self.validate(access):
+            return refusal
+        link = BrowserSession(self.digest, self.key, at_ms + LINK_MS, is_link=True)
+        access.sessions[self.digest] = link
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "create a link for a browser"
+
+
+class OpenSession(AccessCommand):
+    """Exchanges a link for a session.
+
+    Attributes:
+        link, session: The digest of its secret.
+    """
+
+    SINCE: ClassVar[int] = 2
+
+    link: bytes
+    session: bytes
+
+    def validate(self, access: AccessState, at_ms: int) -> Refused | None:
+        """Return the refusal that the command would get at this time, or None."""
+        if self.session in access.sessions:
+            return nothing("the session is open already")
+        link = access.sessions.get(self.link)
+        if link is None or not link.is_link or at_ms >= link.ends_at_ms:
+            return invalid("the link has expired or was used; get a new one: trimast web --link")
+        return None
+
+    def change(self, access: AccessState, at_ms: int) -> Outcome:
+        if refusal := self.validate(access, at_ms):
+            return refusal
+        key = access.sessions.pop(self.link).key
+        ends_at_ms = at_ms + SESSION_MS
+        if key in access.login_expiries:
+            ends_at_ms = min(ends_at_ms, access.login_expiries[key])
+        access.sessions[self.session] = BrowserSession(self.session, key, ends_at_ms, is_link=False)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "open a session in a browser"
+
+
+class ExpireSessions(AccessCommand):
+    """Removes the links and sessions that have expired, which closes their open streams."""
+
+    SINCE: ClassVar[int] = 2
+
+    def find_expired(self, access: AccessState, at_ms: int) -> list[bytes]:
+        sessions = access.sessions.values()
+        return [session.digest for session in sessions if session.ends_at_ms <= at_ms]
+
+    def change(self, access: AccessState, at_ms: int) -> Outcome:
+        for digest in self.find_expired(access, at_ms):
+            del access.sessions[digest]
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "remove expired browser sessions"
+
+
+class ExpireLogins(AccessCommand):
+    """Removes the logins that have expired, which closes their streams at masters and agents."""
+
+    SINCE: ClassVar[int] = 2
+
+    def find_expired(self, access: AccessState, at_ms: int) -> list[bytes]:
+        return [key for key, ends_at_ms in access.login_expiries.items() if ends_at_ms <= at_ms]
+
+    def _change(self, access: AccessState, at_ms: int) -> Outcome:
+        expired = self.find_expired(access, at_ms)
+        if not expired:
+            return nothing("no login has expired")
+        access.end_logins(expired)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "remove expired logins"
+
+
+SESSION_COMMANDS: Final = (CreateLink, OpenSession, ExpireSessions)
+"""Agents know nothing of sessions, so these commands leave the version of their rules as it is."""

@@ -1,0 +1,40 @@
+"""How often and for how long join tokens may be used."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from trimast.model.identity import IdentityKind
+
+TOKEN_ID_CHARS: Final = 12
+"""Listings identify a token by this many hexadecimal digits of its digest."""
+_DAY_MS: Final = 86_400_000
+_CLOCK_SKEW_MS: Final = 300_000
+"""The client computes the expiry, and its clock may be ahead of the leader's."""
+
+
+@dataclass(frozen=True, slots=True)
+class TokenLimits:
+    uses_default: int
+    uses_max: int
+    days_max: int
+
+
+TOKEN_LIMITS: Final[Mapping[IdentityKind, TokenLimits]] = {
+    IdentityKind.MASTER: TokenLimits(uses_default=1, uses_max=6, days_max=7),
+    IdentityKind.AGENT: TokenLimits(uses_default=10, uses_max=1_000_000, days_max=365),
+    IdentityKind.USER: TokenLimits(uses_default=1, uses_max=16, days_max=30),
+}
+
+
+def validate_token_limits(kind: IdentityKind, *, uses: int, valid_ms: int) -> str | None:
+    """Return an error if a token has too many uses or lasts too long, or None."""
+    limits = TOKEN_LIMITS[kind]
+    if uses > limits.uses_max:
+        return f"uses: {uses} exceeds the limit of {limits.uses_max} for a token for {kind}s"
+    if valid_ms > limits.days_max * _DAY_MS + _CLOCK_SKEW_MS:
+        return (
+            f"expires_at_ms: a token for {kind}s may be valid for at most {limits.days_max} days;"
+            " choose a shorter time with --for"
+        )
+    return None
