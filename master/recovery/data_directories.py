@@ -1,6 +1,7 @@
 """Reads data directories and backups without a running master."""
 
 import time
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -15,6 +16,7 @@ from replication.recovery.inspection import Findings, inspect
 from replication.storage.data_directory import IGNORED_FILES, check_data_format, is_in_use
 from replication.storage.files import OsDirectory
 from replication.storage.identity import DataFormatUnsupported
+from trimast.process.service_account import acting_as, find_account
 
 _TRIES: Final = 5
 _PAUSE_S: Final = 0.2
@@ -63,6 +65,11 @@ def inspect_directory(path: Path) -> InspectedDirectory:
         time.sleep(_PAUSE_S)
         findings = inspect(OsDirectory(path))
     return InspectedDirectory(path, in_use, findings)
+
+
+def as_owner_of(directory: Path) -> AbstractContextManager[None]:
+    """Make root change a master's directory with the rights of the account that controls it."""
+    return acting_as(find_account(directory.absolute().parent, directory))
 
 
 def registry_after(findings: Findings, index: int) -> RegistryState:

@@ -15,6 +15,7 @@ from master.recovery.data_directories import (
     Failed,
     InspectedDirectory,
     InvalidUsage,
+    as_owner_of,
     count_records,
     inspect_directory,
     registry_after,
@@ -118,7 +119,7 @@ def apply_command(data_dir: Path, plan_file: Path, yes: bool) -> None:
             err=True,
         )
     try:
-        with locked(data_dir):
+        with as_owner_of(data_dir), locked(data_dir):
             # Check again, now that the lock keeps other processes from changing the directory.
             found = inspect_directory(data_dir)
             _check_as_planned(found, fields, target)

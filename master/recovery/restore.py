@@ -9,6 +9,7 @@ import json
 import os
 import shutil
 from collections.abc import Mapping
+from contextlib import ExitStack
 from datetime import UTC, datetime
 from itertools import count, groupby
 from operator import attrgetter
@@ -20,7 +21,7 @@ from msgspec.structs import replace
 
 from master.recovery.archive import CONTENT_DIRECTORY, NO_SECRETS_KEY, format_incomplete
 from master.recovery.backup import VerifiedBackup, open_backup
-from master.recovery.data_directories import Failed, InvalidUsage, count_records
+from master.recovery.data_directories import Failed, InvalidUsage, as_owner_of, count_records
 from master.recovery.description import format_time
 from master.recovery.encryption import key_option
 from master.registry.auth import KEYS_MAX
@@ -198,7 +199,8 @@ def first_master_command(
         access.version += 1
         _write_data(backup, data_dir, own_id, masters, now_ms)
     try:
-        identity.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with as_owner_of(identity):
+            identity.mkdir(mode=0o700, parents=True, exist_ok=True)
         signing = access.authorities[0]
         write_private(identity / SEAL_FILE, seal.key)
         stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
@@ -317,15 +319,21 @@ def _write_data(
     )
     identity = DiskIdentity(header.cluster_id, own_id, members[own_id].disk_id, 0)
     try:
-        data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with locked(data_dir):
+        with ExitStack() as lock:
+            with as_owner_of(data_dir):
+                data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+                lock.enter_context(locked(data_dir))
             _check_empty(data_dir)
             try:
-                directory = OsDirectory(data_dir)
-                make_directory(directory, identity, configuration, CapturedRegistry(snapshot))
+                with as_owner_of(data_dir):
+                    directory = OsDirectory(data_dir)
+                    make_directory(directory, identity, configuration, CapturedRegistry(snapshot))
+                    (data_dir / CONTENT_DIRECTORY).mkdir(mode=0o700)
+                # Only root may be able to read the backup.
                 _write_files(backup, data_dir / CONTENT_DIRECTORY)
             except BaseException:
-                shutil.rmtree(data_dir, ignore_errors=True)  # It was empty.
+                with as_owner_of(data_dir):
+                    shutil.rmtree(data_dir, ignore_errors=True)  # It was empty.
                 raise
     except DataDirectoryRefused as error:
         raise InvalidUsage(f"{data_dir}: {error}") from error
@@ -351,7 +359,6 @@ def _write_secrets_key(backup: VerifiedBackup, path: Path | None) -> None:
 
 
 def _write_files(backup: VerifiedBackup, directory: Path) -> None:
-    directory.mkdir(mode=0o700)
     for name, pieces in groupby(backup.read_files(), attrgetter("name")):
         write_private(directory / name, b"".join(piece.data for piece in pieces))
     OsDirectory(directory.parent).sync()

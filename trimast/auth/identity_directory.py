@@ -4,10 +4,11 @@ import json
 import os
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from trimast.process.durable_files import sync_directory
+from trimast.process.service_account import open_directory
 
 FRESH_S: Final = 86_400.0
 AUTHORITIES_HEADER: Final = "trimast-authorities"
@@ -54,7 +55,11 @@ def write_masters(directory: Path, masters: Addresses) -> None:
 def former_masters_in(directory: Path) -> list[str]:
     """Return the gRPC addresses that masters of this cluster once had, newest first."""
     try:
-        return (directory / FORMER_MASTERS_FILE).read_text(encoding="utf-8").split()
+        # `write_masters` copies these words, so a link must not make root reveal another file.
+        with open_directory(directory) as parent:
+            descriptor = os.open(FORMER_MASTERS_FILE, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=parent)
+        with open(descriptor, encoding="utf-8") as file:
+            return file.read().split()
     except (OSError, ValueError):
         return []
 
@@ -65,21 +70,33 @@ def write_private(path: Path, content: bytes) -> None:
     A master and the commands of root share an identity directory. So each process has its own
     draft, and root gives the file to the owner of a private directory.
     """
-    draft = path.with_name(f".{path.name}.{os.getpid()}.new")
-    draft.unlink(missing_ok=True)
-    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    try:
-        with open(descriptor, "wb") as file:
-            parent = path.parent.stat()
-            if os.geteuid() == 0 and parent.st_uid != 0 and not parent.st_mode & 0o077:
-                os.fchown(descriptor, parent.st_uid, parent.st_gid)
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        draft.replace(path)
-    finally:
-        draft.unlink(missing_ok=True)
-    sync_directory(path.parent)
+    draft = f".{path.name}.{os.getpid()}.new"
+    with open_directory(path.parent) as directory:
+        try:
+            _remove(directory, draft)
+            _write_new(directory, draft, content)
+            os.replace(draft, path.name, src_dir_fd=directory, dst_dir_fd=directory)
+        except OSError as error:
+            raise OSError(error.errno, error.strerror, str(path)) from None
+        finally:
+            _remove(directory, draft)
+        os.fsync(directory)
+
+
+def _remove(directory: int, name: str) -> None:
+    with suppress(OSError):
+        os.unlink(name, dir_fd=directory)
+
+
+def _write_new(directory: int, name: str, content: bytes) -> None:
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+    with open(os.open(name, flags, 0o600, dir_fd=directory), "wb") as file:
+        parent = os.fstat(directory)
+        if os.geteuid() == 0 and parent.st_uid != 0 and not parent.st_mode & 0o077:
+            os.fchown(file.fileno(), parent.st_uid, parent.st_gid)
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
 
 
 def are_fresh(directory: Path) -> bool:

@@ -197,6 +197,6 @@ def save_masters(directory: Path, masters: Addresses) -> None:
     same = {name: {"grpc": a.get("grpc"), "http": a.get("http")} for name, a in known.items()}
     with suppress(OSError):  # The directory may be read-only, as in a container.
         if masters == same:
-            os.utime(directory / MASTERS_FILE)  # See `are_fresh`.
+            os.utime(directory / MASTERS_FILE, follow_symlinks=False)  # See `are_fresh`.
         elif masters and not (directory / SEAL_FILE).exists():  # A master keeps its own file.
             write_masters(directory, masters)

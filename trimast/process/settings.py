@@ -14,6 +14,8 @@ from typing import Any, Final, NoReturn, TypeVar
 
 import click
 
+from trimast.process.service_account import MASTER_ACCOUNT, is_controlled_by_master_account
+
 ENVIRONMENT_PREFIX: Final = "TRIMAST_"
 TABLES: Final = ("master", "agent")
 """Tables of the settings file. Each process reads its own, so that all can share one file."""
@@ -117,6 +119,11 @@ def _without_none(hint: Any) -> Any:
 def _read_file(ctx: click.Context, path: Path | None, name: str, hints: Mapping[str, Any]) -> None:
     if path is None:
         return
+    if is_controlled_by_master_account(path):
+        raise click.UsageError(
+            f"--config: the account {MASTER_ACCOUNT} can change {path}, so root must not run with "
+            "these settings; use trimast start, or run this command as that account"
+        )
     try:
         document = tomllib.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError) as error:

@@ -33,6 +33,7 @@ from trimast.net.listener import (
     open_listener,
     resolve_host,
 )
+from trimast.process.service_account import acting_as, find_account
 
 MASTER_PORTS: Final = {"raft": 5053, "grpc": 5052, "http": 5050}
 AGENT_PORT: Final = 5051
@@ -145,10 +146,16 @@ class Machine:
     def ready_file(self) -> Path:
         return self.directory / "ready"
 
+    @property
+    def account(self) -> int | None:
+        """The uid as which root has to work in this directory, or None for this user's own."""
+        return find_account(self.directory)
+
     def read_settings(self) -> dict[str, Any]:
         """Return the settings, or {} if there are none yet. Raises InvalidUsage."""
         try:
-            return read_settings(self.settings, self.kind)
+            with acting_as(self.account):
+                return read_settings(self.settings, self.kind)
         except FileNotFoundError:
             return {}
         except ValueError as error:
@@ -165,7 +172,8 @@ class Machine:
             return False
         # JSON strings, numbers and lists are valid TOML.
         lines = [f"{name} = {json.dumps(value)}\n" for name, value in {**old, **settings}.items()]
-        write_private(self.settings, "".join(lines).encode())
+        with acting_as(self.account):
+            write_private(self.settings, "".join(lines).encode())
         return True
 
     def write_master_settings(self, cluster: str, name: str, endpoint: Endpoint) -> bool:
@@ -208,9 +216,10 @@ class Machine:
     def set_aside(self, *paths: Path) -> None:
         """Move those of the paths that exist to a new subdirectory, and say so. Raises OSError."""
         if found := [path for path in paths if path.exists()]:
-            target = Path(mkdtemp(prefix=time.strftime("obsolete-%Y%m%d-"), dir=self.directory))
-            for path in found:
-                _move_contents(path, target / path.name)
+            with acting_as(self.account):
+                target = Path(mkdtemp(prefix=time.strftime("obsolete-%Y%m%d-"), dir=self.directory))
+                for path in found:
+                    _move_contents(path, target / path.name)
             names = " and ".join(path.name for path in found)
             click.echo(f"moved the obsolete {names} of this {self.kind} to {target}", err=True)
 

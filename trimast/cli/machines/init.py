@@ -35,6 +35,7 @@ from trimast.cli.machines.token_input import format_token_command
 from trimast.jobs.masters import LOCAL
 from trimast.model.access import Level
 from trimast.model.identity import IdentityKind, is_name
+from trimast.process.service_account import acting_as
 
 FIRST_MASTER: Final = "m1"
 POLL_S: Final = 0.05
@@ -87,7 +88,8 @@ def init(
             cluster, name = restored.cluster, restored.master_id
         else:
             # Fail here, before this user gets an identity for a cluster that does not exist.
-            here.identity.mkdir(mode=0o700, parents=True, exist_ok=True)
+            with acting_as(here.account):
+                here.identity.mkdir(mode=0o700, parents=True, exist_ok=True)
             name, replaced = chosen_id or FIRST_MASTER, set_login_aside(cluster)
             undo.callback(_restore_login, clusters_directory() / cluster, replaced)
             bootstrap_identities(
@@ -144,10 +146,11 @@ def _require_no_master(here: Machine) -> None:
 def _remove_master(here: Machine, settings: Mapping[str, object]) -> None:
     """Undo a failed `init`, except for its log, and for settings that existed before."""
     stop(here)
-    for directory in (here.identity, here.data):
-        shutil.rmtree(directory, ignore_errors=True)
-        for path in directory.glob("*"):  # The directory is a link.
-            shutil.rmtree(path) if path.is_dir() else path.unlink()
+    with acting_as(here.account):
+        for directory in (here.identity, here.data):
+            shutil.rmtree(directory, ignore_errors=True)
+            for path in directory.glob("*"):  # The directory is a link.
+                shutil.rmtree(path) if path.is_dir() else path.unlink()
     if not settings:
         here.settings.unlink(missing_ok=True)
 

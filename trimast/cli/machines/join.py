@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Final
 
 import click
+from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 from trimast.auth.authority import key_to_pem
 from trimast.auth.enrollment import (
@@ -46,6 +47,7 @@ from trimast.model.addresses import host_in
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.net.listener import is_foreign_address
+from trimast.process.service_account import acting_as
 
 SANDBOX_BYTES_MAX: Final = 10 * 1024**3
 """The sandbox size limit, so that users of a shared machine do not fill its disk by accident."""
@@ -148,7 +150,7 @@ def _start_for_quorum(here: Machine, token: JoinToken, endpoint: Endpoint) -> Jo
     if old is None:
         return token
     try:
-        run_async(lambda: is_key_known(token, load_or_create_key(here.identity)))
+        run_async(lambda: is_key_known(token, _load_key(here, here.identity)))
     except CannotEnroll as error:
         if isinstance(error, LeaderUnknown) or set(masters_in(here.identity)) == {old.name}:
             here.write_master_settings(old.cluster, old.name, endpoint)
@@ -178,7 +180,7 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
     # A refused key may have been stolen, so it is replaced. The new key is on disk before the token
     # is used, so that a repeated command gets the same identity.
     key_directory = here.identity / "next" if is_refused else here.identity
-    key = load_or_create_key(key_directory)
+    key = _load_key(here, key_directory)
     own = here.master_addresses(endpoint.advertised) if is_master else {}
     enrolled = run_async(lambda: enroll(token, key, name=name, addresses="/".join(own.values())))
     identity = identity_in(enrolled.certificate_pem)
@@ -205,9 +207,15 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
         masters={**enrolled.masters, identity.name: own} if is_master else enrolled.masters,
     )
     if is_refused:
-        (key_directory / KEY_FILE).unlink()
-        key_directory.rmdir()
+        with acting_as(here.account):
+            (key_directory / KEY_FILE).unlink()
+            key_directory.rmdir()
     return identity.name, has_changed or is_new
+
+
+def _load_key(here: Machine, directory: Path) -> EllipticCurvePrivateKey:
+    with acting_as(here.account):
+        return load_or_create_key(directory)
 
 
 def _read_identity(here: Machine) -> Identity | None:
@@ -220,7 +228,7 @@ def _read_identity(here: Machine) -> Identity | None:
 
 def _is_refused(here: Machine, token: JoinToken, old: Identity) -> bool:
     """Return whether the cluster no longer knows this machine. Raises CannotEnroll."""
-    if run_async(lambda: is_key_known(token, load_or_create_key(here.identity))):
+    if run_async(lambda: is_key_known(token, _load_key(here, here.identity))):
         return False
     if not is_named_by(token, read_authorities(here.identity)):
         raise InvalidUsage(

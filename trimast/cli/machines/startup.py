@@ -2,7 +2,7 @@
 
 import json
 import os
-import shutil
+import pwd
 import subprocess
 import time
 from pathlib import Path
@@ -14,6 +14,8 @@ from trimast.cli.errors import Failed
 from trimast.cli.machines.directories import Machine
 from trimast.local import processes
 from trimast.local.processes import is_alive, start_detached
+from trimast.process.modules import IMPORT_ROOT
+from trimast.process.service_account import acting_as, hand_over
 
 SYSTEMD: Final = Path("/run/systemd/system")
 SETTINGS_OF_UNITS: Final = Path("/etc/trimast")
@@ -41,7 +43,17 @@ def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
         arguments = ["--config", str(machine.settings)]
         if machine.kind == "master":
             arguments += ["--supervisor", "self"]
-        process = start_detached(machine.kind, arguments, machine.log)
+        account = machine.account
+        if account is not None:
+            hand_over(machine.directory, account)
+        # Whoever can change the settings decides what the process runs.
+        with acting_as(account):
+            if not os.access(__file__, os.R_OK):
+                raise Failed(
+                    f"uid {account} owns {machine.directory}, so the {machine.kind} runs as that "
+                    f"user, who cannot read {IMPORT_ROOT}; install Trimast for all users"
+                )
+            process = start_detached(machine.kind, arguments, machine.log)
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:
         ready = _ready(machine)
@@ -91,6 +103,9 @@ def _find_process(machine: Machine) -> processes.ProcessIdentity | None:
         process = processes.identify_process(_ready(machine)["pid"])
         if process is None:
             return None
+        # The account writes the ready file, and must not make root kill the processes of others.
+        if machine.account not in {None, Path(f"/proc/{process.pid}").stat().st_uid}:
+            return None
         # Masters and agents keep files in their data directory open.
         files = Path(f"/proc/{process.pid}/fd").iterdir()
         data = machine.data.resolve()
@@ -124,9 +139,12 @@ def _chown_to_unit_user(unit: str, machine: Machine) -> None:
         check=True,
     )
     user = shown.stdout.strip()
-    if user:
-        for path in (machine.directory, *machine.directory.rglob("*")):
-            shutil.chown(path, user, user)
+    if not user:
+        return
+    uid = int(user) if user.isdecimal() else pwd.getpwnam(user).pw_uid
+    if machine.account is None and machine.data.is_symlink():
+        hand_over(machine.data, uid)  # Only root can have made this link, as to another disk.
+    hand_over(machine.directory, uid)
 
 
 def _ready(machine: Machine) -> dict[str, Any]:
