@@ -6,7 +6,7 @@ const RETRY_MS = 250;
 const RETRY_MAX_MS = 4000;
 const IDLE_TIMEOUT_MS = 6000;
 const REQUEST_TIMEOUT_MS = 10000;
-const LOOPBACK = /^(localhost|127\.\d+\.\d+\.\d+|\[::1\])$/;
+const LOOPBACK = /^(localhost|127\.0\.0\.1|\[::1\])$/;
 
 /**
  * One connection to each master has its status; one more to any of them has the events.
