@@ -210,6 +210,8 @@ class LeaderFinder:
         own = self.identity
         if own is None:
             return
+        if not self.agent:  # Other commands of this user may have followed a rotation.
+            own.refresh()
         if not own.is_valid():
             await self._renew(own)
         self._switch_channels(own)
@@ -281,6 +283,8 @@ class LeaderFinder:
                 left_s = None if end_ms is None else (end_ms - monotonic_ms()) / 1000
                 if left_s is not None and left_s <= 0 and rounds:
                     raise self.no_leader()
+                if self.identity is not None:
+                    self._switch_channels(self.identity)
                 patience_s = self._patience_s()
                 leader = await self._query_all(
                     self._addresses_to_query(rounds),
