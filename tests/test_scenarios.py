@@ -1,4 +1,4 @@
-"""The tables of faults and of scenarios in `docs/testing.md` name existing tests."""
+"""The tables of faults, scenarios and rights in the documentation name existing tests."""
 
 import re
 from pathlib import Path
@@ -8,16 +8,21 @@ import pytest
 from tests.simulation.cluster.lasting_faults import TRUE_STATES
 from tests.simulation.raft.lasting_faults import LASTING_FAULTS
 from tests.simulation.raft.profiles import PROFILES
+from trimast.model.access import Level
 
 TESTS = Path(__file__).parent
 FAULTS = "Faults and their tests"
 SCENARIOS = "Recovery scenarios of Mesos"
 
 
+def read_section(file: str, heading: str) -> str:
+    page = (TESTS.parent / "docs" / file).read_text(encoding="utf-8")
+    return page.partition(f"## {heading}\n")[2].partition("\n## ")[0]
+
+
 def read_rows(heading: str) -> dict[int, str]:
     """Return the numbered rows of the table in this section."""
-    page = (TESTS.parent / "docs" / "testing.md").read_text(encoding="utf-8")
-    section = page.partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    section = read_section("testing.md", heading)
     return {int(number): row for number, row in re.findall(r"(?m)^\| (\d+) \|(.*)", section)}
 
 
@@ -28,11 +33,23 @@ def test_the_tables_are_complete() -> None:
 
 @pytest.mark.parametrize("heading", [FAULTS, SCENARIOS])
 def test_each_row_names_existing_tests(heading: str) -> None:
+    for row in read_rows(heading).values():
+        assert_names_existing_tests(row)
+
+
+def test_each_right_names_existing_tests() -> None:
+    lines = read_section("security.md", "Who can do what to whom").splitlines()
+    _header, *rows = (line.strip("| ").split(" | ") for line in lines if line.startswith("| "))
+    assert {row[0] for row in rows} >= {"anonymous", *Level, "an agent", "the account trimast"}
+    for row in rows:
+        assert_names_existing_tests(row[-1])
+
+
+def assert_names_existing_tests(text: str) -> None:
     simulated = {*PROFILES, *LASTING_FAULTS, *(fault.__name__ for fault in TRUE_STATES)}
-    for number, row in read_rows(heading).items():
-        references = set(re.findall(r"`([^`]+)`", row))
-        assert references, f"row {number} names no test"
-        for reference in references - simulated:
-            path, _, name = reference.removeprefix("tests/").partition("::")
-            source = (TESTS / path).read_text(encoding="utf-8")
-            assert not name or f"def {name}(" in source, f"row {number}: {reference}"
+    references = set(re.findall(r"`([^`]+)`", text))
+    assert references, f"no test is named in: {text}"
+    for reference in references - simulated:
+        path, _, name = reference.removeprefix("tests/").partition("::")
+        source = (TESTS / path).read_text(encoding="utf-8")
+        assert not name or f"def {name}(" in source, reference
