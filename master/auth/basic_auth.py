@@ -109,7 +109,7 @@ def _parse_secrets(path: Path, text: str) -> tuple[dict[str, str], set[str]]:
             # Do not quote the line: it may contain a secret.
             raise CredentialsRefused(
                 f"{path}, line {number}: expected `principal secret` without a colon in `principal`"
-                "; for another level than operator, append `granted` and use `trimast grant`"
+                "; to choose a level, append `granted` and use `trimast grant`"
             )
         if words[0] in found:
             raise CredentialsRefused(f"{path}, line {number}: {words[0]} is listed twice")

@@ -300,26 +300,30 @@ def test_root_starts_recovers_and_restores_a_master_as_its_account(
 ) -> None:
     monkeypatch.setattr(joined_cluster, "NETWORK", "127.77.62")
     account = pwd.getpwnam("daemon")
-    with TemporaryDirectory() as name, closing(JoinedCluster(Path(name))) as single:
-        single.directory.chmod(0o755)
+    with TemporaryDirectory() as name, closing(JoinedCluster(Path(name))) as owned:
+        owned.directory.chmod(0o755)
         # The account cannot read the installation below pytest's private directory.
         installed = shutil.copytree(Path(sys.executable).parents[1], f"{name}/venv", symlinks=True)
         os.chmod(installed, 0o755)
         monkeypatch.setattr(sys, "executable", f"{installed}/bin/python")
-        for number in (1, 2):
-            home = single.directory / f"machine-{number}" / "master"
+        for number in range(1, 5):
+            home = owned.directory / f"machine-{number}" / "master"
             home.mkdir(parents=True)
             os.chown(home, account.pw_uid, account.pw_gid)
-        [key] = RECOVERY_KEY.findall(single.set_up("init"))
-        write_private(single.directory / "key", key.encode())
-        [machine] = single.machines
-        assert set(psutil.Process(single.pid(machine)).uids()) == {account.pw_uid}
-        single.run("submit", "--file", __file__, "--", "true")
-        single.run("backup", "--out", f"{name}/backup")
-        single.run("stop", "--dir", str(machine))
+        printed = owned.set_up("init")
+        [key] = RECOVERY_KEY.findall(printed)
+        write_private(owned.directory / "key", key.encode())
+        [machine] = owned.machines
+        assert set(psutil.Process(owned.pid(machine)).uids()) == {account.pw_uid}
+        owned.run("submit", "--file", __file__, "--", "true")
+        owned.run("backup", "--out", f"{name}/backup")
+        for _ in range(2):
+            owned.set_up("join", TOKEN.findall(printed)[0])
+        for master in owned.machines:
+            owned.run("stop", "--dir", str(master))
         data = machine / "master" / "data"
-        single.run("recover", "plan", str(data), "--out", f"{name}/plan")
-        single.run("recover", "apply", "--data-dir", str(data), "--plan", f"{name}/plan", "--yes")
+        owned.run("recover", "plan", str(data), "--out", f"{name}/plan")
+        owned.run("recover", "apply", "--data-dir", str(data), "--plan", f"{name}/plan", "--yes")
         assert {path.owner() for path in data.rglob("*")} == {account.pw_name}
-        single.set_up("init", "--restore", f"{name}/backup", "--key-file", f"{name}/key")
-        assert set(psutil.Process(single.pid(single.machines[1])).uids()) == {account.pw_uid}
+        owned.set_up("init", "--restore", f"{name}/backup", "--key-file", f"{name}/key")
+        assert set(psutil.Process(owned.pid(owned.machines[-1])).uids()) == {account.pw_uid}

@@ -1,4 +1,4 @@
-"""How often and for how long join tokens may be used."""
+"""The limits on the uses and the lifetime of join tokens."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
