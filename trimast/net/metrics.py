@@ -114,7 +114,9 @@ def _measure_responses(app: web.Application, registry: CollectorRegistry) -> Non
         resource = request.match_info.route.resource
         route = resource.canonical if resource is not None else "unknown"
         counter.labels(route, str(response.status)).inc()
-        seconds.labels(route).observe(perf_counter() - _began_s.get())
+        # A preflight request is answered before the middleware that starts the clock.
+        now_s = perf_counter()
+        seconds.labels(route).observe(now_s - _began_s.get(now_s))
 
     # Insert it first, so that the start time is set for every response.
     app.middlewares.insert(0, record_start)

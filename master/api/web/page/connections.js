@@ -1,6 +1,6 @@
 // Connections to all masters, so that the page outlives the one that served it.
 
-import { sessionHeaders, sessionProtocols } from "./session.js";
+import { prepareConnection, sessionHeaders, sessionProtocols } from "./session.js";
 
 const RETRY_MS = 250;
 const RETRY_MAX_MS = 4000;
@@ -22,6 +22,7 @@ export class MasterConnections {
   }
 
   open(address, retry_ms = RETRY_MS) {
+    prepareConnection(address);
     const connection = new Connection(address, "only=status", (message) => this.onStatus(connection, message), () => {
       const next_ms = connection.id ? RETRY_MS : Math.min(2 * retry_ms, RETRY_MAX_MS);
       setTimeout(() => this.open(address, next_ms), retry_ms);

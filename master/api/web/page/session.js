@@ -30,6 +30,13 @@ export async function startSession(notify) {
   setInterval(() => reportEnd(notify), CHECK_MS);
 }
 
+/** Masters ask for an optional certificate. Chromium cancels WebSockets until a plain request has declined that. */
+export function prepareConnection(address) {
+  if (!secret) return;
+  const options = { headers: sessionHeaders(), credentials: "include", signal: AbortSignal.timeout(CHECK_MS) };
+  fetch(`//${address}/v1/permissions`, options).catch(() => null);
+}
+
 /** Exchange the link for a new secret. The request is repeated for as long as an election takes. */
 async function exchange(link) {
   const bytes = crypto.getRandomValues(new Uint8Array(32));
