@@ -1,14 +1,13 @@
 """`trimast recover find-entry` and `void-entry`: the way out if one log entry stops all masters."""
 
 import multiprocessing
-import os
 from contextlib import suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
 
 import click
 
-from master.recovery.data_directories import Failed, InvalidUsage, inspect_directory
+from master.recovery.data_directories import Failed, InvalidUsage, as_owner_of, inspect_directory
 from master.registry.outcome import Outcome
 from master.server.registry_codec import command_from_bytes
 from master.server.registry_log import RegistryLog
@@ -16,7 +15,7 @@ from replication.recovery.inspection import Findings
 from replication.storage.data_directory import locked
 from replication.storage.files import OsDirectory
 from replication.storage.identity import DataDirectoryRefused
-from replication.storage.voided_entries import VOIDED_FILE, load_voided, void_entry
+from replication.storage.voided_entries import load_voided, void_entry
 from trimast.model.strings import printable
 from trimast.net.messages import BadMessage
 
@@ -63,16 +62,13 @@ def void_entry_command(data_dir: Path, index: int, term: int, yes: bool) -> None
     """Make a stopped master skip one log entry. Run it on every master before you start any."""
     _read_log(data_dir)  # Locking would create a file in a directory that is no data directory.
     try:
-        with locked(data_dir):
+        with as_owner_of(data_dir), locked(data_dir):
             directory = OsDirectory(data_dir)
             if (index, term) not in load_voided(directory):
                 click.echo(_describe_effect(_read_log(data_dir), index=index, term=term))
                 if not yes:
                     click.confirm(f"Void entry {index} in {data_dir}?", abort=True, err=True)
                 void_entry(directory, index=index, term=term)
-            # Root may run this command, but the master must be able to read the file.
-            owner = data_dir.stat()
-            os.chown(data_dir / VOIDED_FILE, owner.st_uid, -1, follow_symlinks=False)
     except DataDirectoryRefused as error:
         raise InvalidUsage(str(error)) from error
     except OSError as error:
