@@ -17,7 +17,7 @@ const CONNECT_MS = 1500;
 
 // A link that is pasted into an open tab changes only the fragment.
 addEventListener("hashchange", () => hasLink() && location.reload());
-await startSession((text) => dispatch({ type: "notified", text })).catch((error) => {
+await startSession((text) => dispatch({ type: "session_checked", text })).catch((error) => {
   document.getElementById("page").textContent = `Cannot log in: ${error.message}`;
   return new Promise(() => {}); // Without a session, the rest of the page never starts.
 });

@@ -26,7 +26,7 @@ export async function startSession(notify) {
   }
   secret = sessionStorage.getItem(STORAGE_KEY);
   if (!secret) throw new Error("this tab is not logged in; get a link: trimast web --link");
-  addEventListener("click", (event) => download(event).catch((error) => notify(error.message)));
+  addEventListener("click", (event) => download(event).catch((error) => alert(`Cannot download the file: ${error.message}`)));
   setInterval(() => reportEnd(notify), CHECK_MS);
 }
 
@@ -54,6 +54,7 @@ async function exchange(link) {
 /** A refused WebSocket does not say why, so the end of the session would look like an outage. */
 async function reportEnd(notify) {
   const response = await fetch("/v1/permissions", { headers: sessionHeaders() }).catch(() => null);
+  if (response?.ok) notify("");
   if (response?.status === 401) notify((await response.json()).error);
 }
 

@@ -19,6 +19,7 @@ export const START = {
   samples: [], // what the task of this view uses, oldest first
   pending: null, // title of the operation that waits for a confirmation
   notice: "",
+  session_error: "",
   focus: "", // selector of the element that gets the focus if the next rendering removes the focused one
   now: 0,
 };
@@ -64,6 +65,7 @@ const CHANGES = {
     };
   },
   confirming: (_state, { operation }) => ({ pending: operation, notice: "", focus: operation ? ".confirm button" : ".operations button" }),
+  session_checked: (_state, { text }) => ({ session_error: text }),
   notified: (_state, { text }) => ({ notice: text, pending: null, focus: ".operations button" }),
   ticked: (_state, { now }) => ({ now }),
 };
