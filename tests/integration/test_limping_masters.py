@@ -134,7 +134,7 @@ def test_all_views_name_a_frozen_disk(cluster: JoinedCluster, disks: list[LoopDi
         rows = json.loads(cluster.run("masters", "--json"))
         assert [row["disk"] for row in rows] == ["stalled", "ok", "ok"]
         assert "its disk is stalled" in cluster.run("health", first, code=1)
-        assert "the disk of m1 stalled" in cluster.run("events")
+        assert "the disk of m1 stalled" in cluster.run("events", "--no-follow")
         assert "is stalled" in cluster.run("master", "transfer", "--to", "m1", code=1)
         cluster.run("master", "transfer", "--to", "m3")
         with disks[1].frozen():
