@@ -57,6 +57,7 @@ from agent.server.startup import (
 from agent.server.task_sampler import TaskSampler
 from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
+from trimast.auth.principal import current_principal
 from trimast.model.addresses import join_host_port, local_host
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
@@ -67,6 +68,7 @@ from trimast.net.open_files import http_connections_max
 from trimast.process.clock import monotonic_ms
 from trimast.process.core_runner import CoreRunner
 from trimast.process.event_loop import LoopWatch
+from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import (
     abort_after_failure,
     make_failed_asserts_fatal,
@@ -77,13 +79,16 @@ from trimast.process.readiness import SystemdNotify, write_ready_file
 log = structlog.get_logger()
 
 LOOP_WATCH_S: Final = 0.5
+THREADS_MAX: Final = 32
 CANNOT_START: Final = 1
 KILLED_TWICE: Final = 130
 
 
 async def run_agent(config: AgentConfig) -> int:
     """Run the agent until it stops, and return its exit code."""
-    make_failed_asserts_fatal(asyncio.get_running_loop())
+    loop = asyncio.get_running_loop()
+    make_failed_asserts_fatal(loop)
+    loop.set_default_executor(FairThreads(THREADS_MAX, lambda: current_principal().by))
     try:
         work_dir = open_work_dir(config.work_dir)
         if config.join:

@@ -252,8 +252,8 @@ class AgentConfig:
     """Time without data from a server after which a download and its task fail, in milliseconds."""
     fetcher_timeout_ms: int = 900_000
     """Time limit for fetching all URIs of a task, in milliseconds."""
-    fetcher_parallel_max: int = 16
-    """Maximum number of tasks whose URIs are fetched concurrently."""
+    fetcher_parallel_max: int = 32
+    """Maximum number of tasks whose URIs are fetched concurrently. One user gets half."""
     fetcher_cache_bytes_max: int = 2048 * MIB
     """Size of the cache for fetched files, in bytes. The least recently used files are removed
     first."""

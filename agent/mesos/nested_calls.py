@@ -16,7 +16,6 @@ from agent.mesos.nested_containers import (
     NestedContainers,
     OutputChunk,
     Parents,
-    TooManyContainers,
 )
 from agent.mesos.nested_streams import (
     CONNECTION_CHECK_S,
@@ -36,6 +35,7 @@ from trimast.mesos.operator_calls import name_of
 from trimast.model.access import Verb
 from trimast.model.ids import validate_id
 from trimast.net.messages import BadMessage
+from trimast.process.fair_slots import NoFreeSlot
 
 NO_SWITCHBOARD: Final = "I/O switchboard server was disabled for this container"
 """The message by which clients recognize that a task has no terminal."""
@@ -167,7 +167,7 @@ class NestedCalls:
         record_run(f"run {shlex.join(order.arguments)} in container {name[0]}")
         try:
             return await self._nested.launch(name, order)
-        except TooManyContainers as error:
+        except NoFreeSlot as error:
             raise Refusal(503, str(error)) from None
         except ExecFailed as failure:
             raise Refusal(500, f"{order.program} cannot be run: {failure}") from None

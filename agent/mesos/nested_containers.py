@@ -23,16 +23,18 @@ from agent.runtime.exec import ExecOrder, ExecProcess, ExecProcesses
 from agent.runtime.pipes import Pipes, read_some
 from agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import record_refused
+from trimast.auth.principal import current_principal
 from trimast.mesos.calls import Refusal
 from trimast.model.command import CommandInfo
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.resources import NOTHING
 from trimast.model.task import TaskInfo
+from trimast.process.fair_slots import FairSlots
 from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
 
-RUNNING_MAX: Final = 64
+RUNNING_MAX: Final = 128
 ENDED_MAX: Final = 256
 """The number of terminated containers whose exit status is kept."""
 CHUNK_BYTES: Final = 32 * 1024
@@ -44,10 +46,6 @@ Name = tuple[str, str]
 """The id of the parent container, and that of the nested container."""
 OutputChunk = tuple[str, bytes]
 """The name of a stream ("stdout" or "stderr"), and a chunk of its output."""
-
-
-class TooManyContainers(Exception):
-    """The limit of running nested containers is reached."""
 
 
 @dataclass(eq=False, slots=True)
@@ -110,6 +108,7 @@ class NestedContainers:
     def __init__(self, exec_processes: ExecProcesses, count: Callable[[str], None]) -> None:
         self._exec_processes = exec_processes
         self._count = count
+        self._slots = FairSlots("nested containers", RUNNING_MAX)
         self._starting: set[Name] = set()
         self._held: dict[Name, NestedContainer] = {}
 
@@ -126,21 +125,24 @@ class NestedContainers:
     async def launch(self, name: Name, order: ExecOrder) -> NestedContainer:
         """Start a container. Its output is not read until `start_reading` is called.
 
-        Raises TooManyContainers, ExecFailed.
+        Raises NoFreeSlot, ExecFailed.
         """
         assert not self.is_taken(name)
-        running = sum(not nested.ended.done() for nested in self._held.values())
-        if running + len(self._starting) >= RUNNING_MAX:
-            raise TooManyContainers(f"{RUNNING_MAX} nested containers are running already")
+        user = current_principal().by
+        self._slots.acquire_nowait(user)
         self._starting.add(name)
         outcome = "not_run"
         try:
             process = await self._exec_processes.start(order)
             outcome = "ran"
+        except BaseException:
+            self._slots.release(user)
+            raise
         finally:
             self._starting.discard(name)
             self._count(outcome)
         ended = asyncio.get_running_loop().create_future()
+        ended.add_done_callback(lambda _: self._slots.release(user))
         nested = NestedContainer(name, process, order.has_terminal, ended)
         self._held[name] = nested
         log.info("nested_container_launched", parent=name[0], name=name[1], pid=process.pid)

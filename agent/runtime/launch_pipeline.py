@@ -23,6 +23,7 @@ from agent.sandbox.fetcher.fetcher import Fetcher
 from agent.sandbox.fetcher.settings import FetchFailed
 from agent.sandbox.sandboxes import Sandboxes, owner_of
 from agent.sandbox.volumes import VolumeMissing
+from trimast.auth.principal import working_for
 from trimast.model.command import Uri
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.info import JOBS
@@ -163,7 +164,8 @@ class LaunchFetcher:
         await asyncio.wait([fetch])
         failure = CANCELLED if fetch.cancelled() else fetch.result()
         if failure is not None and (sandbox := self._sandboxes.find(*run)) is not None:
-            await asyncio.to_thread(delete_partial_input, sandbox)
+            with working_for(owner_of(sandbox)):
+                await asyncio.to_thread(delete_partial_input, sandbox)
         del self._in_progress[run]
         self._on_fetched(run, prepared, failure)
 
@@ -176,8 +178,10 @@ class LaunchFetcher:
             user = user_of_sandbox(sandbox, order)
             owner = None if user is None else (user.uid, user.gid)
             uris = permitted_uris(order, sandbox)
-            await self._fetcher.fetch(uris, sandbox, owner, order.owner, order.inputs)
-            await asyncio.to_thread(record_input, sandbox)
+            cluster_user = order.owner or owner_of(sandbox)  # Orders of executors have no owner.
+            with working_for(cluster_user):
+                await self._fetcher.fetch(uris, sandbox, owner, cluster_user, order.inputs)
+                await asyncio.to_thread(record_input, sandbox)
             self._sandboxes.mark_input(sandbox)
         except (FetchFailed, CannotStart, OSError) as error:
             return str(error)

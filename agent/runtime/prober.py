@@ -1,7 +1,10 @@
 """Runs checks, each with a timeout, and submits the results."""
 
 import asyncio
+import os
+import socket
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +22,7 @@ from agent.runtime.command_line import (
 )
 from agent.runtime.errors import report_internal_error
 from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
-from agent.sandbox.sandboxes import Sandboxes
+from agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.model.addresses import join_host_port
 from trimast.model.checks import CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
@@ -27,9 +30,11 @@ from trimast.model.ids import LaunchId
 from trimast.model.jobs import secrets
 from trimast.model.resources import NOTHING
 from trimast.model.task import TaskInfo
+from trimast.net.user_sockets import create_socket_as
+from trimast.process.fair_slots import FairSlots
 from trimast.process.fatal import start_critical_task
 
-CONCURRENT_CHECKS_MAX: Final = 64
+CONCURRENT_CHECKS_MAX: Final = 128
 """The limit of concurrent checks, so that they do not overload a machine with many tasks."""
 HOST: Final = "127.0.0.1"
 _HEALTHY: Final = range(200, 400)
@@ -57,26 +62,39 @@ class Prober:
         self._count = count
         self._exec_processes = exec_processes
         self._submit = submit
-        self._slots = asyncio.Semaphore(CONCURRENT_CHECKS_MAX)
-        self._running: set[asyncio.Task[None]] = set()
+        self._slots = FairSlots("checks", CONCURRENT_CHECKS_MAX)
+        self._running: dict[LaunchId, set[asyncio.Task[None]]] = {}
 
     def start(self, order: RunProbe) -> None:
-        task = start_critical_task(self._run(order))
-        self._running.add(task)
-        task.add_done_callback(self._running.discard)
+        launch = LaunchId(order.key, order.fence)
+        check = start_critical_task(self._run(order))
+        self._running.setdefault(launch, set()).add(check)
+        check.add_done_callback(partial(self._forget, launch))
+
+    def cancel(self, launch: LaunchId) -> None:
+        """Cancel the running and waiting checks of a task, without results."""
+        for check in self._running.get(launch, ()):
+            check.cancel()
 
     async def close(self) -> None:
         """Cancel all running checks, without results."""
-        running = list(self._running)
+        running = [check for checks in self._running.values() for check in checks]
         for task in running:
             task.cancel()
         if running:
             await asyncio.wait(running)
 
+    def _forget(self, launch: LaunchId, check: asyncio.Task[None]) -> None:
+        self._running[launch].remove(check)
+        if not self._running[launch]:
+            del self._running[launch]
+
     async def _run(self, order: RunProbe) -> None:
+        sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
+        timeout_s = order.timeout_ms / 1000 or None
         try:
-            async with self._slots, asyncio.timeout(order.timeout_ms / 1000 or None):
-                found = await self._probe(order)
+            async with self._slots.hold(owner_of(sandbox)), asyncio.timeout(timeout_s):
+                found = await self._probe(order, sandbox)
         except TimeoutError:
             ended = self._failed(order, f"no result within {order.timeout_ms} ms")
         except ProbeFailed as failure:
@@ -106,25 +124,22 @@ class Prober:
             order.key, order.fence, order.purpose, order.number, result, False, detail
         )
 
-    async def _probe(self, order: RunProbe) -> CheckResult:
-        """Run the check once and return its result. Raises ProbeFailed."""
+    async def _probe(self, order: RunProbe, sandbox: Path) -> CheckResult:
+        """Run the check once, as the Unix user of its task. Raises ProbeFailed."""
         host = order.address or HOST
-        match order.probe.kind:
-            case ProbeKind.COMMAND:
-                directory = self._sandboxes.path(order.agent_id, order.key, order.fence)
-                try:
-                    code = await _run_command(order, directory, self._exec_processes)
+        try:
+            match order.probe.kind:
+                case ProbeKind.COMMAND:
+                    code = await _run_command(order, sandbox, self._exec_processes)
                     return CheckResult(ProbeKind.COMMAND, code)
-                except (ExecFailed, ValueError) as error:
-                    raise ProbeFailed(str(error)) from error
-            case ProbeKind.HTTP:
-                return CheckResult(
-                    ProbeKind.HTTP, status_code=await _get_http_status(order.probe, host)
-                )
-            case ProbeKind.TCP:
-                return CheckResult(
-                    ProbeKind.TCP, succeeded=await _can_connect(order.probe.port, host)
-                )
+                case ProbeKind.HTTP:
+                    status = await _get_http_status(order.probe, host, os.stat(sandbox).st_uid)
+                    return CheckResult(ProbeKind.HTTP, status_code=status)
+                case ProbeKind.TCP:
+                    await _connect(order.probe.port, host, os.stat(sandbox).st_uid)
+                    return CheckResult(ProbeKind.TCP, succeeded=True)
+        except (ExecFailed, ValueError, aiohttp.ClientError, OSError) as error:
+            raise ProbeFailed(str(error) or type(error).__name__) from error
 
 
 def _describe_failure(result: CheckResult, probe: Probe) -> str | None:
@@ -137,26 +152,23 @@ def _describe_failure(result: CheckResult, probe: Probe) -> str | None:
     return None
 
 
-async def _get_http_status(probe: Probe, host: str) -> int:
+async def _get_http_status(probe: Probe, host: str, uid: int) -> int:
     """Return the status code of an HTTP check, without following redirects."""
-    url = f"{probe.scheme}://{join_host_port(host, probe.port)}{probe.path}"
-    try:
-        async with (
-            aiohttp.ClientSession() as session,
-            session.get(url, allow_redirects=False, ssl=False) as response,
-        ):
-            return response.status
-    except (aiohttp.ClientError, OSError) as error:
-        raise ProbeFailed(str(error) or type(error).__name__) from error
+    url = f"{probe.scheme}://{join_host_port(host, probe.port)}/{probe.path.removeprefix('/')}"
+    connector = aiohttp.TCPConnector(socket_factory=partial(create_socket_as, uid))
+    async with (
+        aiohttp.ClientSession(connector=connector) as session,
+        session.get(url, allow_redirects=False, ssl=False) as response,
+    ):
+        return response.status
 
 
-async def _can_connect(port: int, host: str) -> bool:
-    try:
-        _, writer = await asyncio.open_connection(host, port)
-    except OSError as error:
-        raise ProbeFailed(str(error)) from error
-    writer.close()
-    return True
+async def _connect(port: int, host: str, uid: int) -> None:
+    """Open a connection to an IP address, and close it. Raises OSError."""
+    [address] = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    with create_socket_as(uid, address) as connection:
+        connection.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(connection, (host, port))
 
 
 async def _run_command(order: RunProbe, directory: Path, exec_processes: ExecProcesses) -> int:

@@ -163,6 +163,7 @@ class EffectPerformer:
                 self._metrics.taken.inc(effect.reports)
             case fx.ReleaseSandbox():
                 assert self._state.agent_id is not None
+                self._prober.cancel(LaunchId(effect.key, effect.fence))
                 self._containerizer.forget(effect.key, effect.fence)
                 self._sandboxes.release(
                     self._state.agent_id, effect.key, effect.fence, is_stored=effect.is_stored

@@ -1,7 +1,7 @@
 """The client whose request is being served, and its permissions."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final
@@ -92,3 +92,8 @@ def acting_for(principal: Principal) -> Iterator[None]:
         yield
     finally:
         _current.reset(token)
+
+
+def working_for(user: str) -> AbstractContextManager[None]:
+    """Count work outside of a request toward the shares of a user, without any permissions."""
+    return acting_for(Principal(IdentityKind.USER, user, grant=None))

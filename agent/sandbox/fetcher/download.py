@@ -5,6 +5,7 @@ import socket
 import ssl
 from collections.abc import Callable
 from concurrent.futures import Executor
+from functools import partial
 from ipaddress import IPv4Address, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
 
@@ -22,6 +23,7 @@ from agent.sandbox.fetcher.transfer import (
     run_stoppable,
 )
 from trimast.model.command import redact_uri
+from trimast.net.user_sockets import create_socket_as
 
 REDIRECTS_MAX: Final = 10
 _REDIRECTS: Final = {301, 302, 303, 307, 308}
@@ -32,19 +34,19 @@ class Downloader:
     def __init__(self, rules: FetchRules, pool: Executor) -> None:
         self._rules = rules
         self._pool = pool
-        self._session: ClientSession | None = None
         self._tls: ssl.SSLContext | None = None
 
-    async def download(self, source: str, writer: CheckedWriter) -> None:
-        """Download a URL, following redirects. Raises FetchFailed, OSError."""
+    async def download(self, source: str, writer: CheckedWriter, uid: int) -> None:
+        """Download a URL for a Unix user, following redirects. Raises FetchFailed, OSError."""
         url = None
         try:
             url = URL(source)
-            for _ in range(REDIRECTS_MAX + 1):
-                redirect = await self._get(url, writer)
-                if redirect is None:
-                    return
-                url = redirect
+            async with self._create_session(uid) as session:
+                for _ in range(REDIRECTS_MAX + 1):
+                    redirect = await self._get(session, url, writer)
+                    if redirect is None:
+                        return
+                    url = redirect
         except TimeoutError:
             host = url.host if url is not None else ""
             raise FetchFailed(f"{host} sent nothing for {self._rules.stall_ms} ms") from None
@@ -52,15 +54,11 @@ class Downloader:
             raise FetchFailed(_describe_error(error)) from None
         raise FetchFailed(f"it was redirected more than {REDIRECTS_MAX} times")
 
-    async def close(self) -> None:
-        if self._session is not None:
-            await self._session.close()
-
-    async def _get(self, url: URL, writer: CheckedWriter) -> URL | None:
+    async def _get(self, session: ClientSession, url: URL, writer: CheckedWriter) -> URL | None:
         """Download a URL and return None, or return the target if the server redirects."""
         self._check(url)
         tls = await self._get_tls_context() if url.scheme == "https" else True
-        async with self._get_session().get(url, allow_redirects=False, ssl=tls) as response:
+        async with session.get(url, allow_redirects=False, ssl=tls) as response:
             if response.status in _REDIRECTS:
                 return _redirect_target(url, response)
             if response.status != 200:
@@ -102,21 +100,22 @@ class Downloader:
             self._tls = await asyncio.to_thread(ssl.create_default_context)
         return self._tls
 
-    def _get_session(self) -> ClientSession:
-        if self._session is None:
-            rules = self._rules
-            stall_s = rules.stall_ms / 1000
-            resolver = GuardedResolver(allow_loopback=rules.allow_loopback)
-            self._session = ClientSession(
-                connector=TCPConnector(
-                    resolver=resolver, use_dns_cache=False, force_close=True, limit=0
-                ),
-                timeout=ClientTimeout(total=None, sock_connect=stall_s, sock_read=stall_s),
-                auto_decompress=False,
-                headers=_HEADERS,
-                trust_env=False,
-            )
-        return self._session
+    def _create_session(self, uid: int) -> ClientSession:
+        """Return a session for one download, so that its cookies reach no other download."""
+        stall_s = self._rules.stall_ms / 1000
+        connector = TCPConnector(
+            resolver=GuardedResolver(allow_loopback=self._rules.allow_loopback),
+            use_dns_cache=False,
+            force_close=True,
+            socket_factory=partial(create_socket_as, uid),
+        )
+        return ClientSession(
+            connector=connector,
+            timeout=ClientTimeout(total=None, sock_connect=stall_s, sock_read=stall_s),
+            auto_decompress=False,
+            headers=_HEADERS,
+            trust_env=False,
+        )
 
 
 def _redirect_target(url: URL, response: ClientResponse) -> URL:

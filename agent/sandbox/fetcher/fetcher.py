@@ -26,11 +26,11 @@ from trimast.model.command import Uri, redact_uri
 from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
 from trimast.net.result_store import StoreError
+from trimast.process.fair_slots import FairSlots
 from trimast.process.open_beneath import open_beneath
 
 log = structlog.get_logger()
 
-THREADS: Final = 4
 _EXECUTABLE: Final = 0o755
 
 
@@ -54,10 +54,10 @@ class Fetcher:
         self._metrics = metrics
         self._scratch = directory / "scratch"
         self._cache = FetchCache(directory / "cache", rules.cache_bytes_max, metrics)
-        self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="fetch")
-        self._store_pool = ThreadPoolExecutor(rules.parallel_max, thread_name_prefix="fetch")
+        # Each slot has a thread, so that no user waits for the archives of another.
+        self._pool = ThreadPoolExecutor(rules.parallel_max, thread_name_prefix="fetch")
         self._downloader = Downloader(rules, self._pool)
-        self._slots = asyncio.Semaphore(rules.parallel_max)
+        self._slots = FairSlots("downloads", rules.parallel_max)
 
     def open(self) -> None:
         """Create the cache and scratch directories. Raises OSError."""
@@ -69,10 +69,8 @@ class Fetcher:
         return self._cache.shrink(amount_bytes)
 
     async def close(self) -> None:
-        """Release connections and threads. No `fetch` may be running."""
-        await self._downloader.close()
+        """Release the threads. No `fetch` may be running."""
         self._pool.shutdown()
-        self._store_pool.shutdown()
 
     async def fetch(
         self,
@@ -95,7 +93,7 @@ class Fetcher:
         result = FetchResult.GIVEN_UP
         self._metrics.under_way.inc()
         try:
-            async with self._slots:
+            async with self._slots.hold(user):
                 if uris:
                     await self._fetch_all(uris, sandbox, owner, user)
                 for wanted in inputs:
@@ -114,7 +112,7 @@ class Fetcher:
         work = partial(download_input, wanted, tree, stop, self._rules.bytes_max)
         try:
             async with asyncio.timeout(self._rules.timeout_ms / 1000):
-                self._metrics.bytes.inc(await run_stoppable(self._store_pool, stop, work))
+                self._metrics.bytes.inc(await run_stoppable(self._pool, stop, work))
         except (FetchFailed, OSError) as error:
             reason = str(getattr(error, "strerror", None) or error)
             reason = reason or f"it took longer than {self._rules.timeout_ms} ms"
@@ -154,26 +152,30 @@ class Fetcher:
 
         Raises FetchFailed, StoreError, OSError.
         """
-        # The cache serves all users, so this check comes first.
         stored = locate_object(uri.source, user, self._rules.stores)
         kind = uri.archive_kind
         if not uri.cache:
             target = tree.file(uri.path, _EXECUTABLE if uri.executable else 0o644)
             try:
-                await self._download(uri, stored, target)
+                await self._download(uri, stored, target, tree.uid)
             finally:
                 os.close(target)
             if kind is not None:
                 await self._unpack(uri, tree.read(uri.path), tree)
             return
-        key = f"{uri.source}\n{uri.checksum}"
-        cached = await self._cache.get(key, lambda file: self._download(uri, stored, file))
+        # Users share no entries: one of them could fill an entry, or stall its download.
+        key = f"{user}\n{uri.source}\n{uri.checksum}"
+        cached = await self._cache.get(
+            key, lambda file: self._download(uri, stored, file, tree.uid)
+        )
         if kind is not None:
             await self._unpack(uri, cached, tree)
         else:
             await self._copy_from_cache(uri, cached, tree)
 
-    async def _download(self, uri: Uri, stored: tuple[str, str] | None, target: int) -> None:
+    async def _download(
+        self, uri: Uri, stored: tuple[str, str] | None, target: int, uid: int
+    ) -> None:
         bytes_max = self._rules.bytes_max
         writer = CheckedWriter(target, bytes_max=bytes_max, checksum=uri.checksum)
         if uri.is_stored:
@@ -181,9 +183,9 @@ class Fetcher:
         elif stored is not None:
             stop = StopFlag()
             work = partial(download_object, *stored, writer, stop)
-            await run_stoppable(self._store_pool, stop, work)
+            await run_stoppable(self._pool, stop, work)
         elif uri.source.partition(":")[0].lower() in {"http", "https"}:
-            await self._downloader.download(uri.source, writer)
+            await self._downloader.download(uri.source, writer, uid)
         else:
             stop = StopFlag()
             source = open_local(uri.source, self._rules.file_roots)

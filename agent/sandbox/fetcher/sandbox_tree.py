@@ -40,6 +40,11 @@ class SandboxTree:
         self.is_bundle = False
         self.created: set[str] = set()
 
+    @property
+    def uid(self) -> int:
+        """The uid that owns new files."""
+        return os.geteuid() if self._owner is None else self._owner[0]
+
     def close(self) -> None:
         os.close(self._root)
 

@@ -22,7 +22,7 @@ class FetchRules:
     entries_max: int = 100_000
     stall_ms: int = 60_000
     timeout_ms: int = 900_000
-    parallel_max: int = 16
+    parallel_max: int = 32
     cache_bytes_max: int = 2048 * MIB
     file_roots: tuple[Path, ...] = ()
     allow_loopback: bool = False

@@ -14,12 +14,7 @@ from agent.core.tasks.task import Phase
 from agent.core.users import TaskUsers
 from agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
 from agent.mesos import nested_containers as subject
-from agent.mesos.nested_containers import (
-    NestedContainer,
-    NestedContainers,
-    Parents,
-    TooManyContainers,
-)
+from agent.mesos.nested_containers import NestedContainer, NestedContainers, Parents
 from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
 from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.core.executors.one_executor import EXECUTOR, agent_with_executor
@@ -29,6 +24,7 @@ from tests.agent.server.conditions import until
 from trimast.auth.access_log import AccessLog
 from trimast.mesos.calls import Refusal
 from trimast.model.command import CommandInfo
+from trimast.process.fair_slots import NoFreeSlot
 
 ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 
@@ -150,7 +146,7 @@ def test_running_containers_are_limited(monkeypatch: pytest.MonkeyPatch) -> None
 
     async def story(launcher: Launcher) -> None:
         first = await launcher.launch("c")
-        with pytest.raises(TooManyContainers, match="1 nested containers are running already"):
+        with pytest.raises(NoFreeSlot, match="too many nested containers"):
             await launcher.launch("d")
         launcher.end(first, 0)
         await first.ended

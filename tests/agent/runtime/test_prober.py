@@ -52,6 +52,8 @@ async def tried(
         info = replace(task_info(), command=held)
         tasks.start(StartProcess(AGENT, KEY, 7, info, user))
         assert isinstance(await asyncio.wait_for(events.get(), 20), ProcessStarted)
+    else:
+        boxes.share(AGENT, KEY, 7)
     told: asyncio.Queue[ProbeCompleted] = asyncio.Queue()
     counted: list[tuple[str, str, str]] = []
     probes = Prober(
@@ -118,7 +120,7 @@ def test_a_bug_in_a_check_makes_only_its_task_unhealthy(
     async def broken(*_: object) -> None:
         raise KeyError("a bug")
 
-    monkeypatch.setattr(prober, "_can_connect", broken)
+    monkeypatch.setattr(prober, "_connect", broken)
     ended = asyncio.run(tried(tmp_path, Probe(ProbeKind.TCP, port=1)))
     assert not ended.is_healthy
     assert "an internal error of the agent, see its log: KeyError: 'a bug'" in ended.detail
