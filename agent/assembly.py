@@ -176,11 +176,12 @@ class RunningAgent:
             files_max=config.log_files_max,
             registry=registry,
         )
+        disk_limits = DiskLimits(config.enforce_container_disk_quota, config.sandbox_bytes_max)
         self._disk = DiskWatch(
             self._state,
             self._sandboxes,
             self.submit,
-            limits=DiskLimits(config.enforce_container_disk_quota, config.sandbox_bytes_max),
+            limits=disk_limits,
             every_ms=config.container_disk_watch_interval_ms,
             registry=registry,
         )
@@ -248,6 +249,7 @@ class RunningAgent:
             executors=self._executors,
             prober=self._prober,
             uploader=self._uploader,
+            disk_limits=disk_limits,
             volumes=self._volumes,
             access=self._access,
             on_admitted=lambda distrusted: self._write_ready_file(distrusted, is_registered=True),

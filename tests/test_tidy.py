@@ -40,6 +40,7 @@ MAY_IMPORT = {
         "trimast.process.durable_files",
         "trimast.process.mounts",
         "trimast.process.system_calls",
+        "trimast.process.user_paths",
         "trimast.model.ids",
         "trimast.model.value",
     },

@@ -28,6 +28,7 @@ from agent.launcher.restrictions import (
     limit_rss,
 )
 from agent.launcher.terminal import listen_for_agents, run_in_terminal
+from trimast.process.user_paths import open_task_file
 
 BATCH_MAX: Final = 64
 """How many tasks are forked before the gate opens."""
@@ -152,10 +153,10 @@ class Spawner:
         limit_rss(0, order.rss_bytes)
         reset_signals()
         resource.setrlimit(resource.RLIMIT_NOFILE, self.limits)
-        output = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW
+        output = os.O_WRONLY | os.O_APPEND
         _move_fd(os.open(os.devnull, os.O_RDONLY), 0)
-        _move_fd(os.open(order.stdout, output), 1)
-        _move_fd(os.open(order.stderr, output), 2)
+        _move_fd(open_task_file(order.stdout, output), 1)
+        _move_fd(open_task_file(order.stderr, output), 2)
         adopt_context(order.cwd or order.directory, order.restrictions, order.user)
 
 

@@ -16,6 +16,8 @@ import sys
 from collections.abc import Iterable
 from typing import Final, NoReturn
 
+from trimast.process.user_paths import open_directory
+
 _FLAGS: Final = {"mount": 0x00020000, "ipc": 0x08000000, "pid": 0x20000000, "net": 0x40000000}
 _KINDS: Final = ("ipc", "uts", "net", "mnt", "pid", "user")
 """The namespace names in /proc.
@@ -248,7 +250,7 @@ def _mount_tmp(directory: str) -> None:
 
     Symlinks are not followed, since the task's user could point one at a path it may not access.
     """
-    file = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    file = open_directory(directory)
     for target in (b"/tmp", b"/var/tmp"):
         if os.path.isdir(target):
             _mount(f"/proc/self/fd/{file}".encode(), target, None, _MS_BIND)

@@ -30,6 +30,7 @@ from agent.launcher.restrictions import (
 from agent.launcher.shared_memory import PrivateShm
 from trimast.model.ids import LaunchId
 from trimast.process.system_calls import spawn_session
+from trimast.process.user_paths import open_task_file
 
 # The kernel keeps some state for each thread, such as its cgroups in v1. A job in a worker thread
 # can change that state without affecting the caller, which waits for the job.
@@ -67,7 +68,7 @@ class WorkerThread:
 EXACT_RSS_BYTES_MIN: Final = 256 * 1024 * 1024
 VFORK_PIDS_MIN: Final = 8
 """With a lower limit, the launcher's thread might not fit into the cgroup beside the task."""
-_OUTPUT: Final = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
+_OUTPUT: Final = os.O_WRONLY | os.O_APPEND
 _RESET: Final = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT)
 """Signals that Python or the launcher ignores."""
 
@@ -173,7 +174,7 @@ class Vforker:
         os.chdir(order.cwd or order.directory)
         outputs: list[int] = []
         try:
-            outputs.extend(os.open(path, _OUTPUT) for path in (order.stdout, order.stderr))
+            outputs.extend(open_task_file(path, _OUTPUT) for path in (order.stdout, order.stderr))
             pid = self._spawn(order, [self._devnull, *outputs])
         finally:
             for file in outputs:

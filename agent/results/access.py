@@ -7,13 +7,15 @@ from trimast.model.jobs.results import BUCKET_SCHEMES, owner_directory, owners_i
 from trimast.net.result_store import FILE_SCHEME, StoreError
 
 
-def is_listed(url: str, stores: Sequence[str]) -> bool:
-    return any(f"{url}/".startswith(f"{store}/") for store in stores)
+def find_listed(url: str, stores: Sequence[str]) -> str | None:
+    """Return the innermost of the stores that contains the URL, or None."""
+    containing = (store for store in stores if f"{url}/".startswith(f"{store}/"))
+    return max(containing, key=len, default=None)
 
 
 def check_listed(url: str, stores: Sequence[str]) -> None:
     """Raise StoreError if the operator has listed stores, and none of them contains the URL."""
-    if stores and not is_listed(url, stores):
+    if stores and find_listed(url, stores) is None:
         message = f"this agent uses only the stores in its --result-stores: {', '.join(stores)}"
         raise StoreError(message, is_permanent=True)
 

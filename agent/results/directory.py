@@ -1,7 +1,7 @@
 """A result store on a file system, which users may be able to change while the agent uses it.
 
 No symlink below the store is followed, and no existing file is written to. The directory of a user
-is private and decides who can read; everything below it is readable.
+is private. Everything below it gets the same owner and permissions.
 """
 
 import errno
@@ -10,11 +10,12 @@ import pwd
 import stat
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from agent.results.syncfs import can_sync_whole, sync_whole
 from trimast.net.result_store import StoreError
 from trimast.process.durable_files import write_all
+from trimast.process.user_paths import make_directory, open_below_root, open_beneath
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -30,7 +31,22 @@ _REMEDIES: Final = {
     errno.ELOOP: "remove the symbolic link from it",
 }
 _PERMANENT: Final = {errno.EROFS, errno.EACCES, errno.EPERM, errno.ENOENT, errno.ELOOP}
-_ASK_OPERATOR: Final = "an operator can add the store to the agents' --result-stores"
+
+
+class Destination(NamedTuple):
+    """Where the results of a user go.
+
+    Attributes:
+        root: A directory that the operator has named.
+        below: The path of the store below `root`, which a user has chosen, or "".
+        owner: The directory of the job's owner.
+        account: The login account that gets that directory, if the account exists.
+    """
+
+    root: str
+    below: str
+    owner: str
+    account: str
 
 
 class DirectoryWriter:
@@ -38,26 +54,24 @@ class DirectoryWriter:
 
     The store is never created: on an agent that has not mounted it, that would be a false success.
 
-    Args:
-        owner: The directory of the job's owner.
-        task_uid: The uid that must itself be able to write to the store; None if the agent may
-            write there for any job.
-
     Attributes:
         syncs_whole: Whether `sync` syncs the file system at once, instead of each file.
     """
 
-    def __init__(self, root: str, owner: str, task_uid: int | None) -> None:
+    def __init__(self, destination: Destination) -> None:
         self._directories: dict[str, int] = {}
         """The open directories by path: the parents of the latest object."""
         self._chown: tuple[int, int] | None = None
         with _translate_errors():
-            store = os.open(root, _DIRECTORY) if task_uid is None else _open_as(root, task_uid)
+            store = open_below_root(destination.root, destination.below, _DIRECTORY)
             try:
-                self._own = self._directories[owner] = self._open_own(store, owner, task_uid)
+                self._own = self._open_own(store, destination.owner, destination.account)
             finally:
                 os.close(store)
-            self.syncs_whole = can_sync_whole(os.fstat(self._own).st_dev)
+            self._directories[destination.owner] = self._own
+            info = os.fstat(self._own)
+            self._mode = info.st_mode & 0o055 | 0o700
+            self.syncs_whole = can_sync_whole(info.st_dev)
 
     def write(self, key: str, size: int, chunks: Iterable[bytes]) -> None:
         path, _, name = key.rpartition("/")
@@ -66,10 +80,10 @@ class DirectoryWriter:
             self._sync([each for each in self._directories if not key.startswith(f"{each}/")])
             parent = self._open(path)
             try:
-                file = os.open(name, _NEW, 0o644, dir_fd=parent)
+                file = open_beneath(parent, name, _NEW, self._mode & 0o644)
             except FileExistsError:  # An earlier try has written it.
                 os.unlink(name, dir_fd=parent)
-                file = os.open(name, _NEW, 0o644, dir_fd=parent)
+                file = open_beneath(parent, name, _NEW, self._mode & 0o644)
             try:
                 self._give_away(file)
                 for chunk in chunks:
@@ -103,24 +117,24 @@ class DirectoryWriter:
         if path not in self._directories:
             above, _, name = path.rpartition("/")
             parent = self._open(above)
-            is_new = _make_directory(parent, name, 0o755)
-            self._directories[path] = os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+            is_new = make_directory(parent, name, self._mode)
+            self._directories[path] = open_beneath(parent, name, _DIRECTORY)
             if is_new:
                 self._give_away(self._directories[path])
         return self._directories[path]
 
-    def _open_own(self, store: int, owner: str, task_uid: int | None) -> int:
+    def _open_own(self, store: int, owner: str, account: str) -> int:
         """Open the directory of a user, and create it if it is missing."""
         try:
-            own = os.open(owner, _DIRECTORY | os.O_NOFOLLOW, dir_fd=store)
+            own = open_beneath(store, owner, _DIRECTORY)
         except FileNotFoundError:
-            _create_own(store, owner, task_uid)
-            own = os.open(owner, _DIRECTORY | os.O_NOFOLLOW, dir_fd=store)
+            _create_own(store, owner, account)
+            own = open_beneath(store, owner, _DIRECTORY)
         info = os.fstat(own)
-        if info.st_uid == os.geteuid():
+        if (info.st_uid, info.st_gid) == (os.geteuid(), os.getegid()):
             return own
         above = os.fstat(store)
-        expected = (0, above.st_uid, task_uid, (_namesake(owner) or (0,))[0])
+        expected = (0, above.st_uid, os.geteuid(), (_find_login(account) or (0,))[0])
         if above.st_mode & stat.S_IWOTH and info.st_uid not in expected:
             os.close(own)
             raise StoreError(
@@ -137,15 +151,15 @@ class DirectoryWriter:
                 os.fchown(file, *self._chown)
 
 
-def _create_own(store: int, owner: str, task_uid: int | None) -> None:
+def _create_own(store: int, owner: str, account: str) -> None:
     """Create a directory for a user, and for the store's group if that has the setgid bit."""
     info = os.fstat(store)
-    if not _make_directory(store, owner, 0o700):
+    if not make_directory(store, owner, 0o700):
         return
-    own = os.open(owner, _DIRECTORY | os.O_NOFOLLOW, dir_fd=store)
+    own = open_beneath(store, owner, _DIRECTORY)
     try:
         is_shared = info.st_mode & stat.S_ISGID
-        ids = (info.st_uid, info.st_gid) if info.st_uid == task_uid else _namesake(owner)
+        ids = _find_login(account)
         if ids is not None and os.geteuid() == 0:
             with suppress(PermissionError):
                 os.fchown(own, ids[0], -1 if is_shared else ids[1])
@@ -156,43 +170,14 @@ def _create_own(store: int, owner: str, task_uid: int | None) -> None:
     os.fsync(store)
 
 
-def _namesake(owner: str) -> tuple[int, int] | None:
-    """Return the uid and gid of the login account that has the name of a user."""
+def _find_login(account: str) -> tuple[int, int] | None:
+    """Return the uid and gid of an account, unless it is missing or belongs to the system."""
     try:
-        entry = pwd.getpwnam(owner)
+        entry = pwd.getpwnam(account)
     except KeyError:
         return None
     is_system = entry.pw_uid < _FIRST_LOGIN_UID or entry.pw_name == "nobody"
     return None if is_system else (entry.pw_uid, entry.pw_gid)
-
-
-def _make_directory(parent: int, name: str, mode: int) -> bool:
-    try:
-        os.mkdir(name, mode, dir_fd=parent)
-    except FileExistsError:
-        return False
-    return True
-
-
-def _open_as(root: str, uid: int) -> int:
-    """Open a directory if its mode, and those of its parents, let this uid write to it."""
-    directory = os.open("/", _DIRECTORY)
-    try:
-        parts = os.path.realpath(root, strict=True).split("/")[1:]
-        for depth, part in enumerate(parts, 1):
-            parent = directory
-            directory = os.open(part or ".", _DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
-            os.close(parent)
-            info, needed = os.fstat(directory), 0o3 if depth == len(parts) else 0o1
-            if info.st_mode >> (6 if info.st_uid == uid else 0) & needed != needed:
-                raise StoreError(
-                    f"the Unix user of the task may not write to it; {_ASK_OPERATOR}",
-                    is_permanent=True,
-                )
-    except BaseException:
-        os.close(directory)
-        raise
-    return directory
 
 
 @contextmanager

@@ -11,8 +11,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from agent.results.access import check_listed, is_listed
-from agent.results.directory import DirectoryWriter
+from agent.results.access import check_listed, find_listed
+from agent.results.directory import Destination, DirectoryWriter
 from agent.sandbox.job_files import read_results
 from agent.sandbox.log_rotation import NAMES
 from trimast.model.jobs.patterns import matches_output
@@ -32,7 +32,6 @@ FILES_MAX: Final = 100_000
 SMALL_ENTRIES_MAX: Final = 32
 SMALL_BYTES_MAX: Final = 256 * 1024
 """With more files or bytes than these, an attempt would delay the others in a batch."""
-_NO_UID: Final = -1
 
 _File = tuple[Mapping[str, Any], Iterable[bytes]]
 
@@ -43,6 +42,8 @@ class Transfer:
     Args:
         stores: The agent's `result_stores`.
         rotation: The lock of the log rotation.
+        account: The Unix account to which the job's owner is mapped, or "".
+        bytes_max: The disk limit of the task, or None.
 
     Attributes:
         missing: The patterns of `outputs` that match no file, once that is known.
@@ -51,12 +52,21 @@ class Transfer:
     """
 
     def __init__(
-        self, plan: ResultPlan, sandbox: Path, stores: Sequence[str], rotation: threading.Lock
+        self,
+        plan: ResultPlan,
+        sandbox: Path,
+        stores: Sequence[str],
+        rotation: threading.Lock,
+        *,
+        account: str = "",
+        bytes_max: int | None = None,
     ) -> None:
         self.missing: tuple[str, ...] = ()
         self.progress_s = 0.0
         self.is_abandoned = False
         self._plan = plan
+        self._account = account
+        self._bytes_max = bytes_max
         self._sandbox = sandbox
         self._stores = stores
         self._rotation = rotation
@@ -83,17 +93,17 @@ class Transfer:
                 self._copy(files, open_bucket(plan.store))
                 return
             self._stored.clear()  # After a failed fsync, nothing is certain.
-            with closing(DirectoryWriter(*self._find_destination())) as directory:
+            with closing(DirectoryWriter(self._find_destination())) as directory:
                 self._copy(files, directory)
                 directory.sync()
 
     def write_if_small(
-        self, open_directory: Callable[[str, str, int | None], DirectoryWriter]
+        self, open_directory: Callable[[Destination], DirectoryWriter]
     ) -> DirectoryWriter | None:
         """Write small results to a local directory, and return it unsynced. Raises StoreError."""
         if not self._plan.is_default_store:
             check_listed(self._plan.store, self._stores)
-        directory = open_directory(*self._find_destination())
+        directory = open_directory(self._find_destination())
         if not directory.syncs_whole:
             return None  # Each file needs an fsync, and those are faster in parallel.
         with closing(self._read(SMALL_ENTRIES_MAX)) as files:
@@ -115,25 +125,43 @@ class Transfer:
         links = {fields["path"]: fields.get("link", "") for fields, _ in files}
         self.missing = find_missing(self._plan.outputs, links)
 
-    def _find_destination(self) -> tuple[str, str, int | None]:
-        """Return the arguments of a `DirectoryWriter`."""
-        root, owner = (
-            self._plan.store.removeprefix(FILE_SCHEME),
-            self._plan.prefix.partition("/")[0],
+    def _find_destination(self) -> Destination:
+        root = self._find_trusted_root()
+        owner = self._plan.prefix.partition("/")[0]
+        return Destination(
+            root=root.removeprefix(FILE_SCHEME),
+            below=self._plan.store.removeprefix(root),
+            owner=owner,
+            account=self._account or owner,
         )
-        return root, owner, self._find_task_uid()
 
-    def _find_task_uid(self) -> int | None:
-        """Return the uid whose rights limit the upload, or None if those of the agent apply."""
-        if self._plan.is_default_store or is_listed(self._plan.store, self._stores):
-            return None
-        if self._plan.has_image:
-            return _NO_UID  # A container has no rights to the files of its host.
+    def _find_trusted_root(self) -> str:
+        """Return the URL below which the agent may write for this job. Raises StoreError."""
+        plan = self._plan
+        if plan.is_default_store:
+            return plan.store
+        if listed := find_listed(plan.store, self._stores):
+            return listed
         try:
-            uid = os.lstat(self._sandbox).st_uid
+            task_uid = os.lstat(self._sandbox).st_uid
         except OSError as error:
             raise _unreadable(error) from None
-        return None if uid == os.geteuid() else uid
+        if task_uid == os.geteuid() and not plan.has_image:
+            return plan.store  # The task could write there by itself.
+        raise StoreError(
+            "the agent writes only to directories that an operator has named; ask for this one to "
+            "be added to the agents' --result-stores",
+            is_permanent=True,
+        )
+
+    def _check_size(self, total_bytes: int) -> None:
+        """Raise StoreError above the limit. Holes and hard links are free only in the sandbox."""
+        if self._plan.store and self._bytes_max is not None and total_bytes > self._bytes_max:
+            raise StoreError(
+                f"they exceed the task's disk limit of {self._bytes_max} bytes; request more with "
+                "--disk, or name fewer files with --outputs",
+                is_permanent=True,
+            )
 
     def _copy(self, files: Iterable[_File], store: Bucket | DirectoryWriter) -> None:
         prefix, self._position, self._read_error = self._plan.prefix, 0, None
@@ -157,8 +185,11 @@ class Transfer:
 
     def _read(self, entries_max: int | None = None) -> Generator[_File, None, None]:
         files = read_results(self._sandbox, "*", self._rotation, self._plan.outputs, entries_max)
+        total_bytes = 0
         try:
             for count, file in enumerate(files):
+                total_bytes += file[0].get("size", 0)
+                self._check_size(total_bytes)
                 self._check_abandoned()
                 if count == FILES_MAX and self._plan.store:
                     raise StoreError(
@@ -203,9 +234,9 @@ def store_batch(transfers: Iterable[Transfer]) -> set[Transfer]:
     stored: set[Transfer] = set()
     with ExitStack() as stack:
 
-        @cache  # The uid is part of the key, so no attempt writes with the rights of another.
-        def open_directory(root: str, owner: str, task_uid: int | None) -> DirectoryWriter:
-            return stack.enter_context(closing(DirectoryWriter(root, owner, task_uid)))
+        @cache
+        def open_directory(destination: Destination) -> DirectoryWriter:
+            return stack.enter_context(closing(DirectoryWriter(destination)))
 
         for transfer in transfers:
             with suppress(StoreError):

@@ -132,8 +132,18 @@ class Uploader:
         self._is_dispatch_due = False
         self._metrics = _Metrics(registry, lambda: len(self._uploads))
 
-    def start(self, order: UploadResults, sandbox: Path) -> None:
-        transfer = Transfer(order.plan, sandbox, self._stores, self._rotation)
+    def start(
+        self,
+        order: UploadResults,
+        sandbox: Path,
+        *,
+        account: str = "",
+        bytes_max: int | None = None,
+    ) -> None:
+        """Begin an upload. See `Transfer` for the arguments."""
+        transfer = Transfer(
+            order.plan, sandbox, self._stores, self._rotation, account=account, bytes_max=bytes_max
+        )
         upload = _Upload(
             order, transfer, time.monotonic(), order.plan.store.startswith(FILE_SCHEME)
         )

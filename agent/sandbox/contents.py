@@ -18,7 +18,7 @@ from msgspec import DecodeError, msgpack
 
 from trimast.model.command import is_output_name
 from trimast.model.jobs.patterns import has_wildcard, is_within_outputs, matches_output
-from trimast.process.open_beneath import open_beneath
+from trimast.process.user_paths import open_beneath, open_directory
 
 TMP: Final = ".tmp"
 """The directory in a sandbox that is /tmp for tasks with an allocated uid."""
@@ -207,7 +207,7 @@ def _walk(
     sandbox: Path, enters: Callable[[str], bool] = lambda _path: True
 ) -> Iterator[tuple[int, str, os.stat_result]]:
     """Yield the open parent, path and status of all that can be read, parents first."""
-    root = os.open(sandbox, _DIRECTORY)
+    root = open_directory(sandbox)
     try:
         pending = [""]
         while pending:
@@ -247,7 +247,7 @@ def _delete(
         else:
             with suppress(OSError):
                 os.unlink(path.rpartition("/")[2], dir_fd=parent)
-    root = os.open(sandbox, _DIRECTORY)
+    root = open_directory(sandbox)
     try:
         for above, _, name in (path.rpartition("/") for path in reversed(directories)):
             with suppress(OSError):

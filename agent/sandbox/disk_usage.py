@@ -19,7 +19,7 @@ from agent.core.tasks.task import OverDisk, Phase, Task
 from agent.sandbox.sandboxes import Sandboxes
 from trimast.model.resource_syntax import resources_from_text
 from trimast.process.clock import monotonic_ms
-from trimast.process.open_beneath import open_beneath
+from trimast.process.user_paths import open_beneath, open_directory
 
 log = structlog.get_logger()
 
@@ -41,6 +41,12 @@ class DiskLimits:
     def of(self, task: Task) -> int | None:
         """Return a task's limit in bytes, or None if it has none or is already being killed."""
         if task.phase is not Phase.RUNNING or task.over_disk is not None:
+            return None
+        return self.granted_to(task)
+
+    def granted_to(self, task: Task) -> int | None:
+        """Return a task's limit in bytes in any phase, or None if it has none."""
+        if not (self.has_quota or self.usual_bytes):
             return None
         milli_mib = resources_from_text(task.metadata.resources).scalar_milli("disk")
         requested_bytes = milli_mib * _MIB // 1000
@@ -112,7 +118,7 @@ def bytes_used(sandbox: Path) -> int:
 
     Raises OSError.
     """
-    root = os.open(sandbox, _DIRECTORY)
+    root = open_directory(sandbox)
     try:
         return _measure_tree(root)
     finally:

@@ -8,7 +8,6 @@ import asyncio
 import errno
 import os
 import re
-import stat
 import threading
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -25,6 +24,7 @@ from trimast.mesos.legacy_routes import add_endpoint, json_response
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.choices import ROTATED
 from trimast.net.http_server import json_error
+from trimast.process.user_paths import open_task_file
 
 READ_BYTES_MAX: Final = 16 * 4096
 CHUNK_BYTES: Final = 256 * 1024
@@ -298,11 +298,8 @@ def _read_output(
 
     The contents of a sandbox are untrusted, so only regular files are read.
     """
-    file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    file = open_task_file(path, os.O_RDONLY)
     try:
-        info = os.fstat(file)
-        if not stat.S_ISREG(info.st_mode):
-            raise FileNotFoundError(2, "not a regular file")
         with lock:
             return os.pread(file, length, offset), os.fstat(file).st_size, dropped_bytes(file)
     finally:

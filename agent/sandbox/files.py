@@ -17,7 +17,7 @@ from typing import Any, Final
 from agent.core.container_ids import fence_of
 from agent.sandbox.sandboxes import Sandboxes, validate_read_access
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
-from trimast.process.open_beneath import open_beneath
+from trimast.process.user_paths import check_hard_link, open_beneath, open_directory
 
 PATH_CHARS_MAX: Final = 8192
 
@@ -150,9 +150,7 @@ def open_file(resolved: SandboxPath) -> tuple[int, int]:
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
         if not stat.S_ISREG(info.st_mode):
             raise OSError(errno.EINVAL, "Not a regular file")
-        if info.st_nlink > 1 and info.st_uid != resolved.sandbox.lstat().st_uid:
-            # A hard link that the task has made to a file of another user.
-            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+        check_hard_link(info, resolved.sandbox.lstat().st_uid)
     except OSError:
         os.close(file)
         raise
@@ -168,7 +166,7 @@ def _is_file(resolved: SandboxPath) -> bool:
 
 
 def _open(resolved: SandboxPath, flags: int) -> int:
-    root = os.open(resolved.sandbox, _DIRECTORY)
+    root = open_directory(resolved.sandbox)
     try:
         return open_beneath(root, resolved.below, flags)
     finally:

@@ -44,7 +44,7 @@ from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.jobs.patterns import has_wildcard, validate_pattern
 from trimast.net.file_range import FileRange
 from trimast.net.http_server import json_error
-from trimast.process.open_beneath import open_beneath
+from trimast.process.user_paths import open_beneath, open_directory
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,7 +237,7 @@ def read_results(
     Raises:
         OSError: The sandbox, or a file that exists, cannot be read, or there are too many.
     """
-    root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    root = open_directory(sandbox)
     try:
         is_name = not has_wildcard(pattern)
         for path in [pattern] if is_name else _paths(sandbox, root, pattern, outputs, entries_max):

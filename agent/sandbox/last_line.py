@@ -7,6 +7,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 from urllib.parse import quote
 
+from trimast.process.user_paths import open_task_file
+
 _TAIL_BYTES: Final = 4096
 _PART_BYTES_MIN: Final = 4
 _ESCAPE_SEQUENCE: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
@@ -21,7 +23,7 @@ def read_last_line(path: str, secrets: Sequence[bytes] = ()) -> str:
     hidden = {form for value in secrets for form in _forms_of(value) if form}
     size = _TAIL_BYTES + max(map(len, hidden), default=0)  # A secret may begin before the tail.
     try:
-        file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+        file = open_task_file(path, os.O_RDONLY)
         try:
             info = os.fstat(file)
             if info.st_nlink != 1:

@@ -25,6 +25,7 @@ from prometheus_client import CollectorRegistry, Counter
 
 from trimast.model.jobs.choices import ROTATED
 from trimast.process.durable_files import write_all
+from trimast.process.user_paths import open_beneath, open_directory
 
 log = structlog.get_logger()
 
@@ -38,8 +39,6 @@ NAMES: Final = ("stdout", "stderr")
 _DROPPED: Final = "user.trimast.dropped"
 _COLLAPSE_RANGE: Final = 0x08
 _COPY_BYTES: Final = 1024 * 1024
-_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-_READ_WRITE: Final = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY
 _NEW: Final = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _FRAGMENT_BYTES: Final = 4096
 
@@ -138,14 +137,14 @@ class LogRotation:
 
     def _rotate(self, sandbox: Path, name: str) -> None:
         with contextlib.ExitStack() as stack:
-            sandbox_fd = os.open(sandbox, _DIRECTORY)
+            sandbox_fd = open_directory(sandbox)
             stack.callback(os.close, sandbox_fd)
             owner = os.fstat(sandbox_fd).st_uid
             if not _is_safe_to_truncate(
                 os.stat(name, dir_fd=sandbox_fd, follow_symlinks=False), owner
             ):
                 return  # The task has replaced it, maybe with a link to a file of another user.
-            file = os.open(name, _READ_WRITE, dir_fd=sandbox_fd)
+            file = open_beneath(sandbox_fd, name, os.O_RDWR)
             stack.callback(os.close, file)
             info = os.fstat(file)
             if not _is_safe_to_truncate(info, owner):
@@ -167,7 +166,7 @@ class LogRotation:
         """Copy the data before `end`, or only its tail if it exceeds the total that is kept."""
         with contextlib.suppress(FileNotFoundError):
             os.unlink(_temporary_name(name), dir_fd=sandbox_fd)
-        copy = os.open(_temporary_name(name), _NEW, 0o600, dir_fd=sandbox_fd)
+        copy = open_beneath(sandbox_fd, _temporary_name(name), _NEW, 0o600)
         try:
             os.fchown(copy, info.st_uid, info.st_gid)
             os.fchmod(copy, stat.S_IMODE(info.st_mode) & 0o644)

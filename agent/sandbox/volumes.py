@@ -25,6 +25,7 @@ from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
 from trimast.process.durable_files import sync_directory
 from trimast.process.fatal import start_critical_task
+from trimast.process.user_paths import make_directory, open_beneath, open_directory
 
 log = structlog.get_logger()
 
@@ -195,12 +196,12 @@ class Volumes:
 
 def _create_link(sandbox: Path, path: str, volume_path: Path, owner: Owner) -> None:
     """Create a symlink in a sandbox, without following links that an executor has made."""
-    directory = os.open(sandbox, _DIRECTORY)
+    directory = open_directory(sandbox)
     try:
         *parents, name = path.split("/")
         for parent in parents:
-            is_new = _make_directory(directory, parent)
-            inner = os.open(parent, _DIRECTORY, dir_fd=directory)
+            is_new = make_directory(directory, parent)
+            inner = open_beneath(directory, parent, _DIRECTORY)
             os.close(directory)
             directory = inner
             if is_new:
@@ -209,15 +210,6 @@ def _create_link(sandbox: Path, path: str, volume_path: Path, owner: Owner) -> N
             os.symlink(volume_path, name, dir_fd=directory)
     finally:
         os.close(directory)
-
-
-def _make_directory(directory: int, name: str) -> bool:
-    """Create a directory. Return False if the name already exists."""
-    try:
-        os.mkdir(name, dir_fd=directory)
-    except FileExistsError:
-        return False
-    return True
 
 
 def _links_to(directory: int, name: str, volume_path: Path) -> bool:

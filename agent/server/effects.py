@@ -23,6 +23,7 @@ from agent.mesos.executor_streams import ExecutorStreams
 from agent.results.uploader import Uploader
 from agent.runtime.containerizer import Containerizer
 from agent.runtime.prober import Prober
+from agent.sandbox.disk_usage import DiskLimits
 from agent.sandbox.sandboxes import Sandboxes
 from agent.sandbox.volumes import Volumes
 from agent.server.journal import JournalWriter
@@ -64,6 +65,7 @@ class EffectPerformer:
         executors: ExecutorStreams,
         prober: Prober,
         uploader: Uploader,
+        disk_limits: DiskLimits,
         volumes: Volumes,
         access: AgentAccess,
         on_admitted: Callable[[str], None],
@@ -78,6 +80,7 @@ class EffectPerformer:
         self._executors = executors
         self._prober = prober
         self._uploader = uploader
+        self._disk_limits = disk_limits
         self._volumes = volumes
         self._access = access
         self._on_admitted = on_admitted
@@ -134,8 +137,7 @@ class EffectPerformer:
             case fx.ResizeProcess():
                 self._containerizer.resize(effect)
             case fx.UploadResults():
-                sandbox = self._sandboxes.path(effect.agent_id, effect.key, effect.fence)
-                self._uploader.start(effect, sandbox)
+                self._upload(effect)
             case fx.LimitUpload():
                 self._uploader.limit(LaunchId(effect.key, effect.fence), effect.left_ms)
             case RunProbe():
@@ -190,6 +192,11 @@ class EffectPerformer:
                 self._on_end(effect.exit_code)
             case _:
                 assert_never(effect)
+
+    def _upload(self, order: fx.UploadResults) -> None:
+        sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
+        bytes_max = self._disk_limits.granted_to(self._state.tasks[order.key])
+        self._uploader.start(order, sandbox, bytes_max=bytes_max)
 
     def _refuse(self, effect: RefuseOrder) -> None:
         self._metrics.refused.labels(effect.reason).inc()

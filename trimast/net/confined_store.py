@@ -10,7 +10,7 @@ from trimast.net.result_store import (
     StoreReader,
     open_bucket,
 )
-from trimast.process.open_beneath import open_beneath
+from trimast.process.user_paths import open_beneath
 
 
 def open_confined(url: str) -> StoreReader:

@@ -24,6 +24,10 @@ _BPF: Final = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "ppc64le": 361, "s
 _WAITID: Final = {"x86_64": 247, "aarch64": 95, "riscv64": 95, "ppc64le": 272, "s390x": 281}.get(
     os.uname().machine
 )
+_SETGROUPS: Final = {"x86_64": 116, "aarch64": 159, "riscv64": 159, "ppc64le": 81, "s390x": 206}
+_MS_REC_BIND: Final = 16384 | 4096
+_MS_REC_PRIVATE: Final = 16384 | (1 << 18)
+_MNT_DETACH: Final = 2
 _MFD_CLOEXEC: Final = 0x01
 _SPAWN_SETSIGDEF: Final = 0x04
 _SPAWN_SETSID: Final = 0x80
@@ -81,6 +85,47 @@ def signal_self_after(number: int, seconds: int) -> Iterator[None]:
         yield
     finally:
         library.timer_delete(timer)
+
+
+@contextmanager
+def file_access_as(uid: int, gid: int, groups: Sequence[int]) -> Iterator[None]:
+    """Give the calling thread of root the file permissions of a user. Raises OSError."""
+    own_groups = os.getgroups()
+    _set_thread_groups(groups)
+    try:
+        _LIBC.setfsgid(gid)
+        _LIBC.setfsuid(uid)
+        # The call reports no error. It returns the value that applied before.
+        if ctypes.c_uint32(_LIBC.setfsuid(uid)).value != uid:
+            raise PermissionError(errno.EPERM, f"cannot act as the uid {uid}")
+        yield
+    finally:
+        _LIBC.setfsuid(os.geteuid())
+        _LIBC.setfsgid(os.getegid())
+        _set_thread_groups(own_groups)
+
+
+def _set_thread_groups(groups: Sequence[int]) -> None:
+    """Set the groups of this thread. The C library would set those of all threads."""
+    number = _SETGROUPS.get(os.uname().machine)
+    if number is None:
+        raise OSError(errno.ENOSYS, "the number of setgroups(2) is unknown for this processor")
+    array = (ctypes.c_uint32 * len(groups))(*groups)
+    _syscall(number, len(groups), ctypes.addressof(array))
+
+
+def bind_descriptor(source: int, target: str) -> None:
+    """Mount an open file or directory, and the mounts below it, at a path. Raises OSError."""
+    path = os.fsencode(target)
+    link = f"/proc/self/fd/{source}".encode()
+    _check(_LIBC.mount(link, path, None, ctypes.c_ulong(_MS_REC_BIND), None))
+    # Otherwise detaching the copy would also unmount what is mounted below the original.
+    _check(_LIBC.mount(None, path, None, ctypes.c_ulong(_MS_REC_PRIVATE), None))
+
+
+def detach_mount(target: str) -> None:
+    """Unmount a path without waiting for its users. Raises OSError."""
+    _check(_LIBC.umount2(os.fsencode(target), _MNT_DETACH))
 
 
 def bpf(command: int, attributes: bytes) -> int:
@@ -148,7 +193,10 @@ def _attributes(default_signals: tuple[int, ...]) -> ctypes.Array[ctypes.c_uint6
 
 
 def _syscall(number: int, *arguments: int) -> int:
-    result: int = _LIBC.syscall(*map(ctypes.c_long, (number, *arguments)))
+    return _check(_LIBC.syscall(*map(ctypes.c_long, (number, *arguments))))
+
+
+def _check(result: int) -> int:
     if result == -1:
         error = ctypes.get_errno()
         raise OSError(error, os.strerror(error))

@@ -27,7 +27,7 @@ from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
 from trimast.net.result_store import StoreError
 from trimast.process.fair_slots import FairSlots
-from trimast.process.open_beneath import open_beneath
+from trimast.process.user_paths import open_below_root
 
 log = structlog.get_logger()
 
@@ -278,11 +278,7 @@ def open_local(source: str, roots: Iterable[Path]) -> int:
 
 
 def _open_regular(root: Path, path: Path) -> int:
-    root_fd = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        file = open_beneath(root_fd, str(path.relative_to(root)), os.O_RDONLY)
-    finally:
-        os.close(root_fd)
+    file = open_below_root(root, str(path.relative_to(root)), os.O_RDONLY)
     if not stat.S_ISREG(os.fstat(file).st_mode):
         os.close(file)
         raise FetchFailed("it is not a regular file")

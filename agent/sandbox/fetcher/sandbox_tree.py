@@ -12,7 +12,7 @@ from typing import Final
 
 from agent.sandbox.fetcher.settings import FetchFailed
 from trimast.model.command import is_link_inside, is_output_name
-from trimast.process.open_beneath import open_beneath, parts_of
+from trimast.process.user_paths import open_beneath, open_directory, parts_of
 
 Owner = tuple[int, int]
 """A uid and a gid."""
@@ -35,7 +35,7 @@ class SandboxTree:
     """
 
     def __init__(self, sandbox: Path, owner: Owner | None) -> None:
-        self._root = os.open(sandbox, _DIRECTORY | os.O_NOFOLLOW)
+        self._root = open_directory(sandbox)
         self._owner = owner
         self.is_bundle = False
         self.created: set[str] = set()

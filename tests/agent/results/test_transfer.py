@@ -18,7 +18,6 @@ from agent.core.effects import UploadResults
 from agent.core.events import UploadEnded
 from agent.results import directory, uploader
 from agent.results.access import locate_object
-from agent.results.directory import DirectoryWriter
 from agent.results.transfer import (
     SMALL_BYTES_MAX,
     SMALL_ENTRIES_MAX,
@@ -95,14 +94,26 @@ def test_a_link_in_the_store_does_not_lead_the_agent_out_of_it(sandbox: Path, li
 
 
 def test_only_an_operator_lets_a_job_write_where_its_task_could_not(sandbox: Path) -> None:
-    with pytest.raises(StoreError, match="may not write to it"):
-        DirectoryWriter(f"{sandbox.parent}/store", "ann", os.geteuid() + 1)
-    with pytest.raises(StoreError, match="may not write to it"):
+    with pytest.raises(StoreError, match="that an operator has named"):
         upload(sandbox, has_image=True)
     with pytest.raises(StoreError, match="only the stores in its --result-stores"):
         upload(sandbox, (f"file://{sandbox.parent}/sto",))
     upload(sandbox, (f"file://{sandbox.parent}",), has_image=True)
     upload(sandbox, ("s3://other",), has_image=True, is_default_store=True)
+
+
+def test_a_link_below_a_named_directory_is_no_store(sandbox: Path) -> None:
+    named = sandbox.parent / "store"
+    (named / "link").symlink_to(sandbox / "out")
+    with pytest.raises(StoreError):
+        upload(sandbox, (f"file://{named}",), store=f"file://{named}/link")
+    assert os.listdir(sandbox / "out") == ["a"]
+
+
+def test_each_result_is_as_private_as_the_directory_of_its_user(sandbox: Path) -> None:
+    upload(sandbox)
+    modes = {path.stat().st_mode & 0o777 for path in (sandbox.parent / "store").rglob("*")}
+    assert modes == {0o600, 0o700}
 
 
 def test_a_link_is_an_output_only_if_it_leads_to_a_result() -> None:
