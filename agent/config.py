@@ -266,8 +266,8 @@ class AgentConfig:
     """URLs of the result stores that jobs may use, besides the masters' default, and of the buckets
     from which they may fetch. The agent writes to the directories among them with its own rights.
 
-    Empty: all buckets that the agent has credentials for, and the directories that the Unix user of
-    a task can write to.
+    Empty: all buckets that the agent has credentials for. Only tasks that run as the agent's own
+    user, and without an image, can then name a directory.
     """
     upload_timeout_ms: int = 60_000
     """Time without progress after which an upload of results and its attempt fail."""
@@ -290,6 +290,9 @@ class AgentConfig:
     image_pull: str = ImagePull.IF_NOT_PRESENT.value
     """When images are pulled: if-not-present, always or never. With if-not-present, a task can
     still ask for a new pull."""
+    image_auth_dir: Path | None = None
+    """Directory with the registry credentials of single users, in files named USER.json as
+    `podman login --authfile` writes them. Other users pull with the agent's own credentials."""
     image_pull_timeout_ms: int = 900_000
     """Time limit for pulling an image, in milliseconds."""
     volume_host_roots: tuple[str, ...] = ()

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
+from msgspec.structs import replace
 
 from agent.core.effects import FindProcess, ResizeProcess, StartProcess
 from agent.core.events import ProcessPaused, ProcessStarted, StartFailed, StopReason
@@ -31,7 +32,9 @@ from agent.runtime.launch_pipeline import (
 )
 from agent.runtime.launcher_link import IDLE_S, LauncherLink, LauncherUnusable
 from agent.runtime.podman.client import Podman
+from agent.runtime.podman.command import IMAGE_ID
 from agent.runtime.podman.containers import RECORDS, Containers
+from agent.runtime.podman.images import Images
 from agent.runtime.podman.orders import PodmanOrders
 from agent.runtime.podman.records import ContainerRecords
 from agent.runtime.podman.settings import NO_PODMAN, PodmanRules
@@ -111,6 +114,7 @@ class LauncherContainerizer:
         )
         self._containers = Containers(
             self.podman,
+            Images(self.podman, podman, directory / "pulls"),
             directory,
             on_event,
             end_launch=lambda run: self.kill(*run),
@@ -311,15 +315,18 @@ class LauncherContainerizer:
             self._send_start(start)
             return
 
-        def on_ready(failure: str | None) -> None:
-            if self._is_closed:
-                return
-            if failure is not None:
-                self._fail(start_failed(run, failure))
-            else:
-                self._send_start(start)
+        def on_ready(image_id: str) -> None:
+            self._cancelled.discard(run)  # It came too late. The core kills the task once it runs.
+            arguments = tuple(image_id if word == IMAGE_ID else word for word in start.arguments)
+            if not self._is_closed:
+                self._send_start(replace(start, arguments=arguments))
 
-        self._containers.prepare(run, container, on_ready)
+        def on_failed(reason: str) -> None:
+            self._cancelled.discard(run)
+            if not self._is_closed:
+                self._fail(start_failed(run, reason))
+
+        self._containers.prepare(run, container, on_ready, on_failed)
 
     def _send_start(self, start: msg.StartTask) -> None:
         if self._prefetch_queue.must_wait(start):

@@ -28,7 +28,8 @@ from agent.runtime.command_line import (
     user_of,
 )
 from agent.runtime.isolation import IsolationSettings, cgroup_name
-from agent.runtime.job_size import NO_SIZE, size_of
+from agent.runtime.job_size import NO_SIZE, JobSize, size_of
+from agent.runtime.podman.mounts import ContainerVolumes
 from agent.runtime.podman.records import ContainerRecord
 from agent.runtime.secrets import TaskSecrets
 from agent.runtime.terminals import Terminals
@@ -54,12 +55,15 @@ class ContainerSpec(Value):
     Attributes:
         always_pull: Pull the image even if the machine has it.
         env_file: The contents of the container's environment file.
+        user: The cluster user who owns the task, or "".
     """
 
     image: str
     always_pull: bool
     record: ContainerRecord
     env_file: str
+    volumes: ContainerVolumes
+    user: str
 
 
 Prepared = tuple[StartTask, ContainerSpec | None]
@@ -128,12 +132,39 @@ class LaunchPreparer:
             order = replace(order, user=uids.user(order.user))
         user = user_of(order)
         sandbox = self._sandboxes.create(order.agent_id, order.key, order.fence)
-        if order.outputs:
-            record_outputs(sandbox, order.outputs)
-        stdout, stderr = (_create_file(f"{sandbox}/{name}", user) for name in ("stdout", "stderr"))
+        for name in ("stdout", "stderr"):
+            _create_file(f"{sandbox}/{name}", user)
+        image_chooses_user = runs_as_image_user(order) or (
+            has_allocated_uid and image_uids is not None
+        )
         options: list[str] = []
         if order.secrets:
-            order, options = self._secrets.deliver(order, user)
+            order, options = self._secrets.deliver(order, user, is_for_any_user=image_chooses_user)
+        prepared = self._fill_sandbox(
+            order, sandbox, user, job_size, options, has_allocated_uid=has_allocated_uid
+        )
+        # This comes last: from now on, the user can replace anything in the sandbox with a symlink.
+        if user is not None:
+            os.chown(sandbox, user.uid, user.gid, follow_symlinks=False)
+        if image_chooses_user:
+            open_to_container(sandbox)
+        return prepared
+
+    def _fill_sandbox(
+        self,
+        order: StartProcess,
+        sandbox: Path,
+        user: User | None,
+        job_size: JobSize,
+        options: list[str],
+        *,
+        has_allocated_uid: bool,
+    ) -> Prepared:
+        """Create the files of a sandbox that no user can enter yet, and return the start order."""
+        container = order.task.container
+        has_image = container is not None and container.image is not None
+        if order.outputs:
+            record_outputs(sandbox, order.outputs)
         variables = environment(order, sandbox, user)
         if peers := variables.get(PEERS):
             hostfile = _create_file(f"{sandbox}/hostfile", user)
@@ -142,11 +173,6 @@ class LaunchPreparer:
         if order.group is not None:
             shared = self._share(order, order.group, sandbox, user)
         self._link_volumes(order, sandbox, user)
-        if user is not None:
-            # Do this after writing all files: from now on, the user can replace them with symlinks.
-            os.chown(sandbox, user.uid, user.gid, follow_symlinks=False)
-        if runs_as_image_user(order) or (has_allocated_uid and image_uids is not None):
-            open_to_container(sandbox)
         program, arguments = program_and_arguments(order.task.command)
         strings = (program, *arguments, *variables, *variables.values())
         if len(os.fsencode("".join(strings))) > _START_BYTES_MAX:
@@ -165,8 +191,8 @@ class LaunchPreparer:
             tuple(arguments),
             variables,
             str(sandbox),
-            stdout,
-            stderr,
+            f"{sandbox}/stdout",
+            f"{sandbox}/stderr",
             None if user is None else (user.uid, user.gid, user.groups),
             self._restrictions(order, user, has_allocated_uid=has_allocated_uid),
             cgroup_name(launch) if has_cgroup else "",

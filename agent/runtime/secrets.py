@@ -57,8 +57,13 @@ class TaskSecrets:
         if self._record_of(launch).exists():
             self.expect(launch)
 
-    def deliver(self, order: StartProcess, user: User | None) -> tuple[StartProcess, list[str]]:
+    def deliver(
+        self, order: StartProcess, user: User | None, *, is_for_any_user: bool = False
+    ) -> tuple[StartProcess, list[str]]:
         """Write a task's secrets. Runs in a worker thread. Raises CannotStart, OSError.
+
+        Args:
+            is_for_any_user: The image chooses its user, so only a directory can protect the files.
 
         Returns:
             The order with the variables that are safe to add, and the options of `podman run`.
@@ -78,9 +83,8 @@ class TaskSecrets:
         files.mkdir()
         files.chmod(0o755)
         for name, value in contents.items():
-            # An image may switch to any user. Its files are protected by their parent directory.
-            _write(files / name, value, 0o444 if has_image else 0o400)
-            if user is not None and not has_image:
+            _write(files / name, value, 0o444 if is_for_any_user else 0o400)
+            if user is not None:
                 os.chown(files / name, user.uid, user.gid)
         options: list[str] = []
         if has_image:
@@ -88,7 +92,7 @@ class TaskSecrets:
             options.append(f"--mount=type=bind,src={files},dst={IN_IMAGE},ro")
             if variables:
                 options += ["--init", f"--init-path={self._write_script(directory.name)}"]
-            if user is not None and user.name.isdecimal():  # It may be the root of a namespace.
+            if user is not None and is_for_any_user:  # The user is the root of a namespace.
                 os.chown(directory, -1, user.gid)
                 directory.chmod(0o710)
         else:

@@ -10,9 +10,9 @@ import os
 import shutil
 from collections import Counter
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
-from agent.core.limits import ImagePull
 from agent.runtime.command_line import PATH
 from agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
 from agent.runtime.podman.settings import PodmanRules
@@ -22,6 +22,7 @@ PING_TIMEOUT_S: Final = 330.0
 """Longer than the stall monitor waits for a busy component."""
 _STORAGE_COMMANDS: Final = ("pull", "rm")
 """Commands that lock podman's storage for a time that depends on the image or the task."""
+_ID_AND_NAMES: Final = "{{.ID}}{{range .RepoTags}} {{.}}{{end}}{{range .RepoDigests}} {{.}}{{end}}"
 _INHERITED_VARIABLES: Final = (
     "HTTP_PROXY",
     "HTTPS_PROXY",
@@ -62,7 +63,6 @@ class ContainerState:
 class Podman:
     def __init__(self, rules: PodmanRules) -> None:
         self._rules = rules
-        self._pulls: dict[str, asyncio.Lock] = {}
         self._runtime: str | None = None
         self._is_needed = False
         self._running_commands = Counter[str]()
@@ -108,30 +108,18 @@ class Podman:
         """Return podman's version. Raises PodmanFailed."""
         return (await self._call("version", "--format={{.Client.Version}}")).strip()
 
-    async def provide(self, image: str, *, always: bool) -> None:
-        """Pull the image if necessary. Raises PodmanFailed.
+    async def pull(self, name: str, credentials: Path | None = None) -> str:
+        """Pull an image by its full name, and return its id. Raises PodmanFailed."""
+        options = [] if credentials is None else [f"--authfile={credentials}"]
+        timeout_s = self._rules.pull_timeout_ms / 1000
+        output = await self._call("pull", "--quiet", *options, name, timeout_s=timeout_s)
+        return _last_line(output)
 
-        Args:
-            always: pull it even if the machine has it, unless the settings forbid pulling.
-        """
-        pull = self._rules.pull
-        # Tasks with the same image wait for one pull.
-        async with self._pulls.setdefault(image, asyncio.Lock()):
-            if pull is ImagePull.NEVER or not (always or pull is ImagePull.ALWAYS):
-                if await self._has_image(image):
-                    return
-                if pull is ImagePull.NEVER:
-                    raise PodmanFailed(
-                        f"image {image} is not on this machine,"
-                        " and the agent has --image-pull never"
-                    )
-            await self._call("pull", "--quiet", image, timeout_s=self._rules.pull_timeout_ms / 1000)
-
-    async def _has_image(self, image: str) -> bool:
-        code, _, errors = await self._run("image", "exists", image)
-        if code not in {0, 1}:
-            raise PodmanFailed(f"podman image exists {image}: {_last_line(errors)}")
-        return code == 0
+    async def find_image(self, name: str) -> str | None:
+        """Return the id of the local image with exactly this full name. Raises PodmanFailed."""
+        code, output, _ = await self._run("image", "inspect", f"--format={_ID_AND_NAMES}", name)
+        words = output.split()
+        return words[0] if code == 0 and name in words[1:] else None
 
     async def inspect(self, name: str) -> ContainerState | None:
         """Return the state of a container, or None if it does not exist. Raises PodmanFailed."""

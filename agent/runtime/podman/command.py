@@ -3,6 +3,7 @@
 import os
 import resource
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -12,8 +13,11 @@ from agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from agent.launcher.json_codec import encode
 from agent.runtime.command_line import CannotStart, User, user_of
 from agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
+from agent.runtime.podman.mounts import ContainerVolumes, VolumeSource
 from agent.runtime.podman.settings import PodmanRules
 from agent.runtime.uids import IMAGE_UIDS
+from agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from agent.sandbox.fetcher.settings import FetchFailed
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Rlimit, Volume
 from trimast.model.ids import LaunchId
@@ -22,6 +26,8 @@ from trimast.model.resource_kind import volumes_in
 
 SANDBOX: Final = "/mnt/mesos/sandbox"
 """The path of the sandbox inside a container, as in Mesos."""
+IMAGE_ID: Final = "\0image"
+"""Stands for the id of the image until that is pulled. No program starts with this argument."""
 LABEL_OWNER: Final = "trimast.work_dir"
 LABEL_LAUNCH: Final = "trimast.launch"
 PODMAN_RLIMIT_MAX: Final = 32_768
@@ -61,6 +67,7 @@ def run_arguments(
     *,
     sandbox: Path,
     shared: Path | None,
+    volumes: ContainerVolumes,
     bounds: Bounds,
     rules: PodmanRules,
     new_privileges: bool,
@@ -91,7 +98,7 @@ def run_arguments(
         f"--cidfile={layout.id_file}",
         f"--conmon-pidfile={layout.monitor_file}",
         f"--pidfile={layout.pid_file}",
-        "--pull=never",  # `Podman.provide` has pulled it.
+        "--pull=never",  # `Images.provide` has pulled it.
         "--log-driver=none",
         "--http-proxy=false",
         f"--network={image.network}",
@@ -106,7 +113,7 @@ def run_arguments(
         *_restrictions(container, new_privileges=new_privileges),
         *_capabilities(container, user_of(order)),
         *_user(order, rules),
-        *_mounts(order, image, sandbox, shared, rules),
+        *_mounts(order, image, sandbox, shared, volumes),
         *(f"--device={_allowed_device(device, rules)}" for device in image.devices),
         *(f"--device={device}" for device in gpu_devices(order.gpus)),
         *(_allowed_parameter(*each, rules) for each in image.parameters),
@@ -207,14 +214,14 @@ def _mounts(
     image: ImageInfo,
     sandbox: Path,
     shared: Path | None,
-    rules: PodmanRules,
+    volumes: ContainerVolumes,
 ) -> Iterator[str]:
     yield _mount(str(sandbox), SANDBOX)
     same_path = [shared] if shared is not None else []
     for directory in (*same_path, *_persistent_volumes(order, sandbox)):
         yield _mount(str(directory), str(directory))
-    for volume in image.volumes:
-        source = _source_of(volume, sandbox, rules)
+    for index, volume in enumerate(image.volumes):
+        source = str(volumes.path_of(index))
         target = os.path.join(SANDBOX, volume.container_path)
         yield _mount(source, target, read_only=volume.read_only)
 
@@ -226,21 +233,46 @@ def _mount(source: str, target: str, *, read_only: bool = False) -> str:
     return f"--mount=type=bind,src={source},dst={target}{',ro' if read_only else ''}"
 
 
-def _source_of(volume: Volume, sandbox: Path, rules: PodmanRules) -> str:
-    if not volume.host_path.startswith("/"):
-        directory = sandbox / volume.host_path
-        # podman follows symlinks, which earlier tasks may have created in a persistent volume.
-        if os.path.realpath(directory) != os.path.normpath(sandbox.resolve() / volume.host_path):
-            raise CannotStart(
-                f"its volume {volume.host_path} escapes the sandbox through a symlink"
-            )
-        directory.mkdir(parents=True, exist_ok=True)
-        _adopt_owner(directory, sandbox)
-        return str(directory)
-    # Compared after links are resolved: otherwise a link could lead out of the allowed directories.
+def locate_volumes(
+    order: StartProcess, container: str, sandbox: Path, rules: PodmanRules
+) -> ContainerVolumes:
+    """Return a task's volumes, and create those in its sandbox. Raises CannotStart, OSError."""
+    assert order.task.container is not None
+    assert order.task.container.image is not None
+    user = user_of(order)
+    sources: list[VolumeSource] = []
+    for volume in order.task.container.image.volumes:
+        if volume.host_path.startswith("/"):
+            sources.append(_locate_on_host(volume, rules))
+        else:
+            sources.append(_create_in_sandbox(volume, sandbox, user))
+    if user is None:
+        return ContainerVolumes(container, tuple(sources))
+    return ContainerVolumes(
+        container,
+        tuple(sources),
+        user=(user.uid, user.gid, user.groups),
+        has_user_namespace=user.uid in rules.image_uids,
+    )
+
+
+def _create_in_sandbox(volume: Volume, sandbox: Path, user: User | None) -> VolumeSource:
+    owner = None if user is None else (user.uid, user.gid)
+    try:
+        with closing(SandboxTree(sandbox, owner)) as tree:
+            tree.directory(volume.host_path)
+    except FetchFailed as error:
+        raise CannotStart(f"its volume {error}") from None
+    return VolumeSource(str(sandbox), volume.host_path)
+
+
+def _locate_on_host(volume: Volume, rules: PodmanRules) -> VolumeSource:
+    """Resolve the links in a path. `pin_volumes` refuses any link that appears afterwards."""
     source = Path(os.path.realpath(volume.host_path))
     roots = [Path(os.path.realpath(root)) for root in rules.volume_roots]
-    if not any(source.is_relative_to(root) for root in roots):
+    # The outermost root is chosen, because a user may be able to replace a root inside another.
+    root = min(filter(source.is_relative_to, roots), default=None)
+    if root is None:
         allowed = ", ".join(rules.volume_roots) or "none"
         raise CannotStart(
             f"its volume {volume.host_path} is not below an allowed directory ({allowed});"
@@ -248,15 +280,7 @@ def _source_of(volume: Volume, sandbox: Path, rules: PodmanRules) -> str:
         )
     if not source.exists():
         raise CannotStart(f"its volume {volume.host_path} does not exist on this machine")
-    return str(source)
-
-
-def _adopt_owner(directory: Path, sandbox: Path) -> None:
-    """Change the owner of all new directories down to `directory` to the sandbox's owner."""
-    owner = sandbox.stat()
-    while directory != sandbox:
-        os.chown(directory, owner.st_uid, owner.st_gid, follow_symlinks=False)
-        directory = directory.parent
+    return VolumeSource(str(root), str(source.relative_to(root)))
 
 
 def _allowed_device(device: str, rules: PodmanRules) -> str:
@@ -320,8 +344,8 @@ def _environment(order: StartProcess) -> Iterable[tuple[str, str]]:
 def _program(command: CommandInfo, image: ImageInfo) -> list[str]:
     """Return the entry point, the image and the arguments; see `ImageInfo.is_docker`."""
     if command.shell:
-        return ["--entrypoint=/bin/sh", image.name, "-c", command.value]
+        return ["--entrypoint=/bin/sh", IMAGE_ID, "-c", command.value]
     if image.is_docker or not command.value:
         value = [command.value] if command.value else []
-        return [image.name, *value, *command.arguments]
-    return [f"--entrypoint={command.value}", image.name, *command.arguments[1:]]
+        return [IMAGE_ID, *value, *command.arguments]
+    return [f"--entrypoint={command.value}", IMAGE_ID, *command.arguments[1:]]

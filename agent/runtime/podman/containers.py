@@ -20,9 +20,12 @@ from agent.core import events as ev
 from agent.core.events import ProcessExited, ProcessPaused, ProcessStarted
 from agent.launcher.launch import is_killed
 from agent.launcher.processes import signal_group
+from agent.runtime.command_line import CannotStart
 from agent.runtime.containerizer import ContainerEvent
 from agent.runtime.errors import report_internal_error
 from agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
+from agent.runtime.podman.images import Images
+from agent.runtime.podman.mounts import pin_volumes, unpin_volumes
 from agent.runtime.podman.records import (
     ContainerRecord,
     ContainerRecords,
@@ -31,6 +34,7 @@ from agent.runtime.podman.records import (
     remove_empty_cgroups,
 )
 from agent.runtime.preparation import ContainerSpec
+from trimast.auth.principal import working_for
 from trimast.model.ids import LaunchId
 from trimast.process.fatal import start_critical_task
 
@@ -74,6 +78,7 @@ class Containers:
     def __init__(
         self,
         podman: Podman,
+        images: Images,
         directory: Path,
         on_event: Callable[[ContainerEvent], None],
         *,
@@ -82,6 +87,7 @@ class Containers:
         retry_first_s: float = 0.25,
     ) -> None:
         self._podman = podman
+        self._images = images
         self._records = ContainerRecords(directory / RECORDS)
         self._owner = owner_of(directory)
         self._on_event = on_event
@@ -89,7 +95,7 @@ class Containers:
         self._start_timeout_s = start_timeout_s
         self._retry_first_s = retry_first_s
         self._containers: dict[LaunchId, _Container] = {}
-        self._pulls: dict[LaunchId, asyncio.Task[str | None]] = {}
+        self._pulls: dict[LaunchId, asyncio.Task[str]] = {}
         self._background_tasks: set[asyncio.Task[None]] = set()
 
     def open(self) -> None:
@@ -107,18 +113,21 @@ class Containers:
             self._containers[run].is_known = True
 
     def prepare(
-        self, run: LaunchId, wanted: ContainerSpec, on_prepared: Callable[[str | None], None]
+        self,
+        run: LaunchId,
+        wanted: ContainerSpec,
+        on_ready: Callable[[str], None],
+        on_failed: Callable[[str], None],
     ) -> None:
-        """Pull the image and record the container, after which `podman run` may start.
+        """Pull the image, record the container and pin its volumes.
 
         Args:
-            on_prepared: Called with an error message, or with None on success.
+            on_ready: Called with the id of the image when `podman run` may start.
+            on_failed: Called with an error message otherwise.
         """
-        pull = asyncio.get_running_loop().create_task(
-            self._pull(run, wanted.image, always=wanted.always_pull)
-        )
-        self._pulls[run] = pull
-        self._spawn(self._finish_pull(run, pull, wanted, on_prepared))
+        with working_for(wanted.user):
+            self._pulls[run] = asyncio.create_task(self._pull(wanted))
+            self._spawn(self._finish_pull(run, wanted, on_ready, on_failed))
 
     def cancel(self, run: LaunchId) -> bool:
         """Stop a task that has not started yet. Return False if there is no such task."""
@@ -203,35 +212,46 @@ class Containers:
 
     # Starting.
 
-    async def _pull(self, run: LaunchId, image: str, *, always: bool) -> str | None:
-        """Pull an image, and return an error message, or None on success."""
-        try:
-            await self._podman.check()
-            await self._podman.provide(image, always=always)
-        except PodmanFailed as error:
-            return str(error)
-        except Exception as error:
-            return report_internal_error(*run, error)
-        return None
+    async def _pull(self, wanted: ContainerSpec) -> str:
+        await self._podman.check()
+        return await self._images.provide(wanted.image, wanted.user, always=wanted.always_pull)
 
     async def _finish_pull(
         self,
         run: LaunchId,
-        pull: "asyncio.Task[str | None]",
         wanted: ContainerSpec,
-        on_prepared: Callable[[str | None], None],
+        on_ready: Callable[[str], None],
+        on_failed: Callable[[str], None],
     ) -> None:
-        await asyncio.wait([pull])
-        del self._pulls[run]
-        failure = CANCELLED if pull.cancelled() else pull.result()
-        if failure is None:
-            try:
-                self._records.add(wanted.record, wanted.env_file)
-            except (OSError, ValueError) as error:
-                failure = f"its container cannot be recorded: {error}"
-        if failure is None:
+        await asyncio.wait([self._pulls[run]])
+        pull = self._pulls.pop(run)
+        if pull.cancelled():
+            on_failed(CANCELLED)
+            return
+        try:
+            image_id = pull.result()
+            await self._set_up(wanted)
+        except (PodmanFailed, CannotStart, OSError, ValueError) as error:
+            on_failed(str(error))
+        except Exception as error:
+            on_failed(report_internal_error(*run, error))
+        else:
             self._containers[run] = _Container(wanted.record, is_known=True)
-        on_prepared(failure)
+            on_ready(image_id)
+
+    async def _set_up(self, wanted: ContainerSpec) -> None:
+        """Record a container, and then pin its volumes, so that a restarted agent finds them."""
+        try:
+            self._records.add(wanted.record, wanted.env_file)
+        except (OSError, ValueError) as error:
+            raise CannotStart(f"its container cannot be recorded: {error}") from None
+        if not wanted.volumes.sources:
+            return
+        try:
+            await asyncio.to_thread(pin_volumes, wanted.volumes)
+        except (CannotStart, OSError):
+            self._records.drop(wanted.record.name)
+            raise
 
     async def _wait_until_started(self, run: LaunchId, container: _Container) -> None:
         """Wait until the container runs, or can no longer start."""
@@ -254,6 +274,7 @@ class Containers:
                 await self._wait_until_started(run, container)
                 self._records.drop_env_file(container.record.name)
                 if self._records.has_started(container.record.name):
+                    unpin_volumes(container.record.name)
                     container.is_reported, container.unreported = True, None
                     address = await self._address_of(container.record)
                     self._on_event(replace(event, address=address))

@@ -10,10 +10,11 @@ from agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, Bounds
 from agent.launcher.messages import UNRESTRICTED, StartTask
 from agent.runtime.command_line import CannotStart
 from agent.runtime.podman.client import Podman, PodmanFailed, environment
-from agent.runtime.podman.command import ContainerLayout, env_file_of, run_arguments
+from agent.runtime.podman.command import ContainerLayout, env_file_of, locate_volumes, run_arguments
 from agent.runtime.podman.records import ContainerRecord, ContainerRecords, container_name, owner_of
 from agent.runtime.podman.settings import PodmanRules
 from agent.runtime.preparation import ContainerSpec, Prepared
+from agent.sandbox import sandboxes
 from trimast.model.container import Network
 
 
@@ -77,10 +78,13 @@ class PodmanOrders:
             program = self._podman.program()
         except PodmanFailed as error:
             raise CannotStart(str(error)) from None
+        sandbox = Path(start.directory)
+        volumes = locate_volumes(order, name, sandbox, self._rules)
         arguments = run_arguments(
             order,
             layout,
-            sandbox=Path(start.directory),
+            sandbox=sandbox,
+            volumes=volumes,
             shared=shared,
             bounds=bounds,
             rules=self._rules,
@@ -99,7 +103,14 @@ class PodmanOrders:
             has_address=image.network is Network.BRIDGE,
             survives_oom=bounds.survives_oom,
         )
-        spec = ContainerSpec(image.name, image.always_pull, record, env_file_of(order))
+        spec = ContainerSpec(
+            image=image.name,
+            always_pull=image.always_pull,
+            record=record,
+            env_file=env_file_of(order),
+            volumes=volumes,
+            user=sandboxes.owner_of(sandbox),
+        )
         podman_start = replace(
             start,
             program=program,

@@ -12,6 +12,7 @@ from typing import Final
 
 from agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
 from agent.launcher.json_codec import DecodeError, Decoder, encode
+from agent.runtime.podman.mounts import unpin_volumes
 from agent.sandbox.last_line import read_last_line
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
@@ -124,6 +125,7 @@ class ContainerRecords:
             file.write(environment)
 
     def drop(self, name: str) -> None:
+        unpin_volumes(name)
         shutil.rmtree(self.work_directory(name), ignore_errors=True)
         for path in (
             self.env_file(name),

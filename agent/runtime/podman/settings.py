@@ -2,6 +2,7 @@
 
 import shlex
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 from agent.config import AgentConfig
@@ -28,6 +29,7 @@ class PodmanRules:
     devices: tuple[str, ...] = ()
     parameters: tuple[str, ...] = ()
     image_uids: range = range(0)
+    auth_directory: Path | None = None
 
 
 NO_PODMAN: Final = PodmanRules(program="")
@@ -45,4 +47,5 @@ def podman_rules(config: AgentConfig) -> PodmanRules:
         config.podman_devices,
         config.podman_parameters,
         config.client_image_uids,
+        config.image_auth_dir,
     )

@@ -43,14 +43,18 @@ def main(words: list[str]) -> int:
             delete(names[0])
         case "monitor":
             monitor(names[0], Path(names[1]), words[3:])
-        case "image_exists":
-            pulled = (HOME / "pulled").exists()
-            return 0 if names[0] in {"good", "bad", "deaf"} or (names[0] == "far" and pulled) else 1
+        case "image_exists" | "image_inspect":
+            is_pulled = id_of(names[0]) == "far" and (HOME / "pulled").exists()
+            is_present = is_pulled or id_of(names[0]) in {"good", "bad", "deaf"}
+            if not is_present:
+                return 1
+            say(f"{id_of(names[0])} docker.io/library/{id_of(names[0])}:latest")
         case "pull":
-            if names[0] not in {"good", "far"}:
-                return fail(f"{names[0]}: no such image anywhere")
-            if names[0] == "far":
+            if id_of(names[0]) not in {"good", "far"}:
+                return fail("no such image anywhere")
+            if id_of(names[0]) == "far":
                 (HOME / "pulled").touch()
+            say(id_of(names[0]))
         case "run":
             return run(words[1:])
         case "container_exists":
@@ -73,6 +77,10 @@ def main(words: list[str]) -> int:
         case other:
             return fail(f"unknown command {other}")
     return 0
+
+
+def id_of(image: str) -> str:
+    return image.rpartition("/")[2].removesuffix(":latest")
 
 
 def run(words: list[str]) -> int:

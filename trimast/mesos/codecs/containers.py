@@ -17,6 +17,7 @@ from trimast.model.container import (
     Rlimit,
     Volume,
 )
+from trimast.model.image_reference import parse_image_reference
 from trimast.net.messages import BadMessage, valid_text
 
 _RLimit = mesos_pb2.RLimitInfo.RLimit
@@ -145,7 +146,6 @@ def _capabilities(linux: mesos_pb2.LinuxInfo) -> tuple[str, ...] | None:
 _Container = mesos_pb2.ContainerInfo
 _Docker = mesos_pb2.ContainerInfo.DockerInfo
 _Source = mesos_pb2.Volume.Source
-_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/:@+-]{0,511}")
 _DEVICE: Final = re.compile(r"[A-Za-z0-9/][A-Za-z0-9._/=-]{0,255}")
 _NETWORKS: Final = {
     _Docker.HOST: Network.HOST,
@@ -264,8 +264,10 @@ def _network(message: mesos_pb2.ContainerInfo) -> Network:
 
 
 def _name(name: str) -> str:
-    if not _NAME.fullmatch(name):
-        raise BadMessage(f"Task's image must be a name like docker.io/library/alpine:3: {name!r}")
+    try:
+        parse_image_reference(name)
+    except ValueError as error:
+        raise BadMessage(f"Task's image {error}") from None
     return name
 
 

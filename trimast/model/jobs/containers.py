@@ -4,6 +4,7 @@ import posixpath
 import re
 
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping, Volume
+from trimast.model.image_reference import parse_image_reference
 from trimast.model.jobs.spec import JobSpec, parse_terminal_size
 from trimast.model.specs import field_errors
 
@@ -30,6 +31,8 @@ def build_container(spec: JobSpec) -> ContainerInfo | None:
             raise ValueError("mounts two directories at the same path")
     terminal = None if spec.terminal is None else parse_terminal_size(spec.terminal)
     if spec.image:
+        with field_errors("image"):
+            parse_image_reference(spec.image)
         image = ImageInfo(spec.image, network=network, volumes=volumes)
         return ContainerInfo(image=image, terminal=terminal, port_mappings=mappings)
     container = ContainerInfo(network=network, terminal=terminal, port_mappings=mappings)

@@ -9,6 +9,7 @@ import pytest
 
 from agent.core.limits import ImagePull
 from agent.runtime.podman.client import Podman, PodmanFailed
+from agent.runtime.podman.images import Images
 from agent.runtime.podman.settings import PodmanRules
 from tests.agent.runtime.container_node import fake_rules
 from tests.agent.server.conditions import until
@@ -26,6 +27,11 @@ def ask(rules: PodmanRules, question: Callable[[Podman], Awaitable[object]]) -> 
     return asyncio.run(main())
 
 
+def provide(rules: PodmanRules, image: str, user: str = "", *, always: bool = False) -> str:
+    images = Images(Podman(rules), rules, Path.home() / "receipts")
+    return asyncio.run(images.provide(image, user, always=always))
+
+
 def pulls(tmp_path: Path) -> int:
     return (tmp_path / "home/podman/calls").read_text().count('"pull"')
 
@@ -33,26 +39,35 @@ def pulls(tmp_path: Path) -> int:
 def test_an_image_is_pulled_if_it_is_missing_or_a_new_pull_is_wanted(
     rules: PodmanRules, tmp_path: Path
 ) -> None:
-    ask(rules, lambda podman: podman.provide("good", always=False))
+    provide(rules, "good", always=False)
     assert pulls(tmp_path) == 0
-    ask(rules, lambda podman: podman.provide("good", always=True))
+    provide(rules, "good", always=True)
     assert pulls(tmp_path) == 1
     always = replace(rules, pull=ImagePull.ALWAYS)
-    ask(always, lambda podman: podman.provide("good", always=False))
+    provide(always, "good", always=False)
     assert pulls(tmp_path) == 2
 
     async def many(podman: Podman) -> None:
-        await asyncio.gather(*(podman.provide("far", always=False) for _ in range(3)))
+        images = Images(podman, rules, tmp_path)
+        await asyncio.gather(*(images.provide("far", always=False) for _ in range(3)))
 
     ask(rules, many)
     assert pulls(tmp_path) == 3
 
 
+def test_each_user_pulls_an_image_once_also_across_restarts(
+    rules: PodmanRules, tmp_path: Path
+) -> None:
+    for user in ("ann", "bob", "ann"):
+        assert provide(rules, "good", user) == "good"
+    assert pulls(tmp_path) == 2
+
+
 def test_with_image_pull_never_a_missing_image_fails(rules: PodmanRules, tmp_path: Path) -> None:
     never = replace(rules, pull=ImagePull.NEVER)
-    ask(never, lambda podman: podman.provide("good", always=True))
+    provide(never, "good", always=True)
     with pytest.raises(PodmanFailed, match="the agent has --image-pull never"):
-        ask(never, lambda podman: podman.provide("far", always=True))
+        provide(never, "far", always=True)
     assert pulls(tmp_path) == 0
 
 
@@ -81,7 +96,7 @@ def test_a_hanging_podman_times_out(rules: PodmanRules, tmp_path: Path) -> None:
     slow.chmod(0o755)
     hasty = replace(rules, program=str(slow), pull=ImagePull.ALWAYS, pull_timeout_ms=50)
     with pytest.raises(PodmanFailed, match=r"podman pull x timed out after 0.05 s"):
-        ask(hasty, lambda podman: podman.provide("x", always=True))
+        ask(hasty, lambda podman: podman.pull("x"))
 
 
 def test_a_ping_waits_for_a_hung_podman_once_a_task_has_needed_it(
@@ -102,7 +117,7 @@ def test_a_ping_waits_for_a_hung_podman_once_a_task_has_needed_it(
         await until(marker.exists)
         assert not podman.is_changing_storage()
         marker.unlink()
-        pull = asyncio.create_task(podman.provide("far", always=True))
+        pull = asyncio.create_task(podman.pull("far"))
         await until(marker.exists)
         assert podman.is_changing_storage()
         assert ping.cancel()

@@ -302,7 +302,9 @@ def test_a_container_that_cannot_start_has_never_run(tell_fake: Tell) -> None:
         assert not node.has_container()
         node.start("true", key=OTHER, image="nowhere")
         failed = await node.next(ev.StartFailed, OTHER)
-        assert "podman pull nowhere: nowhere: no such image anywhere" in failed.reason
+        assert (
+            "podman pull docker.io/library/nowhere:latest: no such image anywhere" in failed.reason
+        )
         assert len(node.events) == 2
 
     tell_fake(story)
