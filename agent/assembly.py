@@ -1,7 +1,6 @@
 """Assembles an agent from its components and runs it until it is asked to stop."""
 
 import asyncio
-import os
 import signal
 from collections.abc import Callable
 from random import Random
@@ -20,6 +19,7 @@ from agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
 from agent.core.write_ahead import records_of
 from agent.mesos.executor_streams import ExecutorStreams
 from agent.results.uploader import Uploader
+from agent.runtime.accounts import ClusterAccounts
 from agent.runtime.bridge import validate_bridge_support
 from agent.runtime.gpu_monitor import GpuWatch
 from agent.runtime.isolation import isolation_settings
@@ -48,12 +48,7 @@ from agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
 from agent.server.routes import add_routes
 from agent.server.self_tests import list_components
 from agent.server.stall_monitor import StallMonitor
-from agent.server.startup import (
-    RealStamps,
-    ReconfigurationRefused,
-    has_implicit_root_tasks,
-    restore,
-)
+from agent.server.startup import RealStamps, ReconfigurationRefused, restore
 from agent.server.task_sampler import TaskSampler
 from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
@@ -204,12 +199,13 @@ class RunningAgent:
             is_full=self._disk_space.is_short,
             shrink_cache=self._fetcher.shrink_cache,
         )
-        self._volumes = Volumes(work_dir.volumes, self.submit)
+        accounts = ClusterAccounts(work_dir.path / "meta", self._access.accounts)
+        self._volumes = Volumes(work_dir.volumes, self.submit, accounts.find_former_uids)
         self._containerizer = LauncherContainerizer(
             work_dir.launcher,
             self._sandboxes,
             self.submit,
-            isolation=isolation_settings(config, work_dir.path / "meta"),
+            isolation=isolation_settings(config, work_dir.path / "meta", accounts),
             fetcher=self._fetcher,
             volumes=self._volumes,
             podman=podman_rules(config),
@@ -354,12 +350,6 @@ class RunningAgent:
         )
         if self._containerizer.no_isolation_reason:
             log.warning("tasks_not_isolated", reason=self._containerizer.no_isolation_reason)
-        if has_implicit_root_tasks(self._config, os.geteuid()):
-            log.warning(
-                "tasks_run_as_root",
-                reason="the agent and its masters use loopback addresses",
-                remedy="set --task-users to nobody, or to * if all users may be root",
-            )
         if self._config.recover == CLEANUP:
             self.submit(ev.StopRequested(end_tasks=True))
         self._write_ready_file(is_registered=False)
@@ -449,7 +439,6 @@ class RunningAgent:
                 http=self.http_address,
                 registered=is_registered,
                 distrusted=distrusted,
-                has_implicit_root_tasks=has_implicit_root_tasks(self._config, os.geteuid()),
             )
         except OSError as error:
             log.error("ready_file_not_written", path=str(path), error=str(error))

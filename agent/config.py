@@ -20,6 +20,7 @@ CLEANUP = "cleanup"
 ALWAYS = "always"
 NEVER = "never"
 ONLY_ON_LOOPBACK = "loopback"
+CLUSTER = "cluster"
 USUAL = "usual"
 ALL = "all"
 MIB = 1024 * 1024
@@ -220,11 +221,12 @@ class AgentConfig:
     """Unix users that tasks may run as, like web,batch; * allows all.
 
     A task that names no user runs as the agent's own user if that is in the list, otherwise as the
-    first entry. Empty: all users if the agent and its masters use loopback addresses, otherwise
-    only `nobody` if the agent runs as root.
+    first entry. Empty: all users if the agent and its masters use loopback addresses without
+    certificates, otherwise only `nobody` if the agent runs as root.
     """
-    task_uids: str = "200000-265535"
-    """Uid range from which the agent assigns one uid to each cluster user.
+    task_uids: str = CLUSTER
+    """Uids of cluster users. cluster: each user has the same uid on all agents. A range like
+    200000-265535: this agent assigns uids by itself, and ignores `trimast account`.
 
     Tasks that name no Unix user run with their owner's uid, so users cannot read each other's
     files. Applies only if the agent runs as root and --task-users is not set. Empty: all such tasks
@@ -325,7 +327,9 @@ class AgentConfig:
 
     @property
     def client_uids(self) -> range:
-        """The uids for cluster users, or an empty range if disabled. Raises ValueError."""
+        """The uids that this agent assigns by itself, if any. Raises ValueError."""
+        if self.task_uids == CLUSTER:
+            return range(0)
         return _parse_uids("task_uids", self.task_uids, "200000-265535")
 
     @property

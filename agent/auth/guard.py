@@ -21,6 +21,7 @@ from trimast.auth.http_guard import HttpAccess, Routes, restrict_to_local_users
 from trimast.auth.identity_directory import write_private
 from trimast.auth.local_users import LocalUsers
 from trimast.model.access import FULL_ACCESS, NO_RULES, AccessRules, Grant, Verb
+from trimast.model.accounts import UnixAccount
 from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskKey
@@ -89,6 +90,10 @@ class AgentAccess:
             self.identity.trust(rules.authorities_pem)
         if self._http is not None:
             self._http.close_outdated_connections()
+
+    def accounts(self) -> dict[str, UnixAccount]:
+        """Return the Unix accounts by user. Any thread may read the result, which never changes."""
+        return self._rules.accounts
 
     def record_owners(self, runs: Iterable[RunTask]) -> None:
         """Record the owners of tasks that a master has ordered to run."""
@@ -211,6 +216,7 @@ class RulesFile:
             key: (each.kind, each.name) for each in rules.identities for key in each.keys
         }
         self._grants = dict(rules.grants)
+        self.accounts = {account.user: account for account in rules.accounts}
 
     def _read(self) -> AccessRules:
         try:

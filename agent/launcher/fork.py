@@ -129,6 +129,7 @@ class Spawner:
                 errors,
                 own_shm=order.own_shm and self._can_own_shm,
                 own_tmp=own_tmp,
+                passwd=order.passwd if self._can_own_shm else "",
                 hides_others=self._can_hide and order.user is not None,
             )
             self._set_up(order)

@@ -123,6 +123,7 @@ class StartTask(Value, tag=True):
         rss_bytes: The value of RLIMIT_RSS, or 0 to keep the launcher's.
         oom_score_adj: The value to which its OOM score adjustment is raised.
         cwd: Its working directory, or "" for `directory`.
+        passwd: A file to mount as /etc/passwd if possible, or "" for none.
     """
 
     launch: LaunchId
@@ -147,6 +148,7 @@ class StartTask(Value, tag=True):
     rss_bytes: int = 0
     oom_score_adj: int = 0
     cwd: str = ""
+    passwd: str = ""
 
     @property
     def survives_oom(self) -> bool:

@@ -62,6 +62,7 @@ def enter_new_namespaces(
     *,
     own_shm: bool = False,
     own_tmp: str = "",
+    passwd: str = "",
     hides_others: bool = False,
 ) -> None:
     """Create namespaces, and return in the process that becomes the task. Raises OSError.
@@ -71,16 +72,19 @@ def enter_new_namespaces(
             when the task's program starts.
         own_shm: See `shared_memory.py`.
         own_tmp: A directory to mount as /tmp and /var/tmp, or "" to use the host's.
+        passwd: A file to mount as /etc/passwd, or "" to use the host's.
         hides_others: True to hide the processes of other users in /proc.
     """
     wanted = set(names)
-    if own_shm or own_tmp or hides_others or "pid" in wanted:
+    if own_shm or own_tmp or passwd or hides_others or "pid" in wanted:
         wanted.add("mount")
     if not wanted:
         return
     _unshare(wanted)
     if "net" in wanted:
         _start_loopback()
+    if passwd:
+        _mount(os.fsencode(passwd), b"/etc/passwd", None, _MS_BIND)
     if own_shm:
         _mount_shm()
     if own_tmp:

@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
 from agent.results.syncfs import can_sync_whole, sync_whole
+from trimast.model.accounts import is_login_account
 from trimast.net.result_store import StoreError
 from trimast.process.durable_files import write_all
 from trimast.process.user_paths import make_directory, open_below_root, open_beneath
@@ -20,7 +21,6 @@ from trimast.process.user_paths import make_directory, open_below_root, open_ben
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
 _SMALL_BYTES: Final = 1024 * 1024
-_FIRST_LOGIN_UID: Final = 1_000
 _REMEDIES: Final = {
     errno.ENOSPC: "free some space in it",
     errno.EDQUOT: "free some space in it",
@@ -176,8 +176,7 @@ def _find_login(account: str) -> tuple[int, int] | None:
         entry = pwd.getpwnam(account)
     except KeyError:
         return None
-    is_system = entry.pw_uid < _FIRST_LOGIN_UID or entry.pw_name == "nobody"
-    return None if is_system else (entry.pw_uid, entry.pw_gid)
+    return (entry.pw_uid, entry.pw_gid) if is_login_account(account, entry.pw_uid) else None
 
 
 @contextmanager

@@ -2,12 +2,14 @@
 
 import os
 import pwd
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from agent.core.effects import StartProcess
 from agent.core.users import CLIENT
+from trimast.model.accounts import CLUSTER_UIDS
 from trimast.model.command import CommandInfo
 
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -69,7 +71,7 @@ def user_of(order: StartProcess) -> User | None:
     name = order.task.command.user or order.user
     if not name:
         return None
-    if name.isdecimal() and os.geteuid() == 0:  # A uid from `UidAllocator`.
+    if name.isdecimal() and os.geteuid() == 0:  # The uid of a cluster user.
         return User(name, int(name), int(name), (int(name),))
     try:
         entry = pwd.getpwnam(name)
@@ -81,7 +83,12 @@ def user_of(order: StartProcess) -> User | None:
         return None
     if os.geteuid() != 0:
         raise CannotStart(f"only an agent that runs as root can run tasks as {name!r}")
-    return User(name, entry.pw_uid, entry.pw_gid, tuple(os.getgrouplist(name, entry.pw_gid)))
+    return _user_from_entry(entry)
+
+
+def _user_from_entry(entry: pwd.struct_passwd) -> User:
+    groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
+    return User(entry.pw_name, entry.pw_uid, entry.pw_gid, tuple(groups))
 
 
 def user_of_sandbox(sandbox: Path, order: StartProcess) -> User | None:
@@ -92,6 +99,9 @@ def user_of_sandbox(sandbox: Path, order: StartProcess) -> User | None:
     if order.task.command.user or not order.user.startswith(CLIENT):
         return user_of(order)
     info = sandbox.stat()
+    if info.st_uid not in CLUSTER_UIDS:
+        with suppress(KeyError):  # Only a mapped account has an entry, and further groups.
+            return _user_from_entry(pwd.getpwuid(info.st_uid))
     return User(str(info.st_uid), info.st_uid, info.st_gid, (info.st_gid,))
 
 

@@ -5,9 +5,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from agent.config import ALL, BRIDGE_SUBNET, AgentConfig
+from agent.config import ALL, BRIDGE_SUBNET, CLUSTER, AgentConfig
 from agent.core.limits import BoundsRules, Isolation
 from agent.launcher.json_codec import encode
+from agent.runtime.accounts import ClusterAccounts
 from agent.runtime.gpu_devices import MachineGpus, machine_gpus
 from agent.runtime.uids import IMAGE_UIDS, IMAGE_UIDS_FILE_NAME, UidAllocator, UidClaims
 from trimast.model.container import CAPABILITIES
@@ -53,7 +54,7 @@ class IsolationSettings:
     new_privileges: bool = False
     capabilities: tuple[str, ...] | None = None
     share_dev_shm: bool = False
-    client_uids: UidAllocator | None = None
+    client_uids: ClusterAccounts | UidAllocator | None = None
     image_uids: UidAllocator | None = None
     bridge_subnet: str = BRIDGE_SUBNET
     gpus: MachineGpus = field(default_factory=MachineGpus)
@@ -71,16 +72,24 @@ class IsolationSettings:
 NO_ISOLATION: Final = IsolationSettings(Isolation.PROCESS)
 
 
-def isolation_settings(config: AgentConfig, directory: Path) -> IsolationSettings:
+def isolation_settings(
+    config: AgentConfig, directory: Path, accounts: ClusterAccounts
+) -> IsolationSettings:
     """Build the isolation settings from the agent's configuration.
 
     Args:
         directory: The directory of the agent's metadata.
+        accounts: The Unix users of cluster users, unless `task_uids` chooses others.
     """
     rules = BoundsRules(config.pids_max, config.enforce_cpu_limit)
     mode = Isolation(config.isolation)
     claims = UidClaims(directory)
     capabilities = None if config.task_capabilities == ALL else default_capabilities()
+    client_uids: ClusterAccounts | UidAllocator | None = None
+    if config.task_uids == CLUSTER:
+        client_uids = accounts
+    elif config.client_uids:
+        client_uids = UidAllocator(directory, config.client_uids, claims=claims)
     return IsolationSettings(
         mode,
         config.cgroups_root,
@@ -88,7 +97,7 @@ def isolation_settings(config: AgentConfig, directory: Path) -> IsolationSetting
         config.allow_new_privileges,
         capabilities,
         config.share_dev_shm,
-        UidAllocator(directory, config.client_uids, claims=claims) if config.client_uids else None,
+        client_uids,
         UidAllocator(
             directory,
             config.client_image_uids,

@@ -19,6 +19,7 @@ from agent.launcher.bridge import Bridge
 from agent.launcher.cgroups.interface import Bounds
 from agent.launcher.messages import Restrictions, StartTask, Streams, WatchTask
 from agent.launcher.wire import MESSAGE_BYTES_MAX
+from agent.runtime.accounts import choose_name, format_passwd_entry, write_passwd
 from agent.runtime.command_line import (
     CannotStart,
     User,
@@ -29,6 +30,7 @@ from agent.runtime.command_line import (
 )
 from agent.runtime.isolation import IsolationSettings, cgroup_name
 from agent.runtime.job_size import NO_SIZE, JobSize, size_of
+from agent.runtime.podman.command import SANDBOX
 from agent.runtime.podman.mounts import ContainerVolumes
 from agent.runtime.podman.records import ContainerRecord
 from agent.runtime.secrets import TaskSecrets
@@ -123,14 +125,19 @@ class LaunchPreparer:
             job_size = size_of(order.task.resources, order.task.limits, default_mib)
             order = replace(order, task=job_size.apply(order.task))
         has_allocated_uid = order.user.startswith(CLIENT) and not order.task.command.user
+        client = order.user if has_allocated_uid else ""
         container = order.task.container
         has_image = container is not None and container.image is not None
         # The tasks of a group share a directory, so they need the same user.
         image_uids = self._isolation.image_uids if has_image and order.group is None else None
         uids = image_uids or self._isolation.client_uids
-        if uids is not None:
-            order = replace(order, user=uids.user(order.user))
+        if client and uids is not None:
+            order = replace(order, user=uids.user(client))
         user = user_of(order)
+        if client and user is not None and order.user.isdecimal():
+            user = dataclasses.replace(
+                user, name=choose_name(client.removeprefix(CLIENT), user.uid)
+            )
         sandbox = self._sandboxes.create(order.agent_id, order.key, order.fence)
         for name in ("stdout", "stderr"):
             _create_file(f"{sandbox}/{name}", user)
@@ -140,9 +147,10 @@ class LaunchPreparer:
         options: list[str] = []
         if order.secrets:
             order, options = self._secrets.deliver(order, user, is_for_any_user=image_chooses_user)
-        prepared = self._fill_sandbox(
-            order, sandbox, user, job_size, options, has_allocated_uid=has_allocated_uid
-        )
+        if client and user is not None and has_image and not image_chooses_user:
+            options.append(f"--passwd-entry={format_passwd_entry(user, SANDBOX)}")
+            options.extend(f"--group-add={group}" for group in user.groups if group != user.gid)
+        prepared = self._fill_sandbox(order, sandbox, user, job_size, options, client=client)
         # This comes last: from now on, the user can replace anything in the sandbox with a symlink.
         if user is not None:
             os.chown(sandbox, user.uid, user.gid, follow_symlinks=False)
@@ -158,9 +166,14 @@ class LaunchPreparer:
         job_size: JobSize,
         options: list[str],
         *,
-        has_allocated_uid: bool,
+        client: str,
     ) -> Prepared:
-        """Create the files of a sandbox that no user can enter yet, and return the start order."""
+        """Create the files of a sandbox that no user can enter yet, and return the start order.
+
+        Args:
+            options: Further options of `podman run`.
+            client: A name like `client:ann` if the task runs as its cluster user, or else "".
+        """
         container = order.task.container
         has_image = container is not None and container.image is not None
         if order.outputs:
@@ -194,7 +207,7 @@ class LaunchPreparer:
             f"{sandbox}/stdout",
             f"{sandbox}/stderr",
             None if user is None else (user.uid, user.gid, user.groups),
-            self._restrictions(order, user, has_allocated_uid=has_allocated_uid),
+            self._restrictions(order, user, has_allocated_uid=bool(client)),
             cgroup_name(launch) if has_cgroup else "",
             bounds if has_cgroup else None,
             None if size is None else self._terminals.order(launch, size),
@@ -205,8 +218,9 @@ class LaunchPreparer:
             oom_score_adj=job_size.oom_score_adj,
         )
         if container is None or container.image is None:
-            if has_allocated_uid and user is not None:
-                start = replace(start, own_tmp=_make_tmp(sandbox, user))
+            if client and user is not None:
+                passwd = write_passwd(sandbox, user) if order.user.isdecimal() else ""
+                start = replace(start, own_tmp=_make_tmp(sandbox, user), passwd=passwd)
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None

@@ -1,4 +1,4 @@
-"""Gives each user a separate uid on this machine, for tasks that name no Unix user.
+"""Gives each user separate uids on this machine, from a range in the settings of the agent.
 
 A task therefore cannot read the files, environment or memory of another user's tasks. A uid is
 never reassigned, because files of its first user may remain.
@@ -118,19 +118,14 @@ class UidAllocator:
         used = set(known.values())
         for uid in self._uids[:: self._size]:
             is_whole = uid + self._size - 1 in self._uids
-            if is_whole and uid not in used and not _exists(uid) and self._claim(uid):
+            if is_whole and uid not in used and not has_account(uid) and self._claim(uid):
                 return uid
         setting = "--task-uids" if self._size == 1 else "--image-uids"
         raise ValueError(f"all uids of {setting} are in use: {self._uids[0]}-{self._uids[-1]}")
 
     def _read(self) -> dict[str, int]:
         if self._known is None:
-            try:
-                read = _DECODER.decode(self._path.read_bytes())
-            except FileNotFoundError:
-                read = {}
-            except DecodeError as error:
-                raise ValueError(f"{self._path} is not a valid mapping of users to uids") from error
+            read = read_uids(self._path)
             self._known = read
             for client, uid in read.items():
                 if not self._claim(uid):
@@ -141,7 +136,17 @@ class UidAllocator:
         return self._claims is None or self._claims.claim(uid)
 
 
-def _exists(uid: int) -> bool:
+def read_uids(path: Path) -> dict[str, int]:
+    """Return a stored mapping of users to uids, if there is one. Raises OSError, ValueError."""
+    try:
+        return _DECODER.decode(path.read_bytes())
+    except FileNotFoundError:
+        return {}
+    except DecodeError as error:
+        raise ValueError(f"{path} is not a valid mapping of users to uids") from error
+
+
+def has_account(uid: int) -> bool:
     """Return whether the machine has a Unix user with this uid."""
     try:
         pwd.getpwuid(uid)

@@ -37,6 +37,8 @@ class Note(StrEnum):
     """The suffixes of the files next to a sandbox."""
 
     OWNER = ".owner"
+    PASSWD = ".passwd"
+    """The task's /etc/passwd."""
     OUTPUTS = ".outputs"
     """The patterns of the job's `outputs`."""
     INPUT = ".input"

@@ -25,7 +25,7 @@ from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
 from trimast.process.durable_files import sync_directory
 from trimast.process.fatal import start_critical_task
-from trimast.process.user_paths import make_directory, open_beneath, open_directory
+from trimast.process.user_paths import change_owners, make_directory, open_beneath, open_directory
 
 log = structlog.get_logger()
 
@@ -44,9 +44,16 @@ class Volumes:
 
     Args:
         root: The volumes' directory, which is created with the first volume.
+        find_former_uids: Returns the uids that the user of a uid had before.
     """
 
-    def __init__(self, root: Path, on_event: Callable[[VolumesGone | VolumesLinked], None]) -> None:
+    def __init__(
+        self,
+        root: Path,
+        on_event: Callable[[VolumesGone | VolumesLinked], None],
+        find_former_uids: Callable[[int], set[int]] = lambda _uid: set(),
+    ) -> None:
+        self._find_former_uids = find_former_uids
         self._root = root
         self._on_event = on_event
         self._linking: set[asyncio.Task[None]] = set()
@@ -125,7 +132,15 @@ class Volumes:
                     f" {volume_path} was removed, or could not be created"
                 )
             _create_link(sandbox, volume.container_path, volume_path, owner)
-            os.chown(volume_path, *owner, follow_symlinks=False)
+            self._hand_over(volume_path, owner)
+
+    def _hand_over(self, volume_path: Path, owner: Owner) -> None:
+        """Give a user the volume, and the files that they have written with an earlier uid."""
+        is_new_owner = volume_path.stat().st_uid != owner[0]
+        if is_new_owner and (former_uids := self._find_former_uids(owner[0])):
+            change_owners(volume_path, former_uids, owner)
+        # This comes last, so that an interrupted change is repeated.
+        os.chown(volume_path, *owner, follow_symlinks=False)
 
     def _reconcile_one(self, record: VolumeRecord) -> None:
         volume = record.volume

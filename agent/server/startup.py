@@ -120,24 +120,16 @@ def gpus_of(config: AgentConfig) -> tuple[str, ...]:
 def task_users(config: AgentConfig, own_uid: int) -> TaskUsers:
     """Return the Unix users that tasks may run as; see docs/decisions/0018-users-of-tasks.md."""
     configured = config.task_users
-    if not configured and (own_uid != 0 or _is_on_one_machine(config)):
-        # Without root, tasks can run only as the agent's own user. On loopback, only users of this
-        # machine that the operator has allowed can launch tasks.
+    is_personal = config.identity is None and _is_on_one_machine(config)
+    if not configured and (own_uid != 0 or is_personal):
+        # Without root, tasks can run only as the agent's own user. On loopback and without
+        # certificates, only local users with the rights of the owner can launch tasks.
         return EVERY_USER
     if "*" in configured:
         return EVERY_USER
     allowed = configured or (UNPRIVILEGED,)
     default = "" if _user_name(own_uid) in allowed else allowed[0]
     return TaskUsers(allowed, default, per_client=not configured and bool(config.task_uids))
-
-
-def has_implicit_root_tasks(config: AgentConfig, own_uid: int) -> bool:
-    """Return whether an agent with a certificate runs tasks as root without being told to.
-
-    Such a cluster may have users who are not root, and their tasks can read the agent's key.
-    """
-    is_default = not config.task_users and task_users(config, own_uid) is EVERY_USER
-    return is_default and own_uid == 0 and config.identity is not None
 
 
 def _is_on_one_machine(config: AgentConfig) -> bool:

@@ -15,6 +15,7 @@ from master.registry.auth import (
     DeleteToken,
     FinishRotation,
     GrantAccess,
+    MapAccount,
     RevokeIdentity,
     RotateAuthority,
     SwitchAuthority,
@@ -55,6 +56,16 @@ class Permissions(Body, frozen=True):
     roles: tuple[str, ...] = ()
     users: tuple[str, ...] = ()
     priority_max: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
+
+
+class AccountMapping(Body, frozen=True):
+    """The Unix account for the tasks of a user.
+
+    Attributes:
+        login: The name of an account that exists on the agents, or "" for the assigned uid.
+    """
+
+    login: Annotated[str, msgspec.Meta(max_length=64)]
 
 
 class Token(Body, frozen=True):
@@ -148,6 +159,7 @@ class Access:
         grants: The permissions of each user.
         authorities: The trusted certificate authorities in PEM format. The first one signs.
         has_retired_authority: Whether the second authority is the old one instead of the next one.
+        accounts: The uid of each user, or the name of the Unix account that replaces it.
     """
 
     identities: list[KnownName]
@@ -155,6 +167,7 @@ class Access:
     grants: dict[str, Permissions]
     authorities: list[str]
     has_retired_authority: bool
+    accounts: dict[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +195,8 @@ class AccessRoutes:
     @route("GET", "/v1/access", Verb.ADMIN)
     async def show_access(self, call: Call) -> Access:
         """Show the machines, users, tokens, permissions and certificate authorities."""
-        access = call.registry.access
+        access = call.registry.access.copy()
+        access.assign_uids()  # After an upgrade, the next change of access stores the same uids.
         return Access(
             [_describe_identity(access, identity) for identity in access.identities.values()],
             [_describe_token(token) for token in access.tokens.values()],
@@ -192,6 +206,7 @@ class AccessRoutes:
             },
             [each.certificate_pem.decode("ascii") for each in access.authorities],
             access.has_retired_authority,
+            {user: account.login or str(account.uid) for user, account in access.accounts.items()},
         )
 
     @route("PUT", "/v1/tokens/{digest}", Verb.ADMIN)
@@ -260,6 +275,18 @@ class AccessRoutes:
             user: The name of the user.
         """
         await call.commit(GrantAccess(user, None))
+
+    @route("PUT", "/v1/accounts/{user}", Verb.ADMIN)
+    async def map_account(self, call: Call, user: str, body: AccountMapping) -> None:
+        """Choose the Unix account with which the new tasks of a user run.
+
+        Args:
+            user: The name of the user.
+        """
+        _check_name(user)
+        if body.login.isdecimal() or body.login == "root" or not body.login.isprintable():
+            raise ApiError(400, f"login: must be the name of a login account, not {body.login!r}")
+        await call.commit(MapAccount(user, body.login))
 
     @route("DELETE", "/v1/identities/{kind}/{name}", Verb.ADMIN)
     async def revoke_identity(self, call: Call, kind: str, name: str) -> None:

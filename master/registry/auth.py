@@ -1,6 +1,6 @@
 """Commands about the certificate authority, tokens, identities and permissions."""
 
-from typing import Final
+from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
@@ -25,6 +25,9 @@ class AccessCommand(Command):
         access = state.access.copy()
         outcome = self.change(access, commit.at_ms)
         if outcome is APPLIED:
+            # Agents learn of new uids only with a new version of the access rules.
+            if state.rules_version >= MapAccount.SINCE and access.version != state.access.version:
+                access.assign_uids()
             state.access = access
         return outcome
 
@@ -250,6 +253,35 @@ class GrantAccess(AccessCommand):
         if self.grant is None:
             return f"remove all permissions of {self.user}"
         return f"grant {self.user} {self.grant.level}"
+
+
+class MapAccount(AccessCommand):
+    """Lets the tasks of a user run as an existing Unix account.
+
+    Attributes:
+        login: The name of the account, or "" to return to the assigned uid.
+    """
+
+    SINCE: ClassVar[int] = 2
+
+    user: str
+    login: str
+
+    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        access.assign_uids()
+        if self.user not in access.accounts:
+            return invalid(f"there is no user {self.user}: see trimast access")
+        for other in access.accounts.values():
+            if self.login and other.login == self.login and other.user != self.user:
+                return invalid(
+                    f"login: {other.user} is mapped to {self.login} already; first run: "
+                    f"trimast account {other.user} --assigned"
+                )
+        access.accounts[self.user] = replace(access.accounts[self.user], login=self.login)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"run the tasks of {self.user} as {self.login or 'the assigned uid'}"
 
 
 def _is_last_admin(access: AccessState, user: str) -> bool:

@@ -19,6 +19,7 @@ from trimast.model.access import (
     Level,
     TokenRecord,
 )
+from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentTraits
 from trimast.model.identity import IdentityKind
 from trimast.model.value import Value
@@ -65,6 +66,7 @@ class AccessState:
             their jobs, frameworks and output, so nobody else may get them.
         login_expiries: The time at which a login ends, by its key. Other logins do not expire.
         sessions: The links and sessions of browsers, by digest.
+        accounts: The Unix account of each user. It outlasts a revocation, as files do.
     """
 
     authorities: tuple[AuthorityRecord, ...] = ()
@@ -78,6 +80,7 @@ class AccessState:
     retired_masters: tuple[str, ...] = ()
     login_expiries: dict[bytes, int] = field(default_factory=dict)
     sessions: dict[bytes, BrowserSession] = field(default_factory=dict)
+    accounts: dict[str, UnixAccount] = field(default_factory=dict)
     _rules: AccessRules = NO_RULES
 
     @property
@@ -144,8 +147,18 @@ class AccessState:
                     if each.kind is not IdentityKind.AGENT
                 ),
                 tuple(self.grants.items()),
+                tuple(self.accounts.values()),
             )
         return self._rules
+
+    def assign_uids(self) -> None:
+        """Give a uid to each user who has permissions, and no uid yet."""
+        taken = {account.uid for account in self.accounts.values()}
+        for user in self.grants:
+            if user not in self.accounts:
+                uid = choose_uid(user, taken)
+                taken.add(uid)
+                self.accounts[user] = UnixAccount(user, uid)
 
     def put_identity(self, identity: IdentityRecord) -> None:
         name = (identity.kind, identity.name)
@@ -236,4 +249,5 @@ class AccessState:
             self.retired_masters,
             dict(self.login_expiries),
             dict(self.sessions),
+            dict(self.accounts),
         )

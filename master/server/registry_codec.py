@@ -38,6 +38,7 @@ from master.registry.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
 from master.registry.usage import UsageKey
 from master.server.compat.routes import add_routes, add_routes_to_versions
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, TokenRecord
+from trimast.model.accounts import UnixAccount
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, JobName, MasterId
 from trimast.model.resources import Resources
@@ -156,6 +157,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "revoked_users": list[tuple[str, int]],
     "login_expiries": list[tuple[bytes, int]],
     "sessions": list[BrowserSession],
+    "accounts": list[UnixAccount],
     "operations": list[OperationRecord],
     "jobs": list[_StoredJob],
     "instances": list[tuple[JobName, int, Instance]],
@@ -222,6 +224,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "revoked_users": access.revoked_users.items(),
         "login_expiries": access.login_expiries.items(),
         "sessions": access.sessions.values(),
+        "accounts": access.accounts.values(),
         "operations": snapshot.operations,
         "jobs": (_StoredJob.from_record(job) for job, _ in snapshot.jobs),
         "instances": (
@@ -332,6 +335,8 @@ class SnapshotDecoder:
                 access.login_expiries.update([record])
             case "sessions":
                 access.sessions[record.digest] = record
+            case "accounts":
+                access.accounts[record.user] = record
             case "operations":
                 state.add_operation(record)
             case "jobs":

@@ -5,6 +5,7 @@ from typing import Final
 
 from protos.trimast.v1 import access_pb2, agent_link_pb2
 from trimast.model.access import AccessRules, Grant, KnownIdentity
+from trimast.model.accounts import UnixAccount
 from trimast.model.identity import IdentityKind
 from trimast.net.message_map import MessageMap
 from trimast.net.messages import BATCH_BYTES_MAX, in_batches
@@ -42,6 +43,10 @@ def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
         authorities_pem=rules.authorities_pem,
         identities=identities,
         grants=(client_grant_to_proto(client, grant) for client, grant in rules.grants),
+        accounts=(
+            agent_link_pb2.UnixAccount(user=account.user, uid=account.uid, login=account.login)
+            for account in rules.accounts
+        ),
     )
 
 
@@ -53,6 +58,7 @@ def split_access_rules(rules: agent_link_pb2.AccessRules) -> list[agent_link_pb2
     return [
         *(part(identities=batch) for batch in in_batches(rules.identities)),
         *(part(grants=batch) for batch in in_batches(rules.grants)),
+        *(part(accounts=batch) for batch in in_batches(rules.accounts)),
         part(version=rules.version, authorities_pem=rules.authorities_pem, has_more=False),
     ]
 
@@ -69,4 +75,7 @@ def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:
         message.authorities_pem,
         tuple(identities),
         tuple((client, grant) for client, grant in grants if grant is not None),
+        tuple(
+            UnixAccount(account.user, account.uid, account.login) for account in message.accounts
+        ),
     )

@@ -81,6 +81,7 @@ _AUTH: Final = {
         "token": ("auth.tokens:token", "Create join tokens for machines and users."),
         "access": ("auth.permissions:access", "List machines, users and permissions."),
         "grant": ("auth.permissions:grant", "Grant permissions to a user."),
+        "account": ("auth.permissions:account", "Map a user to a Unix account."),
         "revoke": ("auth.revoke:revoke", "Revoke the identity of a user or a machine."),
         "audit": ("auth.audit:audit", "Print or verify the audit log."),
         "tls": ("auth.tls:tls", "Provision certificates offline, or rotate the authority."),

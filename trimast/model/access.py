@@ -5,6 +5,7 @@ from enum import IntEnum, StrEnum
 from fnmatch import fnmatchcase
 from typing import Final
 
+from trimast.model.accounts import UnixAccount
 from trimast.model.agent import AgentTraits
 from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.identity import IdentityKind
@@ -207,12 +208,14 @@ class AccessRules(Value):
         authorities_pem: All CA certificates that the cluster trusts.
         identities: The identities of masters and users.
         grants: The permissions of each user, by name.
+        accounts: The Unix accounts of users.
     """
 
     version: int = 0
     authorities_pem: bytes = b""
     identities: tuple[KnownIdentity, ...] = ()
     grants: tuple[tuple[str, Grant], ...] = ()
+    accounts: tuple[UnixAccount, ...] = ()
 
 
 NO_RULES: Final = AccessRules()

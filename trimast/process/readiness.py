@@ -68,8 +68,8 @@ def write_ready_file(path: Path, **facts: str | bool | None) -> None:
 
     Args:
         facts: `id` (None if there is none yet), the address `host:port` of each server, and for an
-            agent whether a leader has `registered` it since its start, which of its claims are
-            `distrusted`, and whether it `has_implicit_root_tasks`.
+            agent whether a leader has `registered` it since its start, and which of its claims are
+            `distrusted`.
     """
     new = path.with_name(f".{path.name}.new")
     new.write_text(json.dumps(facts | {"pid": os.getpid()}) + "\n", encoding="ascii")

@@ -12,6 +12,7 @@ import ctypes
 import errno
 import os
 import stat
+from collections.abc import Container
 from typing import Final
 
 from trimast.process.system_calls import file_access_as
@@ -106,6 +107,19 @@ def make_directory(parent: int, name: str, mode: int = 0o777) -> bool:
     except FileExistsError:
         return False
     return True
+
+
+def change_owners(root: os.PathLike[str], uids: Container[int], owner: tuple[int, int]) -> None:
+    """Give everything below a directory that has one of the uids to an owner. Raises OSError."""
+    for _, directories, files, parent in os.fwalk(root):
+        for name in (*directories, *files):
+            entry = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+            try:
+                if os.fstat(entry).st_uid in uids:
+                    # This changes the open entry itself, also if that is a symlink.
+                    os.chown(f"/proc/self/fd/{entry}", *owner)
+            finally:
+                os.close(entry)
 
 
 def open_beneath(root: int, path: str, flags: int, mode: int = 0) -> int:

@@ -722,6 +722,7 @@ class AccessRules(_message.Message):
     IDENTITIES_FIELD_NUMBER: _builtins.int
     GRANTS_FIELD_NUMBER: _builtins.int
     HAS_MORE_FIELD_NUMBER: _builtins.int
+    ACCOUNTS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     authorities_pem: _builtins.bytes
     """All trusted certificate authorities."""
@@ -733,6 +734,8 @@ class AccessRules(_message.Message):
 
     @_builtins.property
     def grants(self) -> _containers.RepeatedCompositeFieldContainer[_access_pb2.UserGrant]: ...
+    @_builtins.property
+    def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___UnixAccount]: ...
     def __init__(
         self,
         *,
@@ -741,14 +744,43 @@ class AccessRules(_message.Message):
         identities: _abc.Iterable[_access_pb2.IdentityRecord] | None = ...,
         grants: _abc.Iterable[_access_pb2.UserGrant] | None = ...,
         has_more: _builtins.bool = ...,
+        accounts: _abc.Iterable[Global___UnixAccount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorities_pem", b"authorities_pem", "grants", b"grants", "has_more", b"has_more", "identities", b"identities", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "authorities_pem", b"authorities_pem", "grants", b"grants", "has_more", b"has_more", "identities", b"identities", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AccessRules: _TypeAlias = AccessRules  # noqa: Y015
+
+@_typing.final
+class UnixAccount(_message.Message):
+    """The Unix identity of a user in the whole cluster."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    USER_FIELD_NUMBER: _builtins.int
+    UID_FIELD_NUMBER: _builtins.int
+    LOGIN_FIELD_NUMBER: _builtins.int
+    user: _builtins.str
+    uid: _builtins.int
+    login: _builtins.str
+    """An existing account that the user's tasks use instead of `uid`."""
+    def __init__(
+        self,
+        *,
+        user: _builtins.str = ...,
+        uid: _builtins.int = ...,
+        login: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["login", b"login", "uid", b"uid", "user", b"user"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UnixAccount: _TypeAlias = UnixAccount  # noqa: Y015
 
 @_typing.final
 class KillTasks(_message.Message):

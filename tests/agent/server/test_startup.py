@@ -16,14 +16,7 @@ from agent.core.records import (
 )
 from agent.core.users import EVERY_USER, TaskUsers
 from agent.launcher.journal_format import frame
-from agent.server.startup import (
-    RealStamps,
-    ReconfigurationRefused,
-    has_implicit_root_tasks,
-    restore,
-    rules_of,
-    task_users,
-)
+from agent.server.startup import RealStamps, ReconfigurationRefused, restore, rules_of, task_users
 from agent.server.work_dir import WorkDir, open_work_dir
 from tests.agent.one_agent import AGENT, KEY, OTHER, CountedStamps, of_type
 from trimast.model.ids import LaunchId
@@ -93,13 +86,10 @@ def test_tasks_run_as_root_only_on_loopback_or_if_configured(
     assert task_users(settings, uid) == found
 
 
-def test_root_tasks_are_implicit_only_with_a_certificate_on_loopback() -> None:
+def test_a_cluster_with_certificates_separates_its_users_also_on_loopback() -> None:
     joined = replace(config(HERE, HERE), open=False, identity=Path("/identity"))
-    assert has_implicit_root_tasks(joined, 0)
-    assert not has_implicit_root_tasks(joined, 1)
-    assert not has_implicit_root_tasks(replace(joined, task_users=("*",)), 0)
-    assert not has_implicit_root_tasks(replace(joined, http_host=AWAY), 0)
-    assert not has_implicit_root_tasks(config(HERE, HERE), 0)
+    assert task_users(joined, 0) == ONLY_NOBODY
+    assert task_users(replace(joined, task_users=("*",)), 0) == EVERY_USER
 
 
 def test_the_rules_match_the_settings() -> None:

@@ -13,6 +13,7 @@ from master.registry.agents import (
     RemoveAgent,
     TrustAgent,
 )
+from master.registry.auth import MapAccount
 from master.registry.backups import RecordBackup, RecordBackupFailure, ReleaseHold, SetRecoveryKey
 from master.registry.command import Command
 from master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
@@ -196,6 +197,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     MoveMachine(AGENT, Stage.REQUESTED, Stage.RELEASING, "why", is_failure=True),
     RemovePool("cpu"),
     AdoptRules(2),
+    MapAccount("ann", "asmith"),
     ConfirmQuorum(),
     BeginDrill(MasterId("m1"), 5, JobName("drill-1")),
     BeginDiskDrill(MasterId("m1"), 5, JobName("drill-1")),

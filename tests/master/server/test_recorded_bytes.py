@@ -61,6 +61,7 @@ from tests.master.registry.every_command import EVERY_COMMAND
 from tests.recorded_bytes import assert_as_recorded
 from trimast.framework.operations import create_volume, reserve, tracked
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
+from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (
     AgentRejected,
@@ -294,6 +295,7 @@ def a_full_registry() -> RegistryState:
     state.access.revoked_users["carl"] = 7
     state.access.login_expiries[b"key"] = 8
     state.access.sessions[b"link"] = BrowserSession(b"link", b"key", 9, is_link=True)
+    state.access.accounts["carl"] = UnixAccount("carl", choose_uid("carl"), "cmiller")
     ended = TaskRecord(FRAMEWORK, a_task(TaskId("t8")), 98, 1_098, TaskState.FINISHED)
     state.completed_tasks[ended.key, ended.fence] = ended
     cpus = Quantities((Quantity("cpus", 0),))

@@ -1,4 +1,4 @@
-"""`trimast access` and `grant`: shows and changes who may use the cluster."""
+"""`trimast access`, `grant` and `account`: shows and changes who may use the cluster."""
 
 from pathlib import Path
 
@@ -7,6 +7,7 @@ import click
 from trimast.cli.auth.requests import change_access, grant_permissions, show_access
 from trimast.cli.auth.tokens import format_time_left
 from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.errors import InvalidUsage
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
@@ -15,7 +16,7 @@ from trimast.net.api_client import quote_name
 
 COLUMNS = (
     *("kind", "id", "level", "roles", "users", "priority_max"),
-    *("machines", "uses_left", "valid_for", "token_id", "author"),
+    *("machines", "uses_left", "valid_for", "token_id", "author", "account"),
 )
 NOTHING = "nothing"
 
@@ -32,6 +33,9 @@ def access(master: str | None, directory: Path | None, timeout_s: float, as_json
     named = {each["name"] for each in reply["identities"] if each["kind"] == IdentityKind.USER}
     rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
     rows += [_token_row(token) for token in reply["tokens"] if token["uses"]]
+    for row in rows:
+        if row["kind"] == IdentityKind.USER:
+            row["account"] = reply.get("accounts", {}).get(row["id"])
     print_rows(
         rows, COLUMNS, as_json=as_json, empty_message="the cluster has no authority of its own"
     )
@@ -76,7 +80,31 @@ def grant(
         grant_permissions(masters, client, level, priority_max=priority_max, **limits)
 
 
-def _identity_row(identity: Row, grants: dict[str, Row]) -> Row:
+@click.command()
+@click.argument("user")
+@click.argument("login", default="")
+@click.option("--assigned", is_flag=True, help="Return to the uid that the masters have assigned.")
+@masters_options
+def account(
+    user: str,
+    login: str,
+    assigned: bool,
+    master: str | None,
+    directory: Path | None,
+    timeout_s: float,
+) -> None:
+    """Run the tasks of a user as the existing Unix account LOGIN.
+
+    The account must exist on all agents. Running tasks do not change. `trimast access` shows the
+    account of each user.
+    """
+    if bool(login) == assigned:
+        raise InvalidUsage("give either the name of a Unix account or --assigned")
+    masters = resolve_masters(master, directory, timeout_s)
+    change_access(masters, "PUT", f"/v1/accounts/{quote_name(user)}", {"login": login})
+
+
+def _identity_row(identity: Row, grants: dict[str, Row]) -> dict[str, object]:
     row = _row(identity["kind"], identity["name"]) | {"machines": identity["keys"]}
     if identity["kind"] == IdentityKind.USER and identity["name"] in grants:
         row |= _permissions(grants[identity["name"]])
@@ -85,7 +113,7 @@ def _identity_row(identity: Row, grants: dict[str, Row]) -> Row:
     return row
 
 
-def _token_row(token: Row) -> Row:
+def _token_row(token: Row) -> dict[str, object]:
     return _row("token", token["name"] or f"for {token['kind']}s") | {
         "uses_left": token["uses"],
         "valid_for": format_time_left(token["expires_at_ms"]),
@@ -94,7 +122,7 @@ def _token_row(token: Row) -> Row:
     }
 
 
-def _client_row(name: str, grant: Row) -> Row:
+def _client_row(name: str, grant: Row) -> dict[str, object]:
     return _row("user", name) | {"machines": 0} | _permissions(grant)
 
 

@@ -115,12 +115,6 @@ def join(
                 f" can allow the new one: trimast agent trust {name}"
             )
         click.echo(f"agent {name} runs tasks at {endpoint.advertised}")
-        if ready.get("has_implicit_root_tasks"):
-            click.echo(
-                "warning: on loopback addresses, the tasks of all users run as root. To prevent "
-                f'that, add task_users = ["nobody"] to {here.settings}, and restart the agent',
-                err=True,
-            )
     else:
         if has_changed or not is_running(here):
             stop(here)
