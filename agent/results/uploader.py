@@ -273,7 +273,8 @@ class Uploader:
         upload.transfer.is_abandoned = True
         if error:
             metrics.failed.inc()
-            log.warning("upload_failed", **order.key._asdict(), store=order.plan.store, error=error)
+            # The error may name a file. Only the message of the attempt has it.
+            log.warning("upload_failed", **order.key._asdict(), store=order.plan.store)
         elif order.plan.store:
             metrics.stored.inc()
             metrics.bytes.inc(upload.transfer.stored_bytes)

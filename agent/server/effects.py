@@ -155,8 +155,12 @@ class EffectPerformer:
                 self._metrics.found.inc()
             case LogTaskFinished():
                 if effect.state is not TaskState.FINISHED or _is_logged(effect):
+                    # The message stays out of the log, which goes into support bundles.
                     log.info(
-                        "task_ended", **_log_fields(effect), state=effect.state, how=effect.message
+                        "task_ended",
+                        **_log_fields(effect),
+                        state=effect.state,
+                        reason=effect.reason,
                     )
                 self._metrics.ends.labels(effect.state).inc()
                 if effect.reason is StatusReason.CONTAINER_LIMITATION_MEMORY:

@@ -34,9 +34,11 @@ from agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHandler
 from agent.server.input_routes import InputHandler
 from agent.server.metrics import AgentMetrics
 from agent.server.usage_routes import add_task_usage_route, add_usage_routes
+from trimast.auth.principal import current_principal
 from trimast.mesos.facts import AGENT
 from trimast.mesos.legacy_routes import add_endpoint, flags_of
 from trimast.mesos.renderer import Renderer
+from trimast.model.access import Verb
 from trimast.model.addresses import is_loopback
 from trimast.model.ids import JobName
 from trimast.net.http_server import json_error
@@ -236,6 +238,7 @@ def _executor_document(executor: Executor) -> dict[str, Any]:
 
 def _task_document(task: Task) -> dict[str, Any]:
     last = task.stream.unacknowledged[-1] if task.stream.unacknowledged else None
+    may_read = current_principal().validate_permission(Verb.LOGS, task.owner) is None
     return {
         "id": task.key.task_id,
         "framework_id": task.key.framework_id,
@@ -248,5 +251,5 @@ def _task_document(task: Task) -> dict[str, Any]:
         "reports_unacknowledged": len(task.stream.unacknowledged),
         "healthy": task.healthy,
         "executor_id": task.metadata.executor_id,
-        "message": last.message if last is not None else "",
+        "message": last.message if last is not None and may_read else "",
     }

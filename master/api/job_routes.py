@@ -1,11 +1,10 @@
 """The routes for jobs and their instances."""
 
-import dataclasses
 from collections.abc import Iterator
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from itertools import islice
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import msgspec
 import structlog
@@ -15,6 +14,7 @@ from master.api.framework_routes import Explanation
 from master.api.job_parser import parse_job
 from master.api.job_waiters import JobWaiters
 from master.api.pages import ITEMS_MAX, Listing, PageRequest
+from master.api.redaction import redact_details, redact_job, redact_update_error, without_output
 from master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
 from master.discovery.catalog import read_addresses
 from master.leader.jobs.replacements import can_move
@@ -31,7 +31,7 @@ from master.views.attempts import (
     deciding_attempt,
     locate_outputs,
 )
-from master.views.failure_groups import FailureGroup, item_of, select_like
+from master.views.failure_groups import item_of, select_like
 from master.views.job_rows import (
     InstanceRow,
     JobDetails,
@@ -60,7 +60,6 @@ from trimast.process.event_loop import Slice, rest, run_in_slices
 log = structlog.get_logger()
 
 _Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX + TIME_CHARS)]
-_Row = TypeVar("_Row", AttemptRow, FailureGroup, InstanceRow)
 _UNFINISHED: Final = (None, JobState.WAITING, JobState.RUNNING)
 _SUGGESTED_JOBS_MAX: Final = 1_000
 
@@ -215,7 +214,7 @@ class JobRoutes:
         return Listing(
             list(registry.jobs.records.values()),
             key=lambda job: f"{job.index:016d}-{job.info.name}",
-            row=lambda job: job_row(registry, job, call.state),
+            row=lambda job: redact_job(job, job_row(registry, job, call.state)),
             matches=lambda job: (
                 (completed or job.ended_at_ms is None)
                 and owner in ("", job.owner)
@@ -283,7 +282,9 @@ class JobRoutes:
         rows, part = list[JobRow | None](), Slice()
         for name in names:
             job = call.registry.jobs.find(name)
-            rows.append(None if job is None else job_row(call.registry, job, call.state))
+            rows.append(
+                None if job is None else redact_job(job, job_row(call.registry, job, call.state))
+            )
             if part.is_over:
                 await rest()
                 part = Slice()
@@ -301,18 +302,14 @@ class JobRoutes:
             brief: Leave out all instances, attempts and addresses, which makes the request cheap.
         """
         if brief:
-            return brief_details(call.leader.state, find_job(call, name), wall_ms())
+            job = find_job(call, name)
+            return redact_details(job, brief_details(call.leader.state, job, wall_ms()))
         name = find_job(call, name).info.name
         addresses = await read_addresses(call.registry, name)
         job = find_job(call, name)
         number = None if instance is None else parse_number(job, str(instance))
         shown = job_details(call.leader.state, job, number, addresses, wall_ms())
-        return dataclasses.replace(
-            shown,
-            instances=without_output(job, shown.instances),
-            failures=without_output(job, shown.failures),
-            attempts=without_output(job, shown.attempts),
-        )
+        return redact_details(job, shown)
 
     @route("GET", "/v1/jobs/{name}/attempts", Verb.VIEW)
     async def list_attempts(
@@ -359,7 +356,11 @@ class JobRoutes:
         following = end if end < numbers.stop else None
         refusal = current_principal().validate_permission(Verb.LOGS, job.owner) or ""
         return OutputLocations(
-            job_row(call.registry, job, call.state), locations, following, end, refusal
+            redact_job(job, job_row(call.registry, job, call.state)),
+            locations,
+            following,
+            end,
+            refusal,
         )
 
     @route("GET", "/v1/jobs/{name}/explanation", Verb.VIEW)
@@ -369,7 +370,8 @@ class JobRoutes:
         Args:
             name: The name of the job, or `last`.
         """
-        return Explanation(explanation(call.leader.state, find_job(call, name)))
+        job = redact_update_error(find_job(call, name))
+        return Explanation(explanation(call.leader.state, job))
 
     @route("POST", "/v1/jobs/{name}/cancel", Verb.CONTROL)
     async def cancel_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
@@ -529,20 +531,6 @@ async def find_like(call: Call, job: JobRecord, number: int) -> list[int]:
         raise ApiError(409, f"{name}.{number} has not failed; see: trimast job show {name}")
     letters = InstanceStates(registry, job, 0, job.next).letters
     return await run_in_slices(select_like(registry.jobs.attempts.of(name), letters, example))
-
-
-def may_read_output(job: JobRecord) -> bool:
-    return current_principal().validate_permission(Verb.LOGS, job.owner) is None
-
-
-def without_output(job: JobRecord, rows: list[_Row]) -> list[_Row]:
-    """Return the rows without their items and lines of stderr, unless the caller may read those."""
-    if may_read_output(job):
-        return rows
-    hidden: dict[str, Any] = {"last_error_line": ""}
-    if rows and not isinstance(rows[0], AttemptRow):
-        hidden["item"] = ""
-    return [dataclasses.replace(row, **hidden) for row in rows]
 
 
 def find_job(call: Call, name: str) -> JobRecord:

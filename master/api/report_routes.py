@@ -10,8 +10,9 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 
-from master.api.job_routes import find_job, find_like, may_read_output, refresh_job, without_output
+from master.api.job_routes import find_job, find_like, refresh_job
 from master.api.pages import Listing, PageRequest
+from master.api.redaction import may_read_output, without_output
 from master.api.router import ApiError, Call, Count, route
 from master.registry.jobs.records import JobRecord
 from master.registry.records import TaskRecord
@@ -132,7 +133,7 @@ class ReportRoutes:
             name: The name of the job, or `last`.
         """
         job = find_job(call, name)
-        may_read = may_read_output(job)
+        may_read = may_read_output(job.owner)
         may_control = current_principal().validate_permission(Verb.CONTROL, job.owner) is None
         return JobDefinition(define_job(job, may_read_output=may_read), may_read, may_control)
 
@@ -183,7 +184,7 @@ class ReportRoutes:
         def build_row(number: int) -> InstanceRow:
             return without_output(job, [instance_row(registry, refresh_job(call, job), number)])[0]
 
-        may_read = may_read_output(job)  # Otherwise a search would reveal the items.
+        may_read = may_read_output(job.owner)  # Otherwise a search would reveal the items.
         return Listing(
             seek,
             key=lambda number: f"{number:07d}",

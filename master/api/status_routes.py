@@ -10,6 +10,7 @@ from typing import Final, Literal
 
 from master.api.backups import backup_error
 from master.api.drill_routes import is_owner
+from master.api.redaction import redact_summary
 from master.api.router import ApiError, Call, route
 from master.config import MasterConfig
 from master.discovery.catalog import AddressReader, StaleRegistry
@@ -151,7 +152,7 @@ class StatusRoutes:
         paused = {name: pool.error for name, pool in registry.pools.items() if pool.is_paused}
         return ClusterSummary(
             agents=agents,
-            jobs=summarize_jobs(registry, wall_ms()),
+            jobs=redact_summary(summarize_jobs(registry, wall_ms())),
             backup=backups,
             paused_pools=paused,
             master_tokens=self._list_master_tokens(),

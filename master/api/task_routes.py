@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from master.api.job_routes import without_output
 from master.api.pages import Listing, PageRequest
+from master.api.redaction import may_read_output, redact_task, without_output
 from master.api.router import ApiError, Body, Call, Count, has_labels, route
 from master.leader.events import PauseRequested
 from master.registry.jobs.records import JobRecord
@@ -151,12 +151,15 @@ class TaskRoutes:
                         registry, current, task_id or name, state, first=first, reverse=page.reverse
                     )
 
+        def build_row(task: TaskRecord | FinishedTask) -> TaskRow:
+            if isinstance(task, TaskRecord):
+                return redact_task(task_row(registry, task), registry.owner_of(task))
+            return redact_task(task.to_row(), task.job.owner)
+
         return Listing(
             seek,
             key=_key_of,
-            row=lambda each: (
-                task_row(registry, each) if isinstance(each, TaskRecord) else each.to_row()
-            ),
+            row=build_row,
             matches=matches,
             unsorted=_snapshot(registry, TaskId(task_id), completed=completed),
         )
@@ -205,9 +208,9 @@ class TaskRoutes:
         else:
             raise ApiError(404, f"no task {task_id!r} is known; see: trimast tasks --completed")
         agent = registry.agents.get(row.agent_id)
-        may_read = principal.validate_permission(Verb.LOGS, owner) is None
+        may_read = may_read_output(owner)
         return TaskDetails(
-            row,
+            redact_task(row, owner),
             "" if agent is None else agent.info.hostname,
             # The command may contain secrets, like the output.
             " ".join(command.arguments) or command.value if may_read else "",

@@ -174,10 +174,19 @@ def _reported(at: _At, update: StatusUpdate) -> LogEvent:
         Subject.TASK,
         update.task_id,
         update.state.value,
-        update.message[:DETAIL_MAX],
+        _describe_end(update),
         update.agent_id,
         update.framework_id,
     )
+
+
+def _describe_end(update: StatusUpdate) -> str:
+    """Describe an update without its message, because every viewer reads the same events."""
+    if update.exit_code is not None:
+        return f"Command exited with status {update.exit_code}"
+    if update.reason is not None:
+        return update.reason.name.lower().replace("_", " ")
+    return "" if update.signal is None else f"signal {update.signal}"
 
 
 def _killing(at: _At, task: TaskRecord, reason: str) -> LogEvent:
@@ -189,8 +198,7 @@ def _job_event(at: _At, command: SubmitJob | ControlJob | FinishUpdate | RunCron
         return LogEvent(*at, Subject.JOB, command.job, "due", format_utc_time(command.due_ms))
     if isinstance(command, FinishUpdate):
         state = "update failed" if command.error else "updated"
-        detail = f"version {command.version}{': ' * bool(command.error)}{command.error}"
-        return LogEvent(*at, Subject.JOB, command.job, state, detail[:DETAIL_MAX])
+        return LogEvent(*at, Subject.JOB, command.job, state, f"version {command.version}")
     if isinstance(command, ControlJob):
         reason = command.reason[:DETAIL_MAX]
         return LogEvent(*at, Subject.JOB, command.job, command.action.value, reason)

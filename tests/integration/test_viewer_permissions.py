@@ -73,7 +73,7 @@ def tasks() -> list[TaskInfo]:
         replace(task, command=HIDDEN_COMMAND, labels=LABELS, data=b"hidden-data"),
         replace(executor_task("shown-by-executor", by, data=b"hidden-data"), labels=LABELS),
         command_task("shown-fetching", "true", uris=[uri]),
-        command_task("shown-missing", ["/shown-program", "hidden-argument"]),
+        command_task("shown-missing", ["/hidden-program", "hidden-argument"]),
     ]
 
 
@@ -166,6 +166,6 @@ def test_secrets_of_tasks_executors_and_jobs_are_in_no_listing(
     leaks = {name: set(re.findall("hidden-[a-z]+", text)) for name, text in found.items()}
     assert {name: texts for name, texts in leaks.items() if texts} == {}
     shown = {text for page in found.values() for text in re.findall("shown-[a-z]+", page)}
-    assert shown >= {"shown-task", "shown-text", "shown-path", "shown-program"}
+    assert shown >= {"shown-task", "shown-text", "shown-path"}
     for name in ("master GET_TASKS", "master /state", "agent /state", "master /v1/tasks"):
         assert "shown-task" in found[name]

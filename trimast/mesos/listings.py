@@ -42,6 +42,7 @@ def listed_health_check(check: HealthCheck) -> mesos_pb2.HealthCheck:
 def listed_status(update: StatusUpdate) -> mesos_pb2.TaskStatus:
     message = status_to_proto(update)
     message.ClearField("data")
+    message.ClearField("message")  # It may quote an item, a path or a line of output.
     if update.limitation is not None:
         fit_resources(message.limitation.resources)
     return message

@@ -1,6 +1,6 @@
 """The reports of masters about the health of a cluster, for `trimast status` and for metrics."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
 
@@ -100,6 +100,10 @@ class FailingJob:
     kind: FailureKind
     reason: str
     failed_job: str
+
+    def without_message(self) -> "FailingJob":
+        """Return the failure without the message of a task, which may quote its input."""
+        return replace(self, reason=f"it is failing ({self.kind})")
 
 
 @dataclass(frozen=True, slots=True)

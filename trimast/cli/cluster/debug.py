@@ -93,7 +93,7 @@ class Bundle:
         self.errors: list[str] = []
 
     def collect(self, masters: Masters, agents_max: int) -> None:
-        diagnosis = self._attempt("status.json", examine, masters)
+        diagnosis = self._attempt("status.json", lambda: examine(masters, with_messages=False))
         if diagnosis is None:
             return
         self._add_json("status.json", diagnosis_to_json(diagnosis))
@@ -107,7 +107,8 @@ class Bundle:
         if diagnosis.quorum:
             jobs = self._attempt("jobs.json", _list, masters, "/v1/jobs", {"completed": True})
             if jobs is not None:
-                self._add_json("jobs.json", jobs)
+                # A reason may quote the message of a task.
+                self._add_json("jobs.json", [job | {"reason": ""} for job in jobs])
         if not diagnosis.quorum:
             self.errors.append("agents, jobs: no master leads")
         elif (agents := self._attempt("agents.json", _list, masters, "/v1/agents", {})) is not None:

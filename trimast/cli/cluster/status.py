@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -60,7 +60,7 @@ def status(
     return Failed.exit_code if diagnosis.quorum else LeaderMissing.exit_code
 
 
-def examine(masters: Masters) -> Diagnosis:
+def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
     """Ask all masters for their reports. Raises Failed if none of them sends one."""
     with cli_errors():
         documents = masters.api().poll_masters(is_patient=masters.is_patient)
@@ -81,6 +81,9 @@ def examine(masters: Masters) -> Diagnosis:
         summary = msgspec.json.decode(body, type=ClusterSummary)
     except (ClusterError, msgspec.DecodeError):
         summary = None
+    if summary is not None and not with_messages:
+        failing = [job.without_message() for job in summary.jobs.failing]
+        summary = replace(summary, jobs=replace(summary.jobs, failing=failing))
     return diagnose(reports, summary, now_ms, is_local=masters.directory is not None)
 
 

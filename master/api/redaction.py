@@ -1,0 +1,87 @@
+"""Removes what only the readers of a job's output may see from the rows of listings.
+
+The message of a task is free text. It may quote an item, a path, a URL or a line of output.
+"""
+
+from dataclasses import replace
+from typing import Final, TypeVar
+
+from msgspec import structs
+
+from master.registry.jobs.records import JobRecord
+from master.views.attempts import AttemptRow
+from master.views.failure_groups import FailureGroup
+from master.views.job_rows import InstanceRow, JobDetails, JobRow
+from master.views.rows import TaskRow
+from trimast.auth.principal import current_principal
+from trimast.model.access import Verb
+from trimast.model.status import JobSummary
+
+_HIDDEN: Final = "it has failures, whose messages need the permission logs"
+_Row = TypeVar("_Row", AttemptRow, FailureGroup, InstanceRow)
+
+
+def may_read_output(owner: str) -> bool:
+    """Return whether the caller may read the output of this user's work."""
+    return current_principal().validate_permission(Verb.LOGS, owner) is None
+
+
+def without_output(job: JobRecord, rows: list[_Row]) -> list[_Row]:
+    """Return the rows without items, messages and stderr, unless the caller may read those."""
+    return rows if may_read_output(job.owner) else [_redact_row(row) for row in rows]
+
+
+def _redact_row(row: _Row) -> _Row:
+    if isinstance(row, InstanceRow):
+        return replace(row, message="", restart_reason="", last_error_line="", item="")
+    if isinstance(row, FailureGroup):
+        return replace(row, message=str(row.reason), last_error_line="", item="")
+    return replace(row, message=str(row.reason), last_error_line="")
+
+
+def redact_task(row: TaskRow, owner: str) -> TaskRow:
+    return row if may_read_output(owner) else replace(row, message="")
+
+
+def redact_job(job: JobRecord, row: JobRow) -> JobRow:
+    """Hide how a service or a cron job fails. Why a job is held or cancelled stays visible."""
+    if not row.reason or job.held or job.cancelled or may_read_output(job.owner):
+        return row
+    if not row.is_cron:
+        return replace(row, reason=_HIDDEN)
+    schedule, separator, failure = row.reason.partition("; ")
+    return replace(row, reason=schedule + separator + _hide(failure))
+
+
+def redact_details(job: JobRecord, details: JobDetails) -> JobDetails:
+    if may_read_output(job.owner):
+        return details
+    rollout = details.rollout
+    if rollout is not None:
+        rollout = replace(rollout, reason=_hide(rollout.reason), error=_hide(rollout.error))
+    return replace(
+        details,
+        job=redact_job(job, details.job),
+        instances=without_output(job, details.instances),
+        failures=without_output(job, details.failures),
+        successes=without_output(job, details.successes),
+        attempts=without_output(job, details.attempts),
+        rollout=rollout,
+    )
+
+
+def redact_update_error(job: JobRecord) -> JobRecord:
+    if may_read_output(job.owner):
+        return job
+    return structs.replace(job, update_error=_hide(job.update_error))
+
+
+def redact_summary(summary: JobSummary) -> JobSummary:
+    failing = [
+        job if may_read_output(job.owner) else job.without_message() for job in summary.failing
+    ]
+    return replace(summary, failing=failing)
+
+
+def _hide(message: str) -> str:
+    return _HIDDEN if message else ""
