@@ -159,7 +159,7 @@ class Transfer:
         if self._plan.store and self._bytes_max is not None and total_bytes > self._bytes_max:
             raise StoreError(
                 f"they exceed the task's disk limit of {self._bytes_max} bytes; request more with "
-                "--disk, or name fewer files with --outputs",
+                "--resources disk:MIB, or name fewer files with --outputs",
                 is_permanent=True,
             )
 
@@ -188,7 +188,8 @@ class Transfer:
         total_bytes = 0
         try:
             for count, file in enumerate(files):
-                total_bytes += file[0].get("size", 0)
+                fields: Mapping[str, Any] = file[0]
+                total_bytes += fields.get("size", 0)
                 self._check_size(total_bytes)
                 self._check_abandoned()
                 if count == FILES_MAX and self._plan.store:

@@ -25,6 +25,7 @@ from trimast.cli.machines import directories
 from trimast.cli.machines.startup import is_running
 from trimast.cli.machines.token_input import STANDARD_INPUT
 from trimast.local.processes import keepers_under, launchers_under, stop
+from trimast.model.join_token import parse_token
 
 NETWORK = "127.77.0"
 TOKEN = re.compile(r"trimast1-\S+")
@@ -33,7 +34,22 @@ WAIT_MAX_S = 60.0
 
 
 class JoinedCluster:
-    def __init__(self, directory: Path) -> None:
+    """The machines and users of one cluster.
+
+    Args:
+        separates_users: Keep the default of agents. Otherwise tasks run as the user of the tests,
+            so that they can use the private directory of their test.
+
+    Attributes:
+        variables: Additions to the environment of all commands.
+        agent_settings: The settings with which further agents join.
+    """
+
+    def __init__(self, directory: Path, *, separates_users: bool = False) -> None:
+        self.variables: dict[str, str] = {}
+        self.agent_settings: dict[str, str | int | list[str]] = {}
+        if not separates_users:
+            self.agent_settings["task_users"] = ["*"]
         self.directory = directory
         self.machines: list[Path] = []
 
@@ -101,11 +117,15 @@ class JoinedCluster:
         return {
             **{name: text for name, text in os.environ.items() if "TRIMAST" not in name},
             "TRIMAST_CLUSTERS": str(self.directory / "users" / user),
+            **self.variables,
         }
 
     def set_up(self, command: str, *arguments: str) -> str:
         """`trimast init` or `join`, on a new machine."""
         self.machines.append(machine := self.directory / f"machine-{len(self.machines) + 1}")
+        if any(parse_token(token).kind == "agent" for token in filter(TOKEN.match, arguments)):
+            (machine / "agent").mkdir(parents=True, exist_ok=True)
+            directories.machine(machine, "agent").write_settings(self.agent_settings)
         where = ("--dir", str(machine), "--address", self.address(machine))
         return self.run(command, *arguments, *where)
 

@@ -13,6 +13,7 @@ import pytest
 from tests.deploy.chart import HELM, NO_HELM
 from tests.integration.containers import IMAGE, Podman, what_is_missing
 from tests.integration.kubernetes_pods import Release
+from trimast.model.accounts import CLUSTER_UIDS
 
 pytestmark = [
     pytest.mark.containers,
@@ -89,7 +90,7 @@ def test_tasks_of_the_compose_project_cannot_read_credentials(podman: Podman) ->
     m1, a1 = f"{PROJECT}_m1_1", f"{PROJECT}_a1_1"
     until(lambda: is_ready(podman, m1) and is_ready(podman, a1, "127.0.0.1:5051"))
     run = ("podman", "exec", m1, "trimast", "run", "--", "sh", "-c", FIND_CREDENTIALS)
-    assert podman.run(*run) == "200000\n"
+    assert int(podman.run(*run)) in CLUSTER_UIDS
     # The agent itself finds only its own.
     find = ("find", "/etc/trimast", "/var/lib/trimast", "-name", "token", "-o", "-name", "key.pem")
     own = ["/etc/trimast/token", "/var/lib/trimast/identity/key.pem"]
@@ -121,10 +122,10 @@ def test_an_agent_of_the_chart_keeps_its_identity_from_tasks_and_across_pods(
     def tasks() -> dict[str, str]:
         return states(release.trimast("m1", "tasks", "--json"))
 
-    assert release.trimast("m1", "run", "--", "sh", "-c", FIND_CREDENTIALS) == "200000\n"
+    assert int(release.trimast("m1", "run", "--", "sh", "-c", FIND_CREDENTIALS)) in CLUSTER_UIDS
     release.trimast("m1", "submit", "--service", "--name", "long", "--", "sleep", "1000")
     until(lambda: tasks() == {"long.0.0": "running"})
-    assert release.trimast("m1", "task", "exec", "long.0.0", "--", "id", "-u") == "200000\n"
+    assert int(release.trimast("m1", "task", "exec", "long.0.0", "--", "id", "-u")) in CLUSTER_UIDS
     before = agents()
     release.delete_pod("trimast-agent-0")
     release.apply("agents.replicas=1")

@@ -129,10 +129,9 @@ def test_a_directory_that_cannot_be_written_fails_the_attempt(cluster: JoinedClu
     restart_agents(cluster, "upload_timeout_ms = 4000")
     assert "create the directory, or mount it" in fail_upload(cluster, "absent", f"file://{disk}")
     disk.mkdir(0o755)
-    assert "may not write to it" in fail_upload(cluster, "closed", f"file://{disk} --user nobody")
+    assert "--result-stores" in fail_upload(cluster, "closed", f"file://{disk} --user nobody")
     assert not os.listdir(disk)
-    disk.chmod(0o1777)
-    submit(cluster, f"--results file://{disk} --user nobody", "echo 42", code=0)
+    submit(cluster, f"--results file://{disk}", "echo 42", code=0)
     with small_disk(disk, 1):
         fill_up(disk)
         assert "no space left on device" in fail_upload(cluster, "full", f"file://{disk}")

@@ -285,10 +285,8 @@ def test_steps_with_another_uid_need_a_writable_directory(monkeypatch: pytest.Mo
     with TemporaryDirectory(dir="/var/lib") as name, closing(JoinedCluster(Path(name))) as cluster:
         top = cluster.directory
         top.chmod(0o755)
+        cluster.agent_settings["task_users"] = ["nobody"]
         cluster.set_up("join", TOKEN.findall(cluster.set_up("init"))[-1])
-        with (cluster.machines[1] / "agent/settings.toml").open("a") as settings:
-            settings.write('task_users = ["nobody"]\n')
-        cluster.restart(cluster.machines[1], "agent")
         cluster.log_in("dev", "developer")
         variables = {"TRIMAST_CLUSTERS": str(top / "users/dev")}
         monkeypatch.setattr(sys, "executable", f"{sys.prefix}/bin/python")

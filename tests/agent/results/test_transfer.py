@@ -5,6 +5,7 @@ import errno
 import os
 import shutil
 import sys
+import tempfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -100,6 +101,15 @@ def test_only_an_operator_lets_a_job_write_where_its_task_could_not(sandbox: Pat
         upload(sandbox, (f"file://{sandbox.parent}/sto",))
     upload(sandbox, (f"file://{sandbox.parent}",), has_image=True)
     upload(sandbox, ("s3://other",), has_image=True, is_default_store=True)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change owners")
+def test_a_directory_that_everybody_can_write_to_is_no_store(sandbox: Path) -> None:
+    os.chown(sandbox, 900_000, 900_000)
+    with tempfile.TemporaryDirectory() as public:
+        Path(public).chmod(0o1777)
+        with pytest.raises(StoreError, match="that an operator has named"):
+            upload(sandbox, store=f"file://{public}")
 
 
 def test_a_link_below_a_named_directory_is_no_store(sandbox: Path) -> None:

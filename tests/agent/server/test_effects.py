@@ -15,6 +15,7 @@ from agent.core.log_effects import (
     RefuseOrder,
 )
 from agent.mesos.executor_streams import ExecutorStreams
+from agent.sandbox.disk_usage import DiskLimits
 from agent.sandbox.sandboxes import Sandboxes
 from agent.server.effects import EffectPerformer
 from agent.server.metrics import AgentMetrics
@@ -56,6 +57,7 @@ class Stage:
             metrics=AgentMetrics(self.registry, state),
             executors=ExecutorStreams(),
             prober=unused,
+            disk_limits=DiskLimits(has_quota=False, usual_bytes=0),
             uploader=unused,
             volumes=unused,
             access=unused,

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from master.registry.jobs.submission import JobAction
 from master.server.registry_codec import command_to_bytes
 from master.server.registry_log import RegistryLog
-from master.views.events import DETAIL_MAX, EventRing, LogEvent, Subject
+from master.views.events import EventRing, LogEvent, Subject
 from tests.master.job_cluster import JobCluster
 from tests.master.led_cluster import TASK, LedCluster, a_cluster_with_agent_and_framework, a_report
 from trimast.model.ids import JobName
@@ -82,9 +82,9 @@ def test_a_snapshot_leaves_a_gap() -> None:
     assert (ring.complete_after, ring.newest) == (9, 9)
 
 
-def test_long_texts_of_clients_are_cut() -> None:
+def test_an_event_does_not_quote_the_message_of_a_task() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     report = a_report(TaskState.FAILED, 2, fence=fence)
     cluster.report(replace(report, message="x" * 10_000))
-    assert events_in(cluster)[-1].detail == "x" * DETAIL_MAX
+    assert "xx" not in events_in(cluster)[-1].detail

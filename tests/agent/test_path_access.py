@@ -1,0 +1,79 @@
+"""Only `trimast.process.user_paths` opens paths that a user can change.
+
+Any other code of the agent that opens a path, or changes its owner or mode, is listed here with the
+reason why no user can redirect it.
+"""
+
+import ast
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+AGENT: Final = Path(__file__).parents[2] / "agent"
+_FUNCTIONS: Final = {
+    *("open", "chown", "lchown", "chmod", "truncate", "touch", "makedirs"),
+    *("read_text", "read_bytes", "write_text", "write_bytes"),
+    *("copyfile", "copy2", "copytree", "rmtree", "extract", "extractall"),
+}
+REVIEWED: Final = {
+    "It uses only /proc, /sys, /dev and the agent's own files.": """
+        auth/guard auth/join
+        launcher/bridge launcher/cgroups/detection launcher/cgroups/files
+        launcher/cgroups/v1 launcher/cgroups/v2 launcher/exec launcher/journal launcher/keeper
+        launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log
+        launcher/meter launcher/namespaces:__init__ launcher/oom_kills launcher/orphans
+        launcher/proc_stat launcher/processes launcher/restrictions launcher/server
+        launcher/shared_memory launcher/task_cgroups launcher/terminal launcher/vfork:__init__
+        results/syncfs
+        runtime/bridge runtime/gpu_monitor runtime/isolation runtime/launcher_link
+        runtime/podman/containers:_read_text runtime/podman/containers:_has_argument
+        runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets
+        runtime/terminals runtime/uids
+        sandbox/collector/deletions sandbox/collector/trash:empty_trash sandbox/fetcher/cache
+        sandbox/machine_crash:mark_unsynced sandbox/volumes:_read_fence sandbox/volumes:_make
+        server/core_failure server/journal server/self_tests server/work_dir
+    """,
+    "It uses a sandbox or a volume itself, or a file beside it, in a directory of the agent.": """
+        runtime/accounts runtime/preparation:prepare runtime/preparation:_share
+        runtime/preparation:_grant_access sandbox/contents:write_note sandbox/contents:_read_note
+        sandbox/sandboxes:open_to_container sandbox/sandboxes:_close_to_containers
+        sandbox/sandboxes:owner_of sandbox/volumes:_hand_over
+    """,
+    "The user cannot enter the sandbox yet.": """
+        runtime/preparation:_create_file runtime/preparation:_fill_sandbox
+        runtime/preparation:_make_tmp
+    """,
+    "It works relative to a descriptor, and follows no link.": """
+        sandbox/fetcher/sandbox_tree:symlink sandbox/volumes:_empty_trash
+    """,
+    "It runs as the user of the task.": "launcher/relay",
+    "It opens a stream, not a path.": """
+        mesos/executor_api:_stream server/effects:perform
+        sandbox/fetcher/archives:_unpack_tar sandbox/fetcher/archives:_unpack_zip
+    """,
+}
+"""Modules and functions, by the reason why they are safe."""
+
+
+def find_calls(node: ast.AST, function: str = "") -> Iterator[str]:
+    """Yield the enclosing function of each call that resolves a path."""
+    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+        function = node.name
+    if isinstance(node, ast.Call):
+        called = ast.unparse(node.func)
+        starts_component = called.startswith("self.") and ast.unparse(node).endswith(".open()")
+        opens_null = ast.unparse(node).startswith("os.open(os.devnull,")
+        if called.rpartition(".")[2] in _FUNCTIONS and not (starts_component or opens_null):
+            yield function
+    for child in ast.iter_child_nodes(node):
+        yield from find_calls(child, function)
+
+
+def test_only_one_module_opens_the_paths_of_users() -> None:
+    reviewed = {place for places in REVIEWED.values() for place in places.split()}
+    found = set[str]()
+    for path in AGENT.rglob("*.py"):
+        module = str(path.relative_to(AGENT).with_suffix(""))
+        for function in find_calls(ast.parse(path.read_text())):
+            found.add(module if module in reviewed else f"{module}:{function}")
+    assert found == reviewed

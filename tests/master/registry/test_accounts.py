@@ -1,0 +1,35 @@
+"""The masters assign each user a uid, once all of them support that."""
+
+from master.registry.auth import GrantAccess, MapAccount, RevokeIdentity
+from master.registry.command import Commit
+from master.registry.state import RegistryState
+from trimast.auth.codec import access_rules_from_proto, access_rules_to_proto
+from trimast.model.access import Grant, Level
+from trimast.model.accounts import UnixAccount, choose_uid
+from trimast.model.identity import IdentityKind
+from trimast.model.refusal import Refused
+
+COMMIT = Commit(1, 0, "")
+
+
+def add_user(state: RegistryState, user: str) -> None:
+    GrantAccess(user, Grant(Level.DEVELOPER)).apply(state, COMMIT)
+
+
+def test_uids_are_stored_only_under_the_new_rules_and_outlast_a_revocation() -> None:
+    state = RegistryState()
+    add_user(state, "ann")
+    assert state.access.accounts == {}
+    state.rules_version = 2
+    add_user(state, "bob")
+    RevokeIdentity(IdentityKind.USER, "ann").apply(state, COMMIT)
+    sent = access_rules_from_proto(access_rules_to_proto(state.access.rules))
+    assert sent.accounts == tuple(UnixAccount(user, choose_uid(user)) for user in ("ann", "bob"))
+
+
+def test_two_users_share_neither_a_uid_nor_an_account() -> None:
+    state = RegistryState(rules_version=2)
+    state.access.accounts["ann"] = UnixAccount("ann", choose_uid("bob"), "smith")
+    add_user(state, "bob")
+    assert isinstance(MapAccount("bob", "smith").apply(state, COMMIT), Refused)
+    assert state.access.accounts["bob"] == UnixAccount("bob", choose_uid("bob") + 1)
