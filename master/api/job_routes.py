@@ -14,7 +14,7 @@ from master.api.framework_routes import Explanation
 from master.api.job_parser import parse_job
 from master.api.job_waiters import JobWaiters
 from master.api.pages import ITEMS_MAX, Listing, PageRequest
-from master.api.redaction import redact_details, redact_job, redact_update_error, without_output
+from master.api.redaction import may_read_output, redact_details, redact_job, without_output
 from master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
 from master.discovery.catalog import read_addresses
 from master.leader.jobs.replacements import can_move
@@ -370,8 +370,9 @@ class JobRoutes:
         Args:
             name: The name of the job, or `last`.
         """
-        job = redact_update_error(find_job(call, name))
-        return Explanation(explanation(call.leader.state, job))
+        job = find_job(call, name)
+        may_read = may_read_output(job.owner)
+        return Explanation(explanation(call.leader.state, job, with_messages=may_read))
 
     @route("POST", "/v1/jobs/{name}/cancel", Verb.CONTROL)
     async def cancel_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:

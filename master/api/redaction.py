@@ -6,8 +6,6 @@ The message of a task is free text. It may quote an item, a path, a URL or a lin
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from msgspec import structs
-
 from master.registry.jobs.records import JobRecord
 from master.views.attempts import AttemptRow
 from master.views.failure_groups import FailureGroup
@@ -68,12 +66,6 @@ def redact_details(job: JobRecord, details: JobDetails) -> JobDetails:
         attempts=without_output(job, details.attempts),
         rollout=rollout,
     )
-
-
-def redact_update_error(job: JobRecord) -> JobRecord:
-    if may_read_output(job.owner):
-        return job
-    return structs.replace(job, update_error=_hide(job.update_error))
 
 
 def redact_summary(summary: JobSummary) -> JobSummary:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 
+from msgspec import structs
 from msgspec.structs import replace
 
 from master.leader.agents import brake
@@ -414,7 +415,10 @@ def brief_details(state: LeaderState, job: JobRecord, now_ms: int) -> JobDetails
     )
 
 
-def explanation(state: LeaderState, job: JobRecord) -> list[str]:
+def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = True) -> list[str]:
+    """Return why a job waits or fails, with or without the messages of its tasks."""
+    if job.update_error and not with_messages:
+        job = structs.replace(job, update_error="its last update has failed")
     jobs, name = state.registry.jobs, job.info.name
     if job.schedule is not None:
         next_run_ms = state.jobs.next_run_ms.get(name, 0)
@@ -433,7 +437,8 @@ def explanation(state: LeaderState, job: JobRecord) -> list[str]:
         lines.append("  " + ": ".join(filter(None, (bounds, history.summary))))
     failure = find_failure(state.registry, job, now_ms=None)
     if failure is not None and failure.kind is not FailureKind.UPDATE:  # `explain` covers updates.
-        lines.insert(1, f"  {failure.reason}")
+        shown = failure if with_messages else failure.without_message()
+        lines.insert(1, f"  {shown.reason}")
     return lines
 
 

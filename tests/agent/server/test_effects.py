@@ -15,6 +15,7 @@ from agent.core.log_effects import (
     RefuseOrder,
 )
 from agent.mesos.executor_streams import ExecutorStreams
+from agent.runtime.prober import Prober
 from agent.sandbox.disk_usage import DiskLimits
 from agent.sandbox.sandboxes import Sandboxes
 from agent.server.effects import EffectPerformer
@@ -56,7 +57,7 @@ class Stage:
             sandboxes=Sandboxes(tmp_path),
             metrics=AgentMetrics(self.registry, state),
             executors=ExecutorStreams(),
-            prober=unused,
+            prober=Prober(Sandboxes(tmp_path), unused, unused, unused),
             disk_limits=DiskLimits(has_quota=False, usual_bytes=0),
             uploader=unused,
             volumes=unused,
