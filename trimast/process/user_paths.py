@@ -83,7 +83,7 @@ def open_task_file(path: str | os.PathLike[str], flags: int) -> int:
     file = os.open(path, flags | _SAFE_FLAGS)
     try:
         info = os.fstat(file)
-        if not stat.S_ISREG(info.st_mode):
+        if not stat.S_ISREG(info.st_mode) and path != os.devnull:
             raise FileNotFoundError(errno.ENOENT, "not a regular file", path)
         if info.st_nlink > 1:
             check_hard_link(info, os.lstat(os.path.dirname(path)).st_uid)
