@@ -122,7 +122,7 @@ OF_DOCKER = ImageInfo(
     volumes=VOLUMES,
     parameters=(("group-add", "audio"), ("volume", "models:/models:ro")),
 )
-OF_MESOS = ImageInfo("alpine@sha256:00", always_pull=True, volumes=VOLUMES)
+OF_MESOS = ImageInfo("alpine@sha256:" + "0" * 64, always_pull=True, volumes=VOLUMES)
 
 
 @pytest.mark.parametrize(
