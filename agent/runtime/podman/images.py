@@ -14,7 +14,7 @@ from agent.core.limits import ImagePull
 from agent.runtime.podman.client import Podman, PodmanFailed
 from agent.runtime.podman.settings import PodmanRules
 from trimast.model.identity import is_name
-from trimast.model.image_reference import LOCAL_REGISTRY, parse_image_reference
+from trimast.model.jobs.image_reference import LOCAL_REGISTRY, parse_image_reference
 from trimast.process.fair_slots import FairSlots
 
 PULLS_MAX: Final = 16

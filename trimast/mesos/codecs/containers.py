@@ -17,7 +17,7 @@ from trimast.model.container import (
     Rlimit,
     Volume,
 )
-from trimast.model.image_reference import parse_image_reference
+from trimast.model.jobs.image_reference import parse_image_reference
 from trimast.net.messages import BadMessage, valid_text
 
 _RLimit = mesos_pb2.RLimitInfo.RLimit

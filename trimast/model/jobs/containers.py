@@ -4,7 +4,7 @@ import posixpath
 import re
 
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping, Volume
-from trimast.model.image_reference import parse_image_reference
+from trimast.model.jobs.image_reference import parse_image_reference
 from trimast.model.jobs.spec import JobSpec, parse_terminal_size
 from trimast.model.specs import field_errors
 

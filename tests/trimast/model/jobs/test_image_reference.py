@@ -2,7 +2,7 @@
 
 import pytest
 
-from trimast.model.image_reference import parse_image_reference
+from trimast.model.jobs.image_reference import parse_image_reference
 
 DIGEST = "sha256:" + "a" * 64
 
