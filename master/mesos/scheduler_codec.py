@@ -32,6 +32,7 @@ from trimast.mesos.codecs.tasks import (
 )
 from trimast.model.framework import REFUSE_DEFAULT_MS, REFUSE_MAX_MS, ROLE_CHARS_MAX, FrameworkInfo
 from trimast.model.ids import (
+    ID_CHARS_MAX,
     AgentId,
     ExecutorId,
     FrameworkId,
@@ -41,7 +42,7 @@ from trimast.model.ids import (
     validate_id,
 )
 from trimast.model.operation import Operation
-from trimast.model.task import TaskInfo, validate_task_settings
+from trimast.model.task import ExecutorInfo, TaskInfo, validate_task_settings
 from trimast.net.large_input import size_of
 from trimast.net.messages import BadMessage, missing_fields, reads_a_message
 
@@ -49,6 +50,8 @@ STEPS_MAX: Final = 10_000
 """The limit for one ACCEPT. Frameworks with more tasks send several calls, so that other clients
 are served in between.
 """
+GROUP_TASKS_MAX: Final = 1_000
+"""The leader launches or rejects all tasks of a group in one event loop iteration."""
 RECONCILED_MAX: Final = 50_000
 
 _Call = scheduler_pb2.Call
@@ -86,9 +89,9 @@ def event_from_call(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.LeaderE
             offer_ids = _offer_ids(call.decline.offer_ids)
             return ev.OffersDeclined(stream_id, offer_ids, _refuse_ms(call.decline.filters))
         case _Call.REVIVE:
-            return ev.OffersRevived(stream_id, tuple(call.revive.roles))
+            return ev.OffersRevived(stream_id, tuple(dict.fromkeys(call.revive.roles)))
         case _Call.SUPPRESS:
-            return ev.OffersSuppressed(stream_id, tuple(call.suppress.roles))
+            return ev.OffersSuppressed(stream_id, tuple(dict.fromkeys(call.suppress.roles)))
         case _Call.KILL:
             return _kill(stream_id, call.kill)
         case _Call.RECONCILE:
@@ -281,6 +284,10 @@ def _check_step_count(accept: scheduler_pb2.Call.Accept) -> None:
     )
     if tasks + len(accept.operations) > STEPS_MAX:
         raise BadMessage(f"An ACCEPT has at most {STEPS_MAX} tasks and operations, not {tasks}")
+    for operation in accept.operations:
+        group_size = len(operation.launch_group.task_group.tasks)
+        if group_size > GROUP_TASKS_MAX:
+            raise BadMessage(f"A task group has at most {GROUP_TASKS_MAX} tasks, not {group_size}")
 
 
 def _launch(task: mesos_pb2.TaskInfo) -> TaskInfo | InvalidTask:
@@ -289,7 +296,6 @@ def _launch(task: mesos_pb2.TaskInfo) -> TaskInfo | InvalidTask:
     if task.HasField("command") and task.HasField("executor"):
         return InvalidTask(TaskId(task.task_id.value), COMMAND_OR_EXECUTOR)
     try:
-        check_resource_count(task.resources)
         check_task_size(task)
         info = task_info_from_proto(task)
     except BadMessage as error:
@@ -328,7 +334,10 @@ def _agent_id(message: mesos_pb2.AgentID) -> AgentId | None:
 
 
 def _offer_ids(messages: Iterable[mesos_pb2.OfferID]) -> tuple[OfferId, ...]:
-    return tuple(OfferId(message.value) for message in messages)
+    offer_ids = tuple(OfferId(message.value) for message in messages)
+    if any(len(offer_id) > ID_CHARS_MAX for offer_id in offer_ids):
+        raise BadMessage(f"An offer id has at most {ID_CHARS_MAX} characters")
+    return offer_ids
 
 
 def _refuse_ms(filters: mesos_pb2.Filters) -> int:
@@ -364,10 +373,18 @@ def _group_tasks(message: mesos_pb2.Offer.Operation.LaunchGroup) -> tuple[TaskIn
         raise BadMessage("Task group has duplicate task IDs")
     if executor.executor_id in names:
         raise BadMessage(f"Task {executor.executor_id} of the group has the ID of its executor")
-    return tuple(_group_task(task, message.executor) for task in tasks)
+    copied_bytes = len(tasks) * size_of(message.executor)
+    if copied_bytes > TASK_BYTES_MAX:
+        raise BadMessage(
+            f"'ExecutorInfo' is stored with each task of its group, which takes {copied_bytes}"
+            f" bytes, and {TASK_BYTES_MAX} are allowed"
+        )
+    return tuple(_group_task(task, message.executor, executor) for task in tasks)
 
 
-def _group_task(task: mesos_pb2.TaskInfo, executor: mesos_pb2.ExecutorInfo) -> TaskInfo:
+def _group_task(
+    task: mesos_pb2.TaskInfo, executor: mesos_pb2.ExecutorInfo, converted_executor: ExecutorInfo
+) -> TaskInfo:
     if task.HasField("executor") and task.executor != executor:
         raise BadMessage(
             f"The `ExecutorInfo` of task '{task.task_id.value}' is different from executor "
@@ -377,7 +394,7 @@ def _group_task(task: mesos_pb2.TaskInfo, executor: mesos_pb2.ExecutorInfo) -> T
     with_executor.CopyFrom(task)
     with_executor.executor.CopyFrom(executor)
     check_task_size(with_executor)
-    info = task_info_from_proto(with_executor)
+    info = task_info_from_proto(with_executor, executor=converted_executor)
     error = validate_task_settings(info)
     if error is not None:
         raise BadMessage(error)
@@ -465,6 +482,9 @@ def check_framework_size(message: mesos_pb2.FrameworkInfo) -> None:
 
 def check_task_size(message: mesos_pb2.TaskInfo) -> None:
     """Raise BadMessage if the task's description is too large."""
+    check_resource_count(message.resources)
+    if len(message.agent_id.value) > ID_CHARS_MAX:
+        raise BadMessage(f"An agent id has at most {ID_CHARS_MAX} characters")
     _check_bytes("'TaskInfo.labels'", message.labels, LABELS_BYTES_MAX)
     _check_bytes("'TaskInfo'", message, TASK_BYTES_MAX)
     statuses = len(message.health_check.http.statuses)

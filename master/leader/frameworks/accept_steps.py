@@ -43,7 +43,7 @@ from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 STEPS_MAX: Final = 100
-"""The most steps to execute at once. The rest follow when the last launch is decided."""
+"""The tasks and operations of one batch. The rest follow when its last launch is decided."""
 
 
 def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
@@ -85,7 +85,7 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
             effects += _drop(state, stream, agent_id, step, now_ms)
         else:
             effects += propose_launch(state, stream, accept, step, now_ms)
-        done += 1
+        done += 1 if isinstance(step, Operation | InvalidOperation) else max(1, len(ids_of(step)))
         if done >= STEPS_MAX and accept.steps:
             if not _wait_for_last(state, accept, effects):
                 state.paused_accepts.append(_wait(state, accept))

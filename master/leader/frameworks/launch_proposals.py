@@ -1,6 +1,7 @@
 """Validates the tasks of an ACCEPT call, reserves their resources and proposes their launch."""
 
 from collections.abc import Iterator
+from typing import Final
 
 from master.leader.effects import LeaderEffect, SendUpdate, propose
 from master.leader.frameworks.status_updates import master_update
@@ -19,6 +20,8 @@ from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 Launch = TaskInfo | InvalidTask | TaskGroup | InvalidGroup
+REJECTION_CHARS_MAX: Final = 2_000
+"""A rejection may quote the call, and is repeated for each task of a group."""
 
 
 def propose_launch(
@@ -155,6 +158,7 @@ def reject_task(
     agent_id: AgentId | None = None,
     reason: StatusReason = StatusReason.INVALID_OFFERS,
 ) -> SendUpdate:
+    message = message[:REJECTION_CHARS_MAX]
     update = master_update(
         state, now_ms, stream.framework_id, task_id, agent_id, task_state, reason, message
     )

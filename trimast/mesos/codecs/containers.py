@@ -294,7 +294,9 @@ def _parameter(parameter: mesos_pb2.Parameter) -> tuple[str, str]:
 def _volumes(message: mesos_pb2.ContainerInfo) -> tuple[list[Volume], list[tuple[str, str]]]:
     """Return the host and sandbox volumes, and the named volumes as parameters."""
     named = [each for each in message.volumes if each.source.type == _Source.DOCKER_VOLUME]
-    others = [_volume(each) for each in message.volumes if each not in named]
+    others = [
+        _volume(volume) for volume in message.volumes if volume.source.type != _Source.DOCKER_VOLUME
+    ]
     return others, [(_VOLUME_KEY, _named_volume(each)) for each in named]
 
 

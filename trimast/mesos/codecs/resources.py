@@ -3,6 +3,7 @@
 import math
 from collections.abc import Iterable, Sequence, Sized
 from functools import lru_cache
+from itertools import chain
 from typing import Final
 
 from protos.mesos.v1 import mesos_pb2
@@ -63,7 +64,9 @@ def _read(parts: tuple[bytes, ...]) -> Resources:
             raise BadMessage(f"resource {name!r} must be SCALAR, RANGES or SET")
     if any(milli % 1000 for name, milli in scalars.items() if name.partition("(")[0] == "gpus"):
         raise BadMessage("The 'gpus' resource must be an unsigned integer")
-    if any(milli > SCALAR_MILLI_MAX for milli in scalars.values()):
+    # An operation adds up the reservations and volumes of a resource.
+    totals = Resources(tuple(sorted(scalars.items()))).amounts
+    if any(milli > SCALAR_MILLI_MAX for _, milli in totals.scalars):
         raise BadMessage(f"a scalar resource must be at most {SCALAR_MILLI_MAX // 1000}")
     return Resources.of(scalars, ranges, sets)
 
@@ -169,6 +172,7 @@ def _attribute_text(message: mesos_pb2.Attribute) -> str:
 _DYNAMIC: Final = mesos_pb2.Resource.ReservationInfo.DYNAMIC
 RESERVATION_CHARS_MAX: Final = 10_000
 """The limit of a reservation's role, principal and labels, which are part of a resource's name."""
+RESERVATION_LABELS_MAX: Final = 100
 _KNOWN_DISK_FIELDS: Final = {"persistence", "volume"}
 
 
@@ -238,8 +242,12 @@ def _legacy_reserved_kind(message: mesos_pb2.Resource) -> Kind:
 
 
 def _kind(name: str, role: str, info: mesos_pb2.Resource.ReservationInfo) -> Kind:
+    if len(info.labels.labels) > RESERVATION_LABELS_MAX:
+        raise BadMessage(
+            f"resource {name!r}: its reservation may have at most {RESERVATION_LABELS_MAX} labels"
+        )
     labels = tuple(sorted(labels_from_proto(info.labels)))
-    strings = (role, info.principal, *sum(labels, ()))
+    strings = (role, info.principal, *chain.from_iterable(labels))
     if sum(map(len, strings)) > RESERVATION_CHARS_MAX:
         raise BadMessage(
             f"resource {name!r}: role, principal and labels of its reservation have more than"

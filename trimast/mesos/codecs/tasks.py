@@ -35,8 +35,14 @@ _MS_IN_NS = 1_000_000
 _DEFAULT = mesos_pb2.ExecutorInfo.DEFAULT
 
 
-def task_info_from_proto(message: mesos_pb2.TaskInfo) -> TaskInfo:
-    """Convert a task, or raise BadMessage with Mesos's message where there is one."""
+def task_info_from_proto(
+    message: mesos_pb2.TaskInfo, *, executor: ExecutorInfo | None = None
+) -> TaskInfo:
+    """Convert a task, or raise BadMessage with Mesos's message where there is one.
+
+    Args:
+        executor: The message's executor, if the caller has converted it already.
+    """
     error = validate_id(message.task_id.value)
     if error is not None:
         raise BadMessage(f"Task has invalid ID: {error}")
@@ -44,7 +50,8 @@ def task_info_from_proto(message: mesos_pb2.TaskInfo) -> TaskInfo:
     has_command = message.HasField("command")
     if not has_command and not is_custom:
         raise BadMessage(COMMAND_OR_EXECUTOR)
-    executor = executor_info_from_proto(message.executor) if message.HasField("executor") else None
+    if executor is None and message.HasField("executor"):
+        executor = executor_info_from_proto(message.executor)
     resources = resources_from_proto(message.resources)
     if resources.is_empty:
         raise BadMessage("Task uses no resources")
