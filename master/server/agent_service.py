@@ -150,7 +150,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
 
     def _messages(
         self, leader: ActiveLeader, link_id: LinkId, orders: list[Order]
-    ) -> list[agent_link_pb2.MasterMessage]:
+    ) -> Iterator[agent_link_pb2.MasterMessage]:
         return messages_from_orders(
             map(self._decrypt, orders),
             epoch=leader.state.epoch,
@@ -350,8 +350,10 @@ def messages_from_orders(
     *,
     epoch: int,
     on_unsendable: Callable[[Order, str], None] = _raise_cannot_send,
-) -> list[pb.MasterMessage]:
+) -> Iterator[pb.MasterMessage]:
     """Encode orders in sequence, merging consecutive orders of one type up to a size limit.
+
+    Each message is encoded on demand, so that the event loop runs between large ones.
 
     Args:
         on_unsendable: Called with each order that cannot be sent, and the reason. The other orders
@@ -383,10 +385,11 @@ def messages_from_orders(
             messages[-1].MergeFromString(data)
             last_bytes += len(data)
         else:
-            messages.append(message)
+            yield from messages
+            messages = [message]
             last_bytes = len(data)
         previous = order
-    return messages
+    yield from messages
 
 
 def _split_order(orders: Iterable[Order]) -> Iterator[Order]:

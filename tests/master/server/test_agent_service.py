@@ -124,7 +124,7 @@ def test_an_agent_must_begin_with_its_hello() -> None:
 
 
 def messages(*orders: Order) -> list[agent_link_pb2.MasterMessage]:
-    return messages_from_orders(orders, epoch=7)
+    return list(messages_from_orders(orders, epoch=7))
 
 
 def test_a_hello_describes_the_agent() -> None:
@@ -248,10 +248,12 @@ def test_an_order_that_cannot_be_sent_does_not_hold_up_the_others() -> None:
     too_large = replace(run, task=replace(a_task(), data=bytes(MESSAGE_BYTES_MAX)))
     no_text = replace(run, user="caf\udce9")
     unsendable: list[tuple[Order, str]] = []
-    sent = messages_from_orders(
-        [run, too_large, no_text, run],
-        epoch=7,
-        on_unsendable=lambda order, why: unsendable.append((order, why)),
+    sent = list(
+        messages_from_orders(
+            [run, too_large, no_text, run],
+            epoch=7,
+            on_unsendable=lambda order, why: unsendable.append((order, why)),
+        )
     )
     assert [order for order, _ in unsendable] == [too_large, no_text]
     assert "4194304 are allowed" in unsendable[0][1]

@@ -28,7 +28,7 @@ def test_large_access_rules_reach_the_agent_as_one() -> None:
     identities = tuple(KnownIdentity(IdentityKind.MASTER, name, (b"key",)) for name in names)
     large = AccessRules(7, b"pem", identities, tuple((n, Grant(Level.VIEWER)) for n in names))
     small = AccessRules(8, b"pem", identities[:1], ())
-    parts = messages_from_orders([large, Ping(), small], epoch=3)
+    parts = list(messages_from_orders([large, Ping(), small], epoch=3))
     assert max(p.ByteSize() for p in parts) < MESSAGE_BYTES_MAX < sum(p.ByteSize() for p in parts)
     decoded = map(OrderDecoder().decode, parts)
     assert [each for each in decoded if each is not None] == [large, Ping(), small]
@@ -39,3 +39,9 @@ def test_access_rules_are_encoded_once_for_all_agents_of_an_epoch() -> None:
     [first], [second], [later] = (messages_from_orders([rules], epoch=e) for e in (3, 3, 4))
     assert first is second
     assert later.epoch == 4
+
+
+def test_orders_are_encoded_only_when_their_message_is_due() -> None:
+    orders = iter([Ping()] * 10)
+    next(messages_from_orders(orders, epoch=3))
+    assert len(list(orders)) == 8

@@ -29,6 +29,10 @@ EXPANSION_CHARS_MAX: Final = 2 * 1024 * 1024
 """The usual limit of Linux for all arguments and variables of a program."""
 GANG_MAX: Final = 200
 """The leader starts all instances of a gang in one event loop iteration."""
+COPIED_PAIRS_MAX: Final = 1_000 * GANG_MAX
+COPIED_ARGUMENTS_MAX: Final = 2_000 * GANG_MAX
+COPIED_PLACEHOLDERS_MAX: Final = 200 * GANG_MAX
+"""The leader encodes a task for each instance. These limits are for all that start together."""
 
 
 def check_job(job: JobInfo) -> None:
@@ -69,6 +73,7 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(f"constraints: at most {CONSTRAINTS_MAX} are allowed")
     _check_resources(job)
     _check_expansion(job)
+    _check_copies(job)
     _check_ports(job)
     _check_command(job)
     _check_paths(job)
@@ -123,21 +128,45 @@ def _check_expansion(job: JobInfo) -> None:
     """Refuse a small job whose placeholders would expand to a huge task, before they do."""
     if not job.items:
         return
-    command = job.template.command
     paths = (job.output, job.error)
     copies = sum(path.count("%") for path in paths)
     if job.is_filled_in:
         # An item that Slurm's patterns put into a path may have placeholders of its own.
         copies += copies * max(item.count("{}") for item in job.items)
-        values = (value for _, value in command.environment)
-        texts = (command.value, *command.arguments, *values, job.cwd, *paths, *job.outputs)
-        copies += sum(text.count("{}") for text in texts)
+        copies += _count_placeholders(job)
     item_chars = max(map(len, job.items))
     if copies * item_chars > EXPANSION_CHARS_MAX:
         raise ValueError(
             f"items: {copies} placeholders for an item of {item_chars} characters exceed the limit"
             f" of {EXPANSION_CHARS_MAX} characters; read the variable {ITEM} instead"
         )
+
+
+def _check_copies(job: JobInfo) -> None:
+    """Refuse a job whose start would keep each leader in turn from sending heartbeats."""
+    # A service can be scaled without another submission.
+    instances = GANG_MAX if job.is_service else min(job.count, GANG_MAX)
+    command = job.template.command
+    pairs = len(command.environment) + len(job.template.labels)
+    for field, parts, count, copied_max in (
+        ("env", "variables and labels", pairs, COPIED_PAIRS_MAX),
+        ("command", "arguments", len(command.arguments), COPIED_ARGUMENTS_MAX),
+        ("command", "placeholders", _count_placeholders(job), COPIED_PLACEHOLDERS_MAX),
+    ):
+        if instances * count > copied_max:
+            raise ValueError(
+                f"{field}: this job may have at most {copied_max // instances} {parts}, not"
+                f" {count}; move them into a script or a file"
+            )
+
+
+def _count_placeholders(job: JobInfo) -> int:
+    if not job.is_filled_in:
+        return 0
+    command = job.template.command
+    values = (value for _, value in command.environment)
+    paths = (job.cwd, job.output, job.error, *job.outputs)
+    return sum(text.count("{}") for text in (command.value, *command.arguments, *values, *paths))
 
 
 def _check_ports(job: JobInfo) -> None:
