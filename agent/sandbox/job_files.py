@@ -44,7 +44,7 @@ from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.jobs.patterns import has_wildcard, validate_pattern
 from trimast.net.file_range import FileRange
 from trimast.net.http_server import json_error
-from trimast.process.user_paths import open_beneath, open_directory
+from trimast.process.user_paths import open_beneath, open_directory, walk_tree
 
 
 @dataclass(frozen=True, slots=True)
@@ -315,7 +315,7 @@ def _paths(
     rule = Contents.load(sandbox)
     rule = replace(rule, outputs=outputs or rule.outputs)
     entries = 0
-    for directory, directories, names, parent in os.fwalk(".", dir_fd=root, onerror=_raise):
+    for directory, directories, names, parent in walk_tree(".", dir_fd=root, onerror=_raise):
         entries += len(directories) + len(names)
         if entries_max is not None and entries > entries_max:
             raise OSError(errno.E2BIG, "too many files")

@@ -12,6 +12,7 @@ from typing import Final
 
 from agent.launcher.proc_stat import boot_id
 from agent.sandbox.contents import Note, write_note
+from trimast.process.user_paths import walk_tree
 
 WRITEBACK_S: Final = 60
 """By default, Linux writes changed data to the disk after 30 to 35 s."""
@@ -33,11 +34,13 @@ def mark_unsynced(root: Path, sandboxes: Iterable[Path]) -> None:
 
 
 def _has_changed(sandbox: Path, since_s: float) -> bool:
-    for directory, _, names in os.walk(sandbox):
-        for name in (".", *names):
-            with suppress(FileNotFoundError):
-                if os.lstat(f"{directory}/{name}").st_ctime >= since_s:
-                    return True
+    try:
+        for _, _, names, directory in walk_tree(sandbox):
+            if any(os.lstat(name, dir_fd=directory).st_ctime >= since_s for name in (".", *names)):
+                return True
+    except OSError:
+        # Nothing that a task leaves behind may keep the agent from starting.
+        return sandbox.exists()
     return False
 
 
