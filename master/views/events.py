@@ -44,7 +44,7 @@ from master.registry.tasks import (
 )
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.refusal import Refused
-from trimast.model.status_update import StatusUpdate
+from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.value import Value
 
 DETAIL_MAX: Final = 300
@@ -182,6 +182,8 @@ def _reported(at: _At, update: StatusUpdate) -> LogEvent:
 
 def _describe_end(update: StatusUpdate) -> str:
     """Describe an update without its message, because every viewer reads the same events."""
+    if update.exit_code == 0 and update.reason is StatusReason.COMMAND_EXECUTOR_FAILED:
+        return "Command exited with status 0, but its results are missing or were not stored"
     if update.exit_code is not None:
         return f"Command exited with status {update.exit_code}"
     if update.reason is not None:

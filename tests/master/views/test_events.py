@@ -9,6 +9,7 @@ from master.views.events import EventRing, LogEvent, Subject
 from tests.master.job_cluster import JobCluster
 from tests.master.led_cluster import TASK, LedCluster, a_cluster_with_agent_and_framework, a_report
 from trimast.model.ids import JobName
+from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -88,3 +89,10 @@ def test_an_event_does_not_quote_the_message_of_a_task() -> None:
     report = a_report(TaskState.FAILED, 2, fence=fence)
     cluster.report(replace(report, message="x" * 10_000))
     assert "xx" not in events_in(cluster)[-1].detail
+
+
+def test_an_event_explains_a_failure_with_exit_code_zero() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    failure = a_report(TaskState.FAILED, 2, fence=cluster.running_task())
+    cluster.report(replace(failure, exit_code=0, reason=StatusReason.COMMAND_EXECUTOR_FAILED))
+    assert "its results are missing" in story_of(cluster)[-1]
