@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from functools import partial
 from typing import ParamSpec, TypeVar
 
@@ -15,8 +16,8 @@ _Result = TypeVar("_Result")
 class DiskThreads:
     """The threads for the file operations of one component.
 
-    `asyncio.to_thread` has only a few threads, which also resolve host names and parse large
-    requests. A hung disk would soon occupy them all.
+    `asyncio.to_thread` has only a few threads, which also resolve host names. A hung disk would
+    soon occupy them all.
 
     Args:
         count: The threads that one user can occupy. As many again remain for all other users.
@@ -40,7 +41,8 @@ class DiskThreads:
         """Call `operation` in a thread. Once it has a thread, cancellation does not stop it."""
         user = self._current_user()
         await self._threads.acquire(user)
-        call = partial(operation, *arguments, **keywords)
+        # Without the context of its caller, a permission check would see an unrestricted user.
+        call = partial(copy_context().run, operation, *arguments, **keywords)
         result = asyncio.get_running_loop().run_in_executor(self._executor, call)
         result.add_done_callback(partial(self._on_done, user))
         return await asyncio.shield(result)

@@ -3,7 +3,10 @@
 import asyncio
 import threading
 
-from trimast.auth.principal import acting_for, unrestricted
+import pytest
+
+from trimast.auth.principal import Principal, acting_for, current_principal, unrestricted
+from trimast.model.identity import IdentityKind
 from trimast.net.large_input import LARGE_BYTES, read_input
 
 
@@ -22,3 +25,10 @@ def test_one_user_cannot_occupy_all_threads() -> None:
             await asyncio.gather(*slow)
 
     asyncio.run(compete())
+
+
+@pytest.mark.parametrize("size_bytes", [LARGE_BYTES - 1, LARGE_BYTES])
+def test_input_of_any_size_is_read_with_the_permissions_of_its_sender(size_bytes: int) -> None:
+    sender = Principal(IdentityKind.USER, "user-b", grant=None)
+    with acting_for(sender):
+        assert asyncio.run(read_input(size_bytes, current_principal)) == sender
