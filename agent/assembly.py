@@ -52,7 +52,7 @@ from agent.server.startup import RealStamps, ReconfigurationRefused, restore
 from agent.server.task_sampler import TaskSampler
 from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
-from trimast.auth.principal import current_principal
+from trimast.auth.principal import current_user
 from trimast.model.addresses import join_host_port, local_host
 from trimast.net.content import read_content
 from trimast.net.errors import CannotListen
@@ -83,7 +83,7 @@ async def run_agent(config: AgentConfig) -> int:
     """Run the agent until it stops, and return its exit code."""
     loop = asyncio.get_running_loop()
     make_failed_asserts_fatal(loop)
-    loop.set_default_executor(FairThreads(THREADS_MAX, lambda: current_principal().by))
+    loop.set_default_executor(FairThreads(THREADS_MAX, current_user))
     try:
         work_dir = open_work_dir(config.work_dir)
         if config.join:

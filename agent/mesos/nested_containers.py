@@ -23,7 +23,7 @@ from agent.runtime.exec import ExecOrder, ExecProcess, ExecProcesses
 from agent.runtime.pipes import Pipes, read_some
 from agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import record_refused
-from trimast.auth.principal import current_principal
+from trimast.auth.principal import current_user
 from trimast.mesos.calls import Refusal
 from trimast.model.command import CommandInfo
 from trimast.model.ids import LaunchId, TaskKey
@@ -128,7 +128,7 @@ class NestedContainers:
         Raises NoFreeSlot, ExecFailed.
         """
         assert not self.is_taken(name)
-        user = current_principal().by
+        user = current_user()
         self._slots.acquire_nowait(user)
         self._starting.add(name)
         outcome = "not_run"
