@@ -127,7 +127,7 @@ class Transfer:
 
     def _find_destination(self) -> Destination:
         root = self._find_trusted_root()
-        owner = self._plan.prefix.partition("/")[0]
+        owner = self._plan.owner_directory
         return Destination(
             root=root.removeprefix(FILE_SCHEME),
             below=self._plan.store.removeprefix(root),

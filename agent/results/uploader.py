@@ -95,7 +95,7 @@ class _Upload:
 
     @property
     def queue_name(self) -> tuple[str, str]:
-        return self.order.plan.prefix.partition("/")[0], self.order.plan.store
+        return self.order.plan.owner_directory, self.order.plan.store
 
 
 class Uploader:

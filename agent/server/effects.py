@@ -200,7 +200,7 @@ class EffectPerformer:
     def _upload(self, order: fx.UploadResults) -> None:
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
         bytes_max = self._disk_limits.granted_to(self._state.tasks[order.key])
-        account = self._access.accounts().get(order.plan.prefix.partition("/")[0])
+        account = self._access.accounts().get(order.plan.owner_directory)
         login = "" if account is None else account.login
         self._uploader.start(order, sandbox, account=login, bytes_max=bytes_max)
 

@@ -41,6 +41,11 @@ class ResultPlan(Value):
     is_default_store: bool = False
     has_image: bool = False
 
+    @property
+    def owner_directory(self) -> str:
+        """The directory of the job's owner in the store."""
+        return self.prefix.partition("/")[0]
+
 
 class JobInput(Value):
     """The results of a dependency, which an agent downloads before it starts a task.
