@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 
 from trimast.auth.identity_directory import CA_FILE, CERTIFICATE_FILE, KEY_FILE
-from trimast.auth.key_pinning import pin_keys
+from trimast.auth.pinned_keys import pin_keys
 
 
 def context_trusting(

@@ -22,7 +22,7 @@ from trimast.auth.identity_directory import (
     TlsFilesRefused,
     write_private,
 )
-from trimast.auth.key_pinning import pin_keys
+from trimast.auth.pinned_keys import pin_keys
 from trimast.model.identity import Identity
 
 log = structlog.get_logger()

@@ -80,7 +80,7 @@ class HttpPeer:
         """The server name against which the server's certificate is verified."""
         if self.key is None:
             return host_name_of(self.kind)
-        from trimast.auth.key_pinning import server_name_for
+        from trimast.auth.pinned_keys import server_name_for
 
         return server_name_for(self.key)
 
