@@ -146,9 +146,8 @@ class _PartialFile:
                 return
             flags = os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC | self._create_flag
             file = os.open(self._path, flags, 0o600)
-            self._create_flag = (
-                0  # If `collect` removes the file of an idle upload, that must fail.
-            )
+            # If `collect` removes the file of an idle upload, the next write must fail.
+            self._create_flag = 0
             try:
                 write_all(file, chunk)
                 if sync:

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 
-from msgspec import structs
 from msgspec.structs import replace
 
 from master.leader.agents import brake
@@ -418,7 +417,7 @@ def brief_details(state: LeaderState, job: JobRecord, now_ms: int) -> JobDetails
 def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = True) -> list[str]:
     """Return why a job waits or fails, with or without the messages of its tasks."""
     if job.update_error and not with_messages:
-        job = structs.replace(job, update_error="its last update has failed")
+        job = replace(job, update_error="its last update has failed")
     jobs, name = state.registry.jobs, job.info.name
     if job.schedule is not None:
         next_run_ms = state.jobs.next_run_ms.get(name, 0)
@@ -539,9 +538,8 @@ def _is_braked(state: LeaderState, job: JobRecord) -> bool:
     if job.info.lost_after_ms is None or not brake.is_engaged(state):
         return False
     hosts = state.registry.jobs.running_on(job.info.name)
-    return any(
-        not state.agents.is_working(each) and each not in state.jobs.given_up for each in hosts
-    )
+    missing = (agent_id for agent_id in hosts if not state.agents.is_working(agent_id))
+    return any(agent_id not in state.jobs.given_up for agent_id in missing)
 
 
 def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:

@@ -152,7 +152,7 @@ class HealthMonitor:
 
     @property
     def is_disk_idle(self) -> bool:
-        """Whether only a probe would show the state of the disk at the next check."""
+        """Whether no sync is running or has finished recently, so the disk needs a probe."""
         idle_s = self._real_s() - self._sync_finished_s
         return self._sync_started_s is None and idle_s > _CHECK_INTERVAL_S / 2
 

@@ -139,7 +139,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
 
     @property
     def is_flushed(self) -> bool:
-        """Whether nothing is pending or being written."""
+        """Whether all writes have finished."""
         return not self._has_pending_writes and not self._is_flushing
 
     @property

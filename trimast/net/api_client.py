@@ -57,7 +57,7 @@ ELECTION_MAX_S: Final = 2.0
 RESPONSE_MIN_S: Final = 1.0
 """A request that is sent just before its deadline still gets this long to be answered."""
 OVERRUN_MAX_S: Final = 2.0
-"""The time after its timeout in which a search may find out why there is no leader."""
+"""The grace period after a timeout, in which leader discovery can report a specific error."""
 OVERDUE_S: Final = 0.25
 """While a response is overdue, the other masters are asked for a new leader this often."""
 WAIT_MS: Final = 2_000

@@ -84,9 +84,17 @@ def _claims_of(name: str, labels: _Labels) -> frozenset[str]:
         if setting == "rule":
             claims.update(f"host name {host.lower()}" for host in _HOST.findall(value))
         elif kind == "routers" and setting in _REFERENCES:
-            used = (each.strip().lower().removesuffix("@nomad") for each in value.split(","))
-            claims.update(f"Traefik name {_REFERENCES[setting]}.{e}" for e in used if "@" not in e)
+            for reference in _parse_references(value):
+                claims.add(f"Traefik name {_REFERENCES[setting]}.{reference}")
     return frozenset(claims)
+
+
+def _parse_references(value: str) -> Iterator[str]:
+    """Yield the names in a comma-separated list, except those of Traefik's other providers."""
+    for reference in value.lower().split(","):
+        name = reference.strip().removesuffix("@nomad")
+        if "@" not in name:
+            yield name
 
 
 def _keys_of(labels: _Labels) -> Iterator[str]:
