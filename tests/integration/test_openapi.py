@@ -124,4 +124,5 @@ def test_every_path_of_a_master_is_described_and_no_other(ask: Ask, tmp_path: Pa
         "/v2/apps/",
     }  # Of Nomad and Marathon.
     ours -= {"/", "/page/{file}", "/watch", "/ready", "/metrics", RECENT_LOG_PATH}
+    ours.remove("/ui")  # The page of the web UI for links must exist, and is no part of the API.
     assert ours == set(ask("GET", "/openapi.json")["paths"])
