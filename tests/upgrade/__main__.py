@@ -24,6 +24,8 @@ from typing import Any, Final
 from urllib.request import urlopen
 
 from master.recovery.data_directories import inspect_directory, registry_after
+from master.registry.snapshot import capture
+from master.server.registry_codec import snapshot_chunks
 from tests.integration.joined_cluster import until
 from tests.integration.long_task import TASK_SCRIPT, read_ledger
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
@@ -39,7 +41,7 @@ COUNT: Final = 20
 BEGAN_S: Final = time.monotonic()
 COMPARED: Final = "state_digests_compared_total"
 SNAPSHOTS: Final = "snapshot_duration_seconds_count"
-READ_TRIES: Final = 10
+READ_TRIES: Final = 100
 STOP_WITHIN_S: Final = 20.0
 PROBLEM: Final = re.compile(r"Z (warning|error|critical) |^ +\| ")
 EXPECTED: Final = re.compile(
@@ -50,14 +52,17 @@ EXPECTED: Final = re.compile(
 
 @dataclass(slots=True)
 class Update:
-    """
+    """A cluster that is being upgraded.
+
     Attributes:
         client: the build whose command line is used.
+        upgraded: the masters and agents that have been replaced by the new build.
         batches: names of the jobs that have to be done at the end.
     """
 
     directory: Path
     client: Build
+    upgraded: set[str] = field(default_factory=set)
     batches: list[str] = field(default_factory=list)
 
     @property
@@ -98,6 +103,7 @@ class Update:
     def replaces(self, member_id: str, build: Build) -> None:
         self.stops(member_id)
         build.trimast("revive", "--dir", self.directory)
+        self.upgraded.add(member_id)
         say(f"{member_id} is replaced")
 
     def stops(self, member_id: str) -> None:
@@ -108,14 +114,38 @@ class Update:
 
     def works(self, what: str) -> None:
         """Checks a job from its start to its output, and that all masters have the same state."""
-        compared = {name: self.metric(name, COMPARED) for name in MASTERS}
+        compared = {
+            name: self.metric(name, COMPARED) for name in self._find_majority_of_one_build()
+        }
         self.runs("job", "wait", self.begins_batch())
         for name, before in compared.items():
             assert until(lambda: self.metric(name, COMPARED) > before)  # noqa: B023
             assert self.metric(name, "state_digests_mismatched_total") == 0, (
                 f"{name} has another state"
             )
+        self._compare_stored_states()
         say(f"{what}: works; rules {self.rules_version()}")
+
+    def _find_majority_of_one_build(self) -> set[str]:
+        """Return the masters that compare digests, which those of different builds do not."""
+        return max(set(MASTERS) & self.upgraded, set(MASTERS) - self.upgraded, key=len)
+
+    def _compare_stored_states(self) -> None:
+        """Check that the builds agree: each master's snapshot holds what its build has computed."""
+        for _ in range(READ_TRIES):
+            directories = [inspect_directory(self.directory / name).findings for name in MASTERS]
+            logs = [directory.log for directory in directories if directory.log is not None]
+            index = min(log.commit_index for log in logs)
+            snapshots = filter(None, (directory.newest_snapshot for directory in directories))
+            if any(snapshot.index > index for snapshot in snapshots):
+                continue
+            # A master may remove a snapshot while it is read.
+            with suppress(FileNotFoundError):
+                states = [registry_after(directory, index) for directory in directories]
+                encoded = {b"".join(snapshot_chunks(capture(state))) for state in states}
+                assert len(encoded) == 1, f"the states differ after entry {index}"
+                return
+        raise AssertionError("the masters have no entry in common")
 
     def metric(self, master_id: str, name: str) -> float:
         [master] = (each for each in self.cluster.masters if each.id == master_id)
