@@ -2,9 +2,8 @@
 
 import asyncio
 import errno
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -23,22 +22,23 @@ from agent.sandbox.fetcher.fetcher import Fetcher
 from agent.sandbox.fetcher.settings import FetchFailed
 from agent.sandbox.sandboxes import Sandboxes, owner_of
 from agent.sandbox.volumes import VolumeMissing
-from trimast.auth.principal import working_for
+from trimast.auth.principal import current_user, working_for
 from trimast.model.command import Uri
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import ERROR_LINE_CHARS_MAX, NO_SUMMARY, RunSummary
+from trimast.process.disk_threads import DiskThreads
 from trimast.process.fatal import start_critical_task
 
 BATCH_SIZE_MAX: Final = 32
 """The number of tasks that a thread prepares before the first of them is launched."""
-_THREADS: Final = 2
+_THREADS_PER_USER: Final = 2
 _AGENT_ERRNOS: Final = {errno.EMFILE, errno.ENFILE, errno.EROFS}
 """Errors that every launch would meet. They must not use up retries until the stall is detected."""
 
 
 class LaunchPreparerPool:
-    """The worker threads that run a `LaunchPreparer`.
+    """The worker threads that run a `LaunchPreparer`. Each user has a queue, and a share of them.
 
     Args:
         on_prepared: Called for each order, in the event loop's thread.
@@ -55,24 +55,24 @@ class LaunchPreparerPool:
         self.prepared_count = 0
         self._preparer = preparer
         self._on_prepared = on_prepared
-        self._waiting: deque[StartProcess] = deque()
-        self._idle = _THREADS
-        self._pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="prepare")
+        self._waiting: dict[str, deque[StartProcess]] = {}
+        self._batch_counts = Counter[str]()
+        self._threads = DiskThreads("prepare", _THREADS_PER_USER, current_user=current_user)
         self._in_progress: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
     def add(self, order: StartProcess) -> None:
-        self._waiting.append(order)
-        if self._idle:
-            self._idle -= 1
+        self._waiting.setdefault(order.owner, deque()).append(order)
+        if self._batch_counts[order.owner] < _THREADS_PER_USER:
+            self._batch_counts[order.owner] += 1
             # Wait for the next event loop iteration, so that all orders of this one share a batch.
-            asyncio.get_running_loop().call_soon(self._start_next_batch)
+            asyncio.get_running_loop().call_soon(self._start_next_batch, order.owner)
 
     async def run_in_turn(self, function: Callable[[], None]) -> None:
         """Call a function in a worker thread, after all batches that are in progress."""
         if self._in_progress:
             await asyncio.wait(self._in_progress)
-        await asyncio.get_running_loop().run_in_executor(self._pool, function)
+        await self._threads.run(function)
 
     async def close(self) -> None:
         """Finish the current batches, without calling `on_prepared`."""
@@ -80,23 +80,27 @@ class LaunchPreparerPool:
         self._waiting.clear()
         if self._in_progress:
             await asyncio.wait(self._in_progress)
-        self._pool.shutdown()
 
-    def _start_next_batch(self) -> None:
-        batch = [self._waiting.popleft() for _ in range(min(BATCH_SIZE_MAX, len(self._waiting)))]
-        if not batch:
-            self._idle += 1
+    def _start_next_batch(self, user: str) -> None:
+        waiting = self._waiting.get(user)
+        if waiting is None:
+            self._batch_counts[user] -= 1
+            if not self._batch_counts[user]:
+                del self._batch_counts[user]
             return
-        task = start_critical_task(self._prepare(batch))
+        batch = [waiting.popleft() for _ in range(min(BATCH_SIZE_MAX, len(waiting)))]
+        if not waiting:
+            del self._waiting[user]
+        task = start_critical_task(self._prepare(user, batch))
         self._in_progress.add(task)
         task.add_done_callback(self._in_progress.discard)
 
-    async def _prepare(self, batch: list[StartProcess]) -> None:
-        loop = asyncio.get_running_loop()
-        outcomes = await loop.run_in_executor(self._pool, self._prepare_all, batch)
+    async def _prepare(self, user: str, batch: list[StartProcess]) -> None:
+        with working_for(user):
+            outcomes = await self._threads.run(self._prepare_all, batch)
         if self._is_closed:
             return
-        self._start_next_batch()
+        self._start_next_batch(user)
         for order, outcome in zip(batch, outcomes, strict=True):
             self._on_prepared(order, outcome)
 

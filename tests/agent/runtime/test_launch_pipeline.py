@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import threading
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -189,3 +190,26 @@ def test_an_agent_that_closes_while_fetching_starts_nothing(tmp_path: Path) -> N
         assert node.events.empty()
 
     tell(tmp_path, story)
+
+
+def test_slow_preparations_of_one_user_do_not_delay_another() -> None:
+    released = threading.Event()
+
+    class SlowForBob:
+        def prepare(self, order: StartProcess) -> None:
+            if order.owner == "bob":
+                released.wait()
+
+    async def main() -> None:
+        owners: asyncio.Queue[str] = asyncio.Queue()
+        preparer: Any = SlowForBob()
+        pool = LaunchPreparerPool(preparer, lambda order, _: owners.put_nowait(order.owner))
+        for owner in ["bob"] * 200 + ["ann"]:
+            pool.add(StartProcess(AGENT, KEY, 7, task_info(), "", owner=owner))
+        try:
+            assert await asyncio.wait_for(owners.get(), 20) == "ann"
+        finally:
+            released.set()
+            await pool.close()
+
+    asyncio.run(main())
