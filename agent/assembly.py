@@ -387,7 +387,6 @@ class RunningAgent:
         await self._checkpoints.close()
         self._collector.close()
         self._logs.close()
-        self._disk.close()
         await self._prober.close()
         self._executors.close()
         await self._http.stop()

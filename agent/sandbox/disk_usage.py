@@ -5,7 +5,6 @@ import contextlib
 import math
 import os
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -16,9 +15,11 @@ from prometheus_client import CollectorRegistry, Counter
 from agent.core.events import DiskExceeded
 from agent.core.state import AgentState
 from agent.core.tasks.task import OverDisk, Phase, Task
-from agent.sandbox.sandboxes import Sandboxes
+from agent.sandbox.sandboxes import Sandboxes, owner_of
+from trimast.auth.principal import current_user, working_for
 from trimast.model.resource_syntax import resources_from_text
 from trimast.process.clock import monotonic_ms
+from trimast.process.disk_threads import DiskThreads
 from trimast.process.user_paths import open_beneath, open_directory
 
 log = structlog.get_logger()
@@ -71,7 +72,8 @@ class DiskWatch:
         self._on_exceeded = on_exceeded
         self._limits = limits
         self._every_s = every_ms / 1000
-        self._pool = ThreadPoolExecutor(1, thread_name_prefix="disk")
+        self._threads = DiskThreads("disk", 2, current_user=current_user)
+        self._users_in_progress: set[str] = set()
         self._exceeded = Counter(
             "trimast_agent_disk_quota_exceeded_total",
             "Tasks killed because their sandbox exceeded its disk limit.",
@@ -80,31 +82,44 @@ class DiskWatch:
 
     async def keep_watching(self) -> None:
         """Check the sandboxes periodically, until cancelled."""
-        while True:
-            await asyncio.sleep(self._every_s)
-            await self.check()
+        async with asyncio.TaskGroup() as checks:
+            while True:
+                await asyncio.sleep(self._every_s)
+                await self.start_checks(checks)
 
-    async def check(self) -> None:
-        """Measure each sandbox once."""
-        loop = asyncio.get_running_loop()
+    async def start_checks(self, checks: asyncio.TaskGroup) -> None:
+        """Start to measure the sandboxes of each user whose previous check has finished."""
         live = self._sandboxes.live()
-        for task in list(self._state.tasks.values()):
-            limit_bytes = self._limits.of(task)
+        limited: dict[Path, Task] = {}
+        for task in self._state.tasks.values():
             sandbox = live.get((task.key, task.fence))
-            if limit_bytes is None or sandbox is None:
-                continue
-            try:
-                used_bytes = await loop.run_in_executor(self._pool, bytes_used, sandbox)
-            except OSError as error:
-                log.warning("sandbox_not_measured", path=str(sandbox), error=str(error))
-                continue
-            if used_bytes > limit_bytes:
+            if sandbox is not None and self._limits.of(task) is not None:
+                limited[sandbox] = task
+        by_owner = await self._threads.run(_group_by_owner, limited)
+        for user in by_owner.keys() - self._users_in_progress:
+            self._users_in_progress.add(user)
+            checks.create_task(self._check(user, by_owner[user]))
+
+    async def _check(self, user: str, tasks: dict[Path, Task]) -> None:
+        for sandbox, task in tasks.items():
+            limit_bytes = self._limits.of(task)
+            if limit_bytes is None:
+                continue  # The task has ended in the meantime.
+            with working_for(user):
+                used_bytes = await self._threads.run(_measure, sandbox)
+            if used_bytes is not None and used_bytes > limit_bytes:
                 self._exceeded.inc()
                 over = OverDisk(used_bytes, limit_bytes)
                 self._on_exceeded(DiskExceeded(task.key, task.fence, over))
+        self._users_in_progress.remove(user)
 
-    def close(self) -> None:
-        self._pool.shutdown(wait=False, cancel_futures=True)
+
+def _group_by_owner(tasks: dict[Path, Task]) -> dict[str, dict[Path, Task]]:
+    """Read the owners from disk, because `Task.owner` does not survive a restart."""
+    groups: dict[str, dict[Path, Task]] = {}
+    for sandbox, task in tasks.items():
+        groups.setdefault(owner_of(sandbox), {})[sandbox] = task
+    return groups
 
 
 ENTRIES_MAX: Final = 2_000_000

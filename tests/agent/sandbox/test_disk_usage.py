@@ -1,6 +1,8 @@
 import asyncio
+import dataclasses
 import os
 import subprocess
+import threading
 from pathlib import Path
 
 import pytest
@@ -18,9 +20,14 @@ from agent.sandbox.disk_usage import (
     bytes_used,
 )
 from agent.sandbox.sandboxes import Sandboxes
-from tests.agent.one_agent import AGENT, KEY, agent_with_running_task
+from tests.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
 
 MIB = 1024 * 1024
+
+
+async def check(watch: DiskWatch) -> None:
+    async with asyncio.TaskGroup() as checks:
+        await watch.start_checks(checks)
 
 
 def test_a_task_that_exceeds_its_disk_is_reported(tmp_path: Path) -> None:
@@ -34,15 +41,14 @@ def test_a_task_that_exceeds_its_disk_is_reported(tmp_path: Path) -> None:
     limits = DiskLimits(has_quota=True, usual_bytes=0)
     watch = DiskWatch(state, boxes, told.append, limits=limits, every_ms=1000, registry=registry)
     (box / "file").write_bytes(bytes(MIB // 2))
-    asyncio.run(watch.check())
+    asyncio.run(check(watch))
     assert told == []
     (box / "file").write_bytes(bytes(2 * MIB))
-    asyncio.run(watch.check())
+    asyncio.run(check(watch))
     [exceeded] = told
     assert (exceeded.key, exceeded.fence, exceeded.over.limit_bytes) == (KEY, 7, MIB)
     assert exceeded.over.used_bytes >= 2 * MIB
     assert registry.get_sample_value("trimast_agent_disk_quota_exceeded_total") == 1
-    watch.close()
 
 
 @pytest.mark.parametrize(
@@ -127,3 +133,32 @@ def test_others_get_the_former_size_while_it_is_measured(tmp_path: Path) -> None
         assert second is None
 
     asyncio.run(story())
+
+
+def test_a_huge_sandbox_does_not_delay_the_checks_of_other_users(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    state = agent_with_running_task().state
+    state.tasks[OTHER] = dataclasses.replace(state.tasks[KEY], key=OTHER)
+    boxes = Sandboxes(tmp_path, owner_of=lambda key, _: "bob" if key == KEY else "ann")
+    huge = boxes.create(AGENT, KEY, 7)
+    boxes.create(AGENT, OTHER, 7)
+    reported = threading.Event()
+
+    def measure(sandbox: Path) -> int:
+        if sandbox == huge:
+            assert reported.wait(20)
+        return 2 * MIB
+
+    monkeypatch.setattr(disk_usage, "bytes_used", measure)
+    limits = DiskLimits(has_quota=False, usual_bytes=MIB)
+    watch = DiskWatch(
+        state,
+        boxes,
+        lambda _: reported.set(),
+        limits=limits,
+        every_ms=1,
+        registry=CollectorRegistry(),
+    )
+    asyncio.run(check(watch))
+    assert reported.is_set()
