@@ -20,9 +20,11 @@ import structlog
 from agent.core.effects import LinkVolumes
 from agent.core.events import VolumesGone, VolumesLinked
 from agent.core.volumes import Step, plan
-from agent.sandbox.sandboxes import PASSABLE, PRIVATE
+from agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
+from trimast.auth.principal import current_user, working_for
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
+from trimast.process.disk_threads import DiskThreads
 from trimast.process.durable_files import sync_directory
 from trimast.process.fatal import start_critical_task
 from trimast.process.user_paths import change_owners, make_directory, open_beneath, open_directory
@@ -42,6 +44,8 @@ class VolumeMissing(Exception):
 class Volumes:
     """The persistent volumes. One thread works in order, so linking a volume awaits its creation.
 
+    Handing a volume over may visit all of its files, so that takes a thread of its user instead.
+
     Args:
         root: The volumes' directory, which is created with the first volume.
         find_former_uids: Returns the uids that the user of a uid had before.
@@ -59,6 +63,7 @@ class Volumes:
         self._linking: set[asyncio.Task[None]] = set()
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="volumes")
         self._removing = ThreadPoolExecutor(1, thread_name_prefix="trash")
+        self._handing_over = DiskThreads("hand-over", current_user=current_user)
 
     def open(self) -> None:
         """Start to empty the trash from before a restart."""
@@ -94,13 +99,21 @@ class Volumes:
         """Link volumes into a sandbox, and block until done. Raises VolumeMissing, OSError."""
         if wanted:
             self._pool.submit(self._link_all, sandbox, wanted, owner).result()
+            self._hand_over_all(wanted, owner)
 
     def link_soon(self, sandbox: Path, order: LinkVolumes) -> None:
         """Link volumes into the sandbox of an executor, whose owner may then write to them."""
-        done = self._pool.submit(self._try_to_link, sandbox, list(order.volumes))
+        wanted = list(order.volumes)
+        linked = self._pool.submit(self._link_for_executor, sandbox, wanted)
 
         async def report() -> None:
-            failure = await asyncio.wrap_future(done)
+            failure = None
+            try:
+                user, owner = await asyncio.wrap_future(linked)
+                with working_for(user):
+                    await self._handing_over.run(self._hand_over_all, wanted, owner)
+            except (VolumeMissing, OSError, ValueError) as error:
+                failure = str(error)
             self._on_event(VolumesLinked(order.key, order.fence, failure))
 
         task = start_critical_task(report())
@@ -111,16 +124,16 @@ class Volumes:
         self._pool.shutdown()
         self._removing.shutdown(wait=False, cancel_futures=True)
 
-    # The methods below run in the worker thread.
+    # The methods below run in worker threads.
 
-    def _try_to_link(self, sandbox: Path, wanted: list[tuple[str, VolumeName]]) -> str | None:
-        """Link volumes, and return an error message, or None on success."""
-        try:
-            owner = sandbox.stat()
-            self._link_all(sandbox, wanted, (owner.st_uid, owner.st_gid))
-        except (VolumeMissing, OSError, ValueError) as error:
-            return str(error)
-        return None
+    def _link_for_executor(
+        self, sandbox: Path, wanted: list[tuple[str, VolumeName]]
+    ) -> tuple[str, Owner]:
+        """Link volumes, and return the cluster user and the Unix owner of the sandbox."""
+        info = sandbox.stat()
+        owner = (info.st_uid, info.st_gid)
+        self._link_all(sandbox, wanted, owner)
+        return owner_of(sandbox), owner
 
     def _link_all(self, sandbox: Path, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
         for role, volume in wanted:
@@ -132,7 +145,10 @@ class Volumes:
                     f" {volume_path} was removed, or could not be created"
                 )
             _create_link(sandbox, volume.container_path, volume_path, owner)
-            self._hand_over(volume_path, owner)
+
+    def _hand_over_all(self, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
+        for role, volume in wanted:
+            self._hand_over(self._path("roles", role, volume.persistence_id), owner)
 
     def _hand_over(self, volume_path: Path, owner: Owner) -> None:
         """Give a user the volume, and the files that they have written with an earlier uid."""

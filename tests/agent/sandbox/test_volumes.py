@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -215,3 +216,16 @@ def test_an_interrupted_removal_is_completed_after_a_restart(
     assert os.listdir(place_in(tmp_path)) == []
     back.open()
     back.close()
+
+
+def test_volumes_are_linked_while_another_is_handed_over(tmp_path: Path) -> None:
+    def link_meanwhile(_uid: int) -> set[int]:
+        other_user.submit(volumes.link, tmp_path, WANTED, ME).result(timeout=20)
+        raise InterruptedError  # Only root could complete the change of the owner.
+
+    volumes = Volumes(tmp_path / "volumes", lambda _event: None, link_meanwhile)
+    volumes.reconcile_now((KEPT,))
+    (tmp_path / "deep").mkdir()
+    with ThreadPoolExecutor(1) as other_user, pytest.raises(InterruptedError):
+        volumes.link(tmp_path, WANTED, (ME[0] + 1, ME[1]))
+    volumes.close()
