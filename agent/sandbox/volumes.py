@@ -9,7 +9,6 @@ volume that exists there. Destroyed volumes are moved to `trash/` first, and une
 import asyncio
 import contextlib
 import os
-import shutil
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -20,6 +19,7 @@ import structlog
 from agent.core.effects import LinkVolumes
 from agent.core.events import VolumesGone, VolumesLinked
 from agent.core.volumes import Step, plan
+from agent.sandbox.collector.trash import remove_trees
 from agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
 from trimast.auth.principal import current_user, working_for
 from trimast.model.agent import HeldVolume, VolumeRecord
@@ -215,11 +215,8 @@ class Volumes:
 
     def _empty_trash(self) -> None:
         with contextlib.suppress(FileNotFoundError):
-            for entry in list(os.scandir(self._root / "trash")):
-                try:
-                    shutil.rmtree(entry.path)
-                except OSError as error:
-                    log.warning("trash_not_removed", path=entry.path, error=str(error))
+            if paths := [entry.path for entry in os.scandir(self._root / "trash")]:
+                remove_trees(paths)
 
     def _path(self, where: str, role: str, persistence_id: str) -> Path:
         return self._root / where / role.replace("/", " ") / persistence_id

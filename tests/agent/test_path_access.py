@@ -44,7 +44,7 @@ REVIEWED: Final = {
         runtime/preparation:_make_tmp
     """,
     "It works relative to a descriptor, and follows no link.": """
-        sandbox/fetcher/sandbox_tree:symlink sandbox/volumes:_empty_trash
+        sandbox/fetcher/sandbox_tree:symlink
     """,
     "It runs as the user of the task.": "launcher/relay",
     "It opens a stream, not a path.": """

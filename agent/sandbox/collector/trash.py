@@ -32,7 +32,7 @@ def delete_sandboxes(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -
             if not _try_move(path, target):
                 empty_trash(sandboxes.root)  # A full disk may have no room for another name.
                 if not _try_move(path, target):
-                    _remove_trees([str(path)])
+                    remove_trees([str(path)])
         for note in Note if has_other_runs else ():
             with suppress(OSError):
                 os.unlink(f"{sandbox.path}{note}")
@@ -53,7 +53,7 @@ def empty_trash(root: Path) -> None:
             if names := os.listdir(directory):
                 # After a power failure, no file may be missing from a sandbox that is back.
                 os.fsync(directory)
-                _remove_trees([f"{trash}/{name}" for name in names])
+                remove_trees([f"{trash}/{name}" for name in names])
         finally:
             os.close(directory)
     except OSError as error:
@@ -68,7 +68,7 @@ def _try_move(path: Path, target: str) -> bool:
     return True
 
 
-def _remove_trees(paths: list[str]) -> None:
+def remove_trees(paths: list[str]) -> None:
     """Delete in parallel, since a disk may wait for a discard after each directory."""
     count = min(PROCESSES_MAX, -(-len(paths) // PATHS_PER_PROCESS))
     with ThreadPoolExecutor(count, thread_name_prefix="rm") as pool:

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -229,3 +230,10 @@ def test_volumes_are_linked_while_another_is_handed_over(tmp_path: Path) -> None
     with ThreadPoolExecutor(1) as other_user, pytest.raises(InterruptedError):
         volumes.link(tmp_path, WANTED, (ME[0] + 1, ME[1]))
     volumes.close()
+
+
+def test_the_trash_is_emptied_however_deep_it_is(tmp_path: Path) -> None:
+    trash = tmp_path / "volumes" / "trash"
+    subprocess.run(["mkdir", "-p", trash / ("d/" * 1_100)], check=True)
+    volumes_in(tmp_path)._empty_trash()
+    assert not list(trash.iterdir())

@@ -253,7 +253,7 @@ def test_a_crash_leaves_no_half_of_a_sandbox(rig: Rig, monkeypatch: pytest.Monke
     rig.restart(kept_max=0)
     rig.run("job")
     with monkeypatch.context() as patch:
-        patch.setattr(trash, "_remove_trees", lambda _paths: None)
+        patch.setattr(trash, "remove_trees", lambda _paths: None)
         rig.collect()
     rig.restart(kept_max=0)
     assert rig.boxes.all_launches() == []
@@ -270,7 +270,7 @@ def test_starts_slow_down_while_the_backlog_grows(
     rig.run("job")
     rig.ahead_ms += 1_000
     with monkeypatch.context() as patch:
-        patch.setattr(trash, "_remove_trees", lambda _paths: [rig.run("job"), rig.run("job")])
+        patch.setattr(trash, "remove_trees", lambda _paths: [rig.run("job"), rig.run("job")])
         assert asyncio.run(rig.collector.collect())
     assert rig.registry.get_sample_value("trimast_agent_collector_behind") == 1
     rig.collect()
