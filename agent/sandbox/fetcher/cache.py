@@ -34,8 +34,16 @@ class _Download:
 
 
 @dataclass(slots=True)
+class _Share:
+    """The cached files of one user, beginning with the least recently used one."""
+
+    bytes_by_name: OrderedDict[str, int] = field(default_factory=OrderedDict)
+    total_bytes: int = 0
+
+
+@dataclass(slots=True)
 class FetchCache:
-    """An LRU cache of fetched files.
+    """An LRU cache of fetched files for each user. The user who has the most gives way first.
 
     Args:
         directory: Emptied by `open`, because it may contain incomplete files from before a restart.
@@ -44,7 +52,7 @@ class FetchCache:
     directory: Path
     bytes_max: int
     metrics: FetchMetrics
-    _bytes_by_name: OrderedDict[str, int] = field(default_factory=OrderedDict)
+    _shares: dict[str, _Share] = field(default_factory=dict)
     _downloads: dict[str, _Download] = field(default_factory=dict)
     _download_count: int = 0
 
@@ -53,11 +61,12 @@ class FetchCache:
         shutil.rmtree(self.directory, ignore_errors=True)
         self.directory.mkdir(mode=0o700, parents=True)
 
-    async def get(self, key: str, fill: Fill) -> int:
+    async def get(self, user: str, key: str, fill: Fill) -> int:
         """Return an open file, which the caller must close. Raises OSError and errors of `fill`."""
-        name = hashlib.sha256(key.encode()).hexdigest()
-        if name in self._bytes_by_name:
-            self._bytes_by_name.move_to_end(name)
+        # Users share no entries: one of them could fill an entry, or stall its download.
+        name = hashlib.sha256(f"{user}\n{key}".encode()).hexdigest()
+        if self._has(user, name):
+            self._shares[user].bytes_by_name.move_to_end(name)
             self.metrics.cache_hits.inc()
             return os.open(self.directory / name, os.O_RDONLY | os.O_CLOEXEC)
         download = self._downloads.get(name)
@@ -77,9 +86,9 @@ class FetchCache:
         finally:
             download.waiting -= 1
             if not download.waiting:
-                await self._finish(name, download)
+                await self._finish(user, name, download)
 
-    async def _finish(self, name: str, download: _Download) -> None:
+    async def _finish(self, user: str, name: str, download: _Download) -> None:
         """Keep the file or cancel the download, after its last reader has left."""
         if self._downloads.get(name) is download:
             del self._downloads[name]
@@ -87,35 +96,51 @@ class FetchCache:
         if not task.done():
             task.cancel()
             await asyncio.wait([task])
-        if task.cancelled() or task.exception() is not None or name in self._bytes_by_name:
+        if task.cancelled() or task.exception() is not None or self._has(user, name):
             download.partial.unlink(missing_ok=True)
         else:
-            self._keep(name, download.partial)
+            self._keep(user, name, download.partial)
 
-    def _keep(self, name: str, partial: Path) -> None:
+    def _has(self, user: str, name: str) -> bool:
+        return user in self._shares and name in self._shares[user].bytes_by_name
+
+    def _keep(self, user: str, name: str, partial: Path) -> None:
         size = partial.stat().st_size
         if size > self.bytes_max:
             partial.unlink()
             return
         partial.rename(self.directory / name)
-        self._bytes_by_name[name] = size
-        while (
-            len(self._bytes_by_name) > FILES_MAX
-            or sum(self._bytes_by_name.values()) > self.bytes_max
-        ):
-            self._evict_oldest()
-        self.metrics.cache_bytes.set(sum(self._bytes_by_name.values()))
+        share = self._shares.setdefault(user, _Share())
+        share.bytes_by_name[name] = size
+        share.total_bytes += size
+        if sum(map(self._files_of, self._shares)) > FILES_MAX:
+            self._evict_oldest(max(self._shares, key=self._files_of))
+        self.shrink(self._total_bytes() - self.bytes_max)
 
     def shrink(self, amount_bytes: int) -> bool:
         """Evict files with at least this size in total. Return False if none was evicted."""
-        count = len(self._bytes_by_name)
-        while self._bytes_by_name and amount_bytes > 0:
-            amount_bytes -= self._evict_oldest()
-        self.metrics.cache_bytes.set(sum(self._bytes_by_name.values()))
-        return len(self._bytes_by_name) < count
+        has_evicted = False
+        while self._shares and amount_bytes > 0:
+            amount_bytes -= self._evict_oldest(max(self._shares, key=self._bytes_of))
+            has_evicted = True
+        self.metrics.cache_bytes.set(self._total_bytes())
+        return has_evicted
 
-    def _evict_oldest(self) -> int:
-        oldest, size = self._bytes_by_name.popitem(last=False)
+    def _files_of(self, user: str) -> int:
+        return len(self._shares[user].bytes_by_name)
+
+    def _bytes_of(self, user: str) -> int:
+        return self._shares[user].total_bytes
+
+    def _total_bytes(self) -> int:
+        return sum(map(self._bytes_of, self._shares))
+
+    def _evict_oldest(self, user: str) -> int:
+        share = self._shares[user]
+        oldest, size = share.bytes_by_name.popitem(last=False)
+        share.total_bytes -= size
+        if not share.bytes_by_name:
+            del self._shares[user]
         (self.directory / oldest).unlink(missing_ok=True)
         self.metrics.cache_evictions.inc()
         return size

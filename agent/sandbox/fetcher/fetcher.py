@@ -163,10 +163,9 @@ class Fetcher:
             if kind is not None:
                 await self._unpack(uri, tree.read(uri.path), tree)
             return
-        # Users share no entries: one of them could fill an entry, or stall its download.
-        key = f"{user}\n{uri.source}\n{uri.checksum}"
+        key = f"{uri.source}\n{uri.checksum}"
         cached = await self._cache.get(
-            key, lambda file: self._download(uri, stored, file, tree.uid)
+            user, key, lambda file: self._download(uri, stored, file, tree.uid)
         )
         if kind is not None:
             await self._unpack(uri, cached, tree)

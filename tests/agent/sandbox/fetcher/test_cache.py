@@ -29,8 +29,8 @@ class Rig:
 
         return fill
 
-    async def get(self, key: str, data: str) -> str:
-        file = await self.cache.get(key, self.fill(data))
+    async def get(self, key: str, data: str, user: str = "ann") -> str:
+        file = await self.cache.get(user, key, self.fill(data))
         with os.fdopen(file) as opened:
             return opened.read()
 
@@ -122,7 +122,7 @@ def test_a_file_larger_than_the_cache_is_returned_but_not_cached(tmp_path: Path)
 
 def test_a_file_can_be_removed_while_it_is_read(tmp_path: Path) -> None:
     async def story(rig: Rig) -> None:
-        file = await rig.cache.get("a", rig.fill("a" * 10))
+        file = await rig.cache.get("ann", "a", rig.fill("a" * 10))
         await rig.get("b", "b" * 10)
         assert rig.kept() == ["b" * 10]
         assert os.read(file, 99) == b"a" * 10
@@ -138,6 +138,16 @@ def test_the_cache_is_empty_after_a_restart(tmp_path: Path) -> None:
         again.open()
         assert rig.kept() == []
         with pytest.raises(OSError, match="broken"):
-            await again.get("a", rig.fill("broken"))
+            await again.get("ann", "a", rig.fill("broken"))
+
+    tell(tmp_path, story)
+
+
+def test_a_user_who_fills_the_cache_evicts_their_own_files(tmp_path: Path) -> None:
+    async def story(rig: Rig) -> None:
+        await rig.get("a", "aaaa")
+        for key in "bcde":
+            await rig.get(key, key * 3, user="bob")
+        assert rig.kept() == ["aaaa", "ddd", "eee"]
 
     tell(tmp_path, story)
