@@ -133,7 +133,7 @@ class ExecHandler:
         self._exec_processes = exec_processes
         self._count = count
         self._running = 0
-        self._clients = ClientCalls(CONCURRENT_COMMANDS_MAX // 2)
+        self._clients = ClientCalls(pool_size=CONCURRENT_COMMANDS_MAX)
 
     def mount(self, app: web.Application) -> None:
         handler = self._clients.limiting(self._exec)
@@ -332,7 +332,7 @@ class TerminalHandler:
         self._exec_processes = exec_processes
         self._count = count
         self._attached = 0
-        self._clients = ClientCalls(ATTACHED_MAX // 2)
+        self._clients = ClientCalls(pool_size=ATTACHED_MAX)
 
     def mount(self, app: web.Application) -> None:
         for path, serve in (("attach", self._attach), ("exec", self._exec)):

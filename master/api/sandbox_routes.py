@@ -194,7 +194,7 @@ class SandboxRoutes:
         self._identity = identity
         self._session: ClientSession | None = None
         self._downloads = 0
-        self._downloads_by_user = ClientCalls(DOWNLOADS_MAX // 2)
+        self._downloads_by_user = ClientCalls(pool_size=DOWNLOADS_MAX)
 
     async def close(self, _app: web.Application) -> None:
         if self._session is not None:

@@ -34,7 +34,7 @@ class StreamedReplies:
     def __init__(self, what: str, limit: int) -> None:
         self._what = what
         self._limit = limit
-        self._clients = ClientCalls(max(1, limit // 2))
+        self._clients = ClientCalls(pool_size=limit)
         self._in_flight = 0
 
     @asynccontextmanager

@@ -18,11 +18,12 @@ class ClientCalls:
     """Counts calls over gRPC and HTTP together.
 
     Args:
-        calls_max: limit per user, except for operators.
+        calls_max: The limit per user, except for operators.
+        pool_size: A limit for all callers. Users share the part that is not kept for operators.
     """
 
-    def __init__(self, calls_max: int) -> None:
-        self._slots = FairSlots("open calls", UNLIMITED, per_user_max=calls_max)
+    def __init__(self, calls_max: int = UNLIMITED, *, pool_size: int = UNLIMITED) -> None:
+        self._slots = FairSlots("open calls", _without_reserve(pool_size), per_user_max=calls_max)
 
     @contextmanager
     def counting(self, principal: Principal) -> Iterator[None]:
@@ -60,4 +61,8 @@ def is_limited(principal: Principal) -> bool:
 
 def usable_limit(principal: Principal, limit: int) -> int:
     """Return how much of a shared limit the principal may use; the rest is for operators."""
-    return limit - limit // OPERATOR_RESERVE_DIVISOR if is_limited(principal) else limit
+    return _without_reserve(limit) if is_limited(principal) else limit
+
+
+def _without_reserve(limit: int) -> int:
+    return limit - limit // OPERATOR_RESERVE_DIVISOR

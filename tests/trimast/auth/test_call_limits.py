@@ -1,6 +1,7 @@
 """A client cannot use up the limits that are for all clients."""
 
 import asyncio
+from contextlib import ExitStack, suppress
 
 import pytest
 from aiohttp import web
@@ -55,3 +56,14 @@ def test_http_requests_are_counted_until_their_response_is_sent() -> None:
         outer = asyncio.run(calls.middleware(request, respond))
     assert isinstance(outer, web.Response)
     assert outer.text == "200 429"
+
+
+def test_two_users_cannot_fill_a_pool() -> None:
+    calls = ClientCalls(pool_size=16)
+    admitted = []
+    with ExitStack() as open_calls:
+        for principal in [ANN] * 16 + [BEN] * 16:
+            with suppress(NoFreeSlot):
+                open_calls.enter_context(calls.counting(principal))
+                admitted.append(principal)
+    assert admitted == [ANN] * 8 + [BEN] * 4
