@@ -61,7 +61,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         "constraints": list(map(str, info.constraints)),
         "after": [each.job + ":any" * each.may_fail for each in info.after],
         "input_from": info.input_from,
-        "outputs": info.outputs,
+        "outputs": may_read_output and info.outputs,
         "results": info.store,
         "labels": dict(task.labels),
     }

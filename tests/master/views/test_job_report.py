@@ -201,7 +201,7 @@ def test_the_timeline_has_bars_or_else_the_load(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_the_definition_keeps_secrets() -> None:
-    job = start(command="./a --key 1", env={"KEY": "2"}, time_limit="90s").job()
+    job = start(command="./a --key 1", env={"KEY": "2"}, time_limit="90s", outputs=["3"]).job()
     public = {
         "role": "*",
         "cpus": 1,
@@ -214,5 +214,6 @@ def test_the_definition_keeps_secrets() -> None:
     assert define_job(job, may_read_output=True) == {
         "command": "./a --key 1",
         "env": ["KEY"],
+        "outputs": ("3",),
         **public,
     }
