@@ -197,9 +197,13 @@ class LeaderState:
         """Return the role for which any leader made this offer, or None if none did."""
         for role in self.registry.frameworks[framework_id].info.roles:
             taker = Participant(framework_id, role)
-            if was_offered(offer_id, taker, agent_id, self._offer_secrets):
+            if self.was_offered(offer_id, taker, agent_id):
                 return role
         return None
+
+    def was_offered(self, offer_id: OfferId, taker: Participant, agent_id: AgentId) -> bool:
+        """Return whether any leader made this offer."""
+        return was_offered(offer_id, taker, agent_id, self._offer_secrets)
 
     @property
     def _offer_secrets(self) -> tuple[bytes, ...]:

@@ -143,6 +143,23 @@ def _is_open_to(state: LeaderState, stream: FrameworkStream, offer_id: OfferId) 
     return opened is not None and opened.offer.framework_id == stream.framework_id
 
 
+def _find_invalid_offer(
+    state: LeaderState, stream: FrameworkStream, closed: list[OfferId], agent_id: AgentId | None
+) -> OfferId | None:
+    """Return an offer that no leader has made for this agent and the role of the first offer."""
+    if agent_id is None:
+        return closed[0]
+    # This computes a signature for each role of the framework, so it is done only once.
+    role = state.role_of_offer(closed[0], stream.framework_id, agent_id)
+    if role is None:
+        return closed[0]
+    taker = Participant(stream.framework_id, role)
+    for offer_id in closed[1:]:
+        if not state.was_offered(offer_id, taker, agent_id):
+            return offer_id
+    return None
+
+
 def _validate_offers(
     state: LeaderState, stream: FrameworkStream, event: OffersAccepted
 ) -> str | None:
@@ -156,11 +173,9 @@ def _validate_offers(
     agents = {offer.agent_id for offer in offers}
     roles = {offer.role for offer in offers}
     named = next(iter(agents), None) or _agent_named(event)
-    for offer_id in offer_ids:
-        if not is_open[offer_id] and (
-            named is None or state.role_of_offer(offer_id, stream.framework_id, named) is None
-        ):
-            return f"Offer {offer_id} is no longer valid"
+    closed = [offer_id for offer_id in offer_ids if not is_open[offer_id]]
+    if closed and (invalid := _find_invalid_offer(state, stream, closed, named)) is not None:
+        return f"Offer {invalid} is no longer valid"
     if len(agents) > 1:
         return f"Aggregated offers must belong to one single agent, not to {', '.join(agents)}"
     if len(roles) > 1:

@@ -1,5 +1,7 @@
 """A launch succeeds if its agent has room, whatever has become of its offer."""
 
+from unittest.mock import patch
+
 import pytest
 from msgspec.structs import replace
 
@@ -7,7 +9,9 @@ from master.leader.effects import RescindOffer, RespondToOperator, SendUpdate
 from master.leader.events import AgentDisconnected, KillRequested, OffersAccepted, OffersDeclined
 from master.leader.presence import StreamId
 from master.leader.settings import LeaderSettings
+from master.leader.state import LeaderState
 from master.registry.outcome import APPLIED
+from master.registry.records import Participant
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -223,3 +227,16 @@ def test_a_launch_does_not_wait_behind_one_for_an_agent_that_is_still_reconnecti
     effects = cluster.accept(a_task(SECOND, agent_id=back), offers=[offers[back]])
     assert [each.task.task_id for each in orders_in(effects, RunTask)] == [SECOND]
     assert len(cluster.registry.tasks) == 2
+
+
+def test_the_roles_are_not_searched_for_each_expired_offer() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    cluster.accept(a_task(), offers=[offer.offer_id])
+    state = cluster.leader.state
+    taker = Participant(offer.framework_id, offer.role)
+    expired = [state.new_offer_id(taker, AGENT) for _ in range(20)]
+    with patch.object(LeaderState, "role_of_offer", wraps=state.role_of_offer) as search:
+        [update] = updates_in(cluster.accept(a_task(SECOND), offers=[*expired, OfferId("x")]))
+    assert update.message.endswith("Offer x is no longer valid")
+    assert search.call_count == 1
