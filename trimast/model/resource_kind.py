@@ -13,6 +13,7 @@ from trimast.model.resources import Resources, Span
 from trimast.model.value import Value
 
 _MARKS: Final = frozenset("()[]{}:;,=%")
+_SHORT_CHARS_MAX: Final = 1_024
 
 
 class VolumeName(Value, order=True):
@@ -59,9 +60,14 @@ def validate_resource_name(name: str) -> str | None:
     return f"has {' '.join(marks)}, which a name must not contain" if marks else None
 
 
-@lru_cache(maxsize=8192)
 def kind_of(text: str) -> Kind:
-    """Parse the format of `Kind.text`."""
+    """Parse the format of `Kind.text`, in linear time."""
+    if len(text) <= _SHORT_CHARS_MAX:
+        return _parse_short(text)
+    return _parse_long(text)
+
+
+def _parse(text: str) -> Kind:
     name, is_reserved, rest = text.partition("(")
     if not is_reserved:
         return Kind(name)
@@ -74,6 +80,11 @@ def kind_of(text: str) -> Kind:
         persistence_id, _, path = after[1:-1].partition(",")
         volume = VolumeName(unquote(persistence_id), unquote(path))
     return Kind(name, unquote(role), principal, labels, volume)
+
+
+# Users choose the length of a name, so only a few long ones may stay in memory.
+_parse_short: Final = lru_cache(maxsize=8192)(_parse)
+_parse_long: Final = lru_cache(maxsize=64)(_parse)
 
 
 def is_plain(resources: Resources) -> bool:

@@ -70,3 +70,10 @@ def test_resources_can_be_split_by_kind() -> None:
     assert reserved_part(ALL) == OF_DB + VOLUME
     assert without_volumes(ALL) == FREE + OF_DB
     assert volumes_in(ALL) == [("db", VolumeName("files", "data"))]
+
+
+def test_few_long_names_stay_in_memory() -> None:
+    names = [Kind("cpus", "db", f"{number:2000}").text for number in range(100)]
+    kinds = [kind_of(name) for name in names]
+    assert kind_of(names[-1]) is kinds[-1]
+    assert kind_of(names[0]) is not kinds[0]
