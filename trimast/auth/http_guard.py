@@ -150,14 +150,29 @@ class HttpAccess:
         if credential is None:
             raise Unidentified(_UNKNOWN)
         principal = credential()
+        if (
+            certificate is not None
+            and principal.kind is IdentityKind.MASTER
+            and ON_BEHALF_OF in request.headers
+        ):
+            set_forwarded_peer(request.headers.get(ASKED_FROM, ""))
+            credential = self._forwarded_credential(request, credential)
+            principal = credential()
         self._connections[request.protocol] = credential, principal
-        client = request.headers.get(ON_BEHALF_OF)
-        if client is None or certificate is None or principal.kind is not IdentityKind.MASTER:
-            return principal
-        set_forwarded_peer(request.headers.get(ASKED_FROM, ""))
-        if forwarded := self._find_credential(request):
-            return forwarded()
-        return self._identifier.principal_named(IdentityKind.USER, client)
+        return principal
+
+    def _forwarded_credential(self, request: web.Request, master: Credential) -> Credential:
+        """Return a credential that is outdated as soon as the master or its client is."""
+        client = self._find_credential(request)
+        if client is None:
+            name = request.headers[ON_BEHALF_OF]
+            client = partial(self._identifier.principal_named, IdentityKind.USER, name)
+
+        def identify() -> Principal:
+            master()
+            return client()
+
+        return identify
 
     def close_outdated_connections(self) -> None:
         """Close connections whose identity or permissions changed; streams may last for days."""

@@ -180,15 +180,32 @@ def test_a_master_forwards_requests_for_its_clients(tmp_path: Path) -> None:
     assert [each["from"] for each in refused] == ["10.0.0.7", "127.0.0.1"]
 
 
+async def wait_for_connections(access: HttpAccess, count: int) -> None:
+    async with asyncio.timeout(10):
+        while len(access._connections) < count:  # noqa: ASYNC110 - TLS takes some iterations.
+            await asyncio.sleep(0)
+
+
+def test_a_forwarded_request_ends_when_its_user_is_revoked(tmp_path: Path) -> None:
+    async def story(get: Get, known: Known, access: HttpAccess) -> None:
+        viewer(tmp_path, known, "vera")
+        master = identity_of(tmp_path, known, IdentityKind.MASTER, "m2").client_context()
+        waiting = asyncio.ensure_future(get("/jobs?wait", master, headers={ON_BEHALF_OF: "vera"}))
+        await wait_for_connections(access, 1)
+        del known.grants["vera"]
+        access.close_outdated_connections()
+        assert (await asyncio.wait_for(waiting, 10))[0] == 403
+
+    tell(tmp_path, story)
+
+
 @pytest.mark.parametrize("change", ["revoked", "other permissions"])
 def test_connections_of_outdated_clients_are_closed(tmp_path: Path, change: str) -> None:
     async def story(get: Get, known: Known, access: HttpAccess) -> None:
         vera = viewer(tmp_path, known, "vera")
         alice = viewer(tmp_path, known, "alice")
         waiting = [asyncio.ensure_future(get("/jobs?wait", each)) for each in (vera, alice)]
-        async with asyncio.timeout(10):
-            while len(access._connections) < 2:  # noqa: ASYNC110 - TLS takes some iterations.
-                await asyncio.sleep(0)
+        await wait_for_connections(access, 2)
         if change == "revoked":
             known.keys = {key: who for key, who in known.keys.items() if who[1] != "vera"}
         else:
