@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from trimast.process.service_account import open_directory
+from trimast.process.service_account import open_account_directory
 
 FRESH_S: Final = 86_400.0
 AUTHORITIES_HEADER: Final = "trimast-authorities"
@@ -56,7 +56,7 @@ def former_masters_in(directory: Path) -> list[str]:
     """Return the gRPC addresses that masters of this cluster once had, newest first."""
     try:
         # `write_masters` copies these words, so a link must not make root reveal another file.
-        with open_directory(directory) as parent:
+        with open_account_directory(directory) as parent:
             descriptor = os.open(FORMER_MASTERS_FILE, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=parent)
         with open(descriptor, encoding="utf-8") as file:
             return file.read().split()
@@ -71,7 +71,7 @@ def write_private(path: Path, content: bytes) -> None:
     draft, and root gives the file to the owner of a private directory.
     """
     draft = f".{path.name}.{os.getpid()}.new"
-    with open_directory(path.parent) as directory:
+    with open_account_directory(path.parent) as directory:
         try:
             _remove(directory, draft)
             _write_new(directory, draft, content)

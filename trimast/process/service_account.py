@@ -71,7 +71,7 @@ def _groups_of(uid: int) -> list[int]:
 def hand_over(directory: Path, uid: int) -> None:
     """Give a tree to an account, except for what links in it lead to. Raises OSError."""
     gid = _groups_of(uid)[0]
-    with open_directory(directory) as top:
+    with open_account_directory(directory) as top:
         for _, _, names, parent in os.fwalk(dir_fd=top, topdown=False):
             for name in names:
                 with suppress(FileNotFoundError):
@@ -92,7 +92,7 @@ def _hand_over_file(parent: int, name: str, uid: int, gid: int) -> None:
 
 
 @contextmanager
-def open_directory(path: Path) -> Iterator[int]:
+def open_account_directory(path: Path) -> Iterator[int]:
     """Open a directory. Root follows an account's link only to a directory of that account.
 
     Raises:
