@@ -6,7 +6,6 @@ from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import SecretKey, SecretRecord
 from master.registry.state import RegistryState
-from trimast.model.access import Level
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JobInfo, SecretUse
@@ -61,9 +60,10 @@ def _validate_room(state: RegistryState, commit: Commit) -> str | None:
     return None
 
 
-def _is_administrator(state: RegistryState, user: str) -> bool:
-    grant = state.grant_of(user)
-    return user.startswith(f"{IdentityKind.MASTER} ") or bool(grant and grant.level is Level.ADMIN)
+def _may_use_all_secrets(state: RegistryState, user: str) -> bool:
+    # Release 1.0 applies the command of a master that was revoked after it had sent it.
+    is_master = user.startswith(f"{IdentityKind.MASTER} ")
+    return is_master or not state.access.has_authority or state.access.is_administrator(user)
 
 
 def validate_member(state: RegistryState, user: str, role: str) -> str | None:
@@ -73,7 +73,7 @@ def validate_member(state: RegistryState, user: str, role: str) -> str | None:
     """
     grant = state.grant_of(user)
     is_member = grant is not None and grant.names_role(role)
-    if is_member or _is_administrator(state, user):
+    if is_member or _may_use_all_secrets(state, user):
         return None
     return (
         f"{user} is not a member of the role {role}; an administrator can change that with"
@@ -85,7 +85,7 @@ def validate_secret_access(state: RegistryState, user: str, key: SecretKey) -> s
     """Return an error if the user may not list, set and delete this secret, or None."""
     if key.role:
         return validate_member(state, user, key.role)
-    if key.user == user or _is_administrator(state, user):
+    if key.user == user or _may_use_all_secrets(state, user):
         return None
     return f"only {key.user} and administrators may change the secrets of {key.user}"
 
