@@ -224,7 +224,7 @@ class AccessRoutes:
         if error := validate_token_limits(body.kind, uses=body.uses, valid_ms=valid_ms):
             raise ApiError(400, error)
         # Masters of release 1.0 cannot store the author, and an upgrade may need new tokens.
-        author = current_principal().by if call.registry.rules_version >= 2 else ""
+        author = current_principal().by if call.registry.has_rules_of_1_1 else ""
         trusted = None
         if body.resources or body.attributes:
             try:

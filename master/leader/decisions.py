@@ -104,7 +104,7 @@ def on_command_requested(
     ):
         return [RespondToOperator(event.request, Refused(RefusalReason.INVALID, error), 0)]
     # Masters of release 1.0 would record the refusal, and their audit logs would differ.
-    is_folded = event.is_refusal_folded and state.registry.rules_version >= 2
+    is_folded = event.is_refusal_folded and state.registry.has_rules_of_1_1
     proposal = propose(
         state,
         command,

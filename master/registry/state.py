@@ -225,10 +225,15 @@ class RegistryState:
             held[task.participant] = held.get(task.participant, NOTHING) + amounts.amounts
         return held
 
+    @property
+    def has_rules_of_1_1(self) -> bool:
+        """Whether the rules of release 1.1 are adopted, so that no master runs release 1.0."""
+        return self.rules_version >= 2
+
     def grant_of(self, user: str) -> Grant | None:
         """Return the user's permissions, with the meaning that the adopted rules give to roles."""
         grant = self.access.grant_of(user)
-        if grant is None or self.rules_version >= 2:
+        if grant is None or self.has_rules_of_1_1:
             return grant
         return GlobGrant(*astuple(grant))
 
