@@ -3,6 +3,8 @@
 import gzip
 import json
 import os
+import pwd
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,7 +21,7 @@ from tests.integration.shared_agent import (
     SharedAgent,
     start_shared_agent,
 )
-from trimast.model.accounts import choose_uid
+from trimast.model.accounts import choose_uid, is_login_account
 from trimast.model.status import CLUSTER_STATUS_PATH
 
 pytestmark = [
@@ -75,6 +77,25 @@ def test_an_administrator_maps_a_user_but_never_to_a_system_account(agent: Share
     agent.cluster.run("account", USER_B, "--assigned")
     assert "'daemon', which is a system account" in mapped
     assert agent.run(USER_B, "unmapped", "whoami") == USER_B
+
+
+@pytest.mark.skipif(shutil.which("ssh") is None, reason="ssh is not installed")
+def test_ssh_works_in_a_task(agent: SharedAgent) -> None:
+    command = "ssh -G localhost 2>&1 | grep '^user '; ssh-keygen -qt ed25519 -N '' -f k; cat k.pub"
+    setting, public_key = agent.run(USER_A, "ssh", command).splitlines()
+    assert setting == f"user {USER_A}"
+    assert f" {USER_A}@" in public_key
+
+
+def test_a_mapped_user_runs_as_the_existing_account(agent: SharedAgent) -> None:
+    logins = [entry for entry in pwd.getpwall() if is_login_account(entry.pw_name, entry.pw_uid)]
+    if not logins:
+        pytest.skip("this machine has no login account")
+    login = logins[0]
+    agent.cluster.run("account", USER_B, login.pw_name)
+    output = agent.run(USER_B, "existing", "whoami; id -u; id -g")
+    agent.cluster.run("account", USER_B, "--assigned")
+    assert output.split() == [login.pw_name, str(login.pw_uid), str(login.pw_gid)]
 
 
 def test_an_archive_is_no_image(agent: SharedAgent) -> None:
