@@ -23,7 +23,7 @@ from trimast.mesos.proxy.liveness import MasterUnresponsive, await_while_respons
 from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port, local_host
-from trimast.net.errors import CannotListen
+from trimast.net.errors import CannotListen, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, json_error, new_application
 from trimast.net.origin_checks import CrossSiteGuard, HostNames, allow_cross_origin
@@ -110,7 +110,13 @@ def open_web(
 
 def _print_link(masters: Masters) -> None:
     with cli_errors(), masters.api() as api:
-        link = api.write("POST", "/v1/links")
+        try:
+            link = api.write("POST", "/v1/links")
+        except NotFound:
+            raise Failed(
+                "a master runs a release without links; upgrade all masters, or run `trimast web` "
+                "without --link"
+            ) from None
     click.echo(link["url"])
     click.echo(
         f"The link works once, within {format_duration(link['valid_ms'])}. Whoever opens it has "

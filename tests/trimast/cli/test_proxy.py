@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from pathlib import Path
 
 import aiohttp
 import pytest
@@ -10,7 +11,8 @@ from click.testing import CliRunner
 
 from trimast.cli import proxy as subject
 from trimast.cli.connection import Masters
-from trimast.cli.proxy import Forwarder
+from trimast.cli.proxy import Forwarder, open_web
+from trimast.local.cluster_file import plan_cluster, save
 from trimast.mesos.proxy import liveness
 from trimast.net.http_server import HttpServer, new_application
 
@@ -152,3 +154,21 @@ def test_masters_that_were_replaced_are_known(monkeypatch: pytest.MonkeyPatch) -
 def test_drivers_need_an_address_that_they_can_use(host: str) -> None:
     done = CliRunner().invoke(subject.proxy, ["--host", host, "--zookeeper-port", "0"])
     assert (done.exit_code, "--zookeeper-port needs an IPv4 address" in done.output) == (2, True)
+
+
+def test_a_link_from_an_old_master_fails_with_the_remedy(tmp_path: Path) -> None:
+    async def health(_request: web.Request) -> web.Response:
+        return web.json_response({"id": "m1"})
+
+    async def main() -> None:
+        app = new_application()
+        app.router.add_get("/health", health)
+        server = HttpServer(app, host="127.0.0.1", port=0)
+        await server.start()
+        save(plan_cluster(tmp_path, [server.port, 1, 2, 3], 1, 1, ""))
+        arguments = ["--link", "--dir", str(tmp_path)]
+        result = await asyncio.to_thread(CliRunner().invoke, open_web, arguments)
+        await server.stop()
+        assert "upgrade all masters" in result.output
+
+    asyncio.run(main())
