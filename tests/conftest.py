@@ -29,6 +29,8 @@ from hypothesis import HealthCheck, settings
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
+from trimast.auth.principal import ANYBODY, set_current_principal
+
 settings.register_profile(
     "trimast", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
@@ -81,6 +83,12 @@ def installed_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="session", autouse=True)
 def no_logins(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["TRIMAST_CLUSTERS"] = str(tmp_path_factory.mktemp("logins"))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def full_access() -> None:
+    """Tests call handlers without the middleware that authenticates their clients."""
+    set_current_principal(ANYBODY)
 
 
 def pytest_configure() -> None:

@@ -14,6 +14,7 @@ from master.leader.events import CommandRequested
 from master.registry.logins import LINK_MS, CreateLink, OpenSession
 from master.server.leader_check import LeaderCheck
 from trimast.auth.http_guard import certificate_of
+from trimast.auth.principal import ANYBODY, acting_for
 from trimast.model.access import Verb
 from trimast.model.identity import audit_name
 from trimast.model.refusal import RefusalReason
@@ -84,7 +85,8 @@ class SessionRoutes:
             access = call.registry.access
             refusal = command.validate(access, wall_ms())
             if refusal is None:
-                await self._commit(call, command, access.sessions[command.link].key)
+                with acting_for(ANYBODY):  # The link is the permission.
+                    await self._commit(call, command, access.sessions[command.link].key)
             elif refusal.reason is not RefusalReason.NOTHING_TO_DO:
                 raise ApiError(403, refusal.detail)
 

@@ -32,6 +32,7 @@ from master.server.peers import peers_from_text
 from trimast.auth.access_log import FailedAttempts
 from trimast.auth.authority import NoAuthority, authority_to_json
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
+from trimast.auth.principal import ANYBODY, acting_for
 from trimast.model.access import IdentityRecord
 from trimast.model.identity import IdentityKind, is_name
 from trimast.model.ids import AgentId
@@ -195,9 +196,10 @@ class JoinRoutes:
         async with self._enrolling if kind is IdentityKind.MASTER else nullcontext():
             name = known[1] if known else name or self._new_name(leader, kind)
             enroll = EnrollIdentity(digest, replace(identity, name=name))
-            response = await self._operator_requests.execute(
-                leader, lambda number: CommandRequested(number, enroll, by=by)
-            )
+            with acting_for(ANYBODY):  # The token is the permission.
+                response = await self._operator_requests.execute(
+                    leader, lambda number: CommandRequested(number, enroll, by=by)
+                )
         _check(response.outcome)
         log.info("identity_enrolled", kind=kind, name=name)
         return self._access().names_of_keys[key]

@@ -13,7 +13,7 @@ from master.registry.auth import RecordAction
 from master.server.leadership import ActiveLeader
 from master.server.refusal_counts import RefusalCounts
 from trimast.auth.access_log import record_refused
-from trimast.auth.principal import Principal, current_principal
+from trimast.auth.principal import ANONYMOUS, Principal, current_principal
 from trimast.model.refusal import RefusalReason, Refused
 
 LOST = "leadership was lost before a response, so the outcome is unknown; try again"
@@ -133,6 +133,8 @@ def _validate_permission(
     principal: Principal, event: LeaderEvent, leader: ActiveLeader
 ) -> str | None:
     """Return why the principal may not make the request, or None. Local users may do everything."""
+    if principal == ANONYMOUS:
+        return "the caller is not authenticated"
     if principal.kind is None:
         return None
     return validate_event_access(principal, event, leader.state.registry)

@@ -19,7 +19,7 @@ class Principal:
     """An authenticated client.
 
     Attributes:
-        kind: None for a local user, who may also run agents and masters.
+        kind: None for a local user, who may also run agents and masters, and for ANONYMOUS.
         name: "" where clients are not authenticated.
         grant: None for no permissions.
         has_password: Whether `grant` comes from a password instead of the registry.
@@ -67,10 +67,12 @@ def unrestricted(name: str) -> Principal:
 
 
 ANYBODY: Final = unrestricted("")
-_current: ContextVar[Principal] = ContextVar("principal", default=ANYBODY)
+ANONYMOUS: Final = Principal(None, "", grant=None)
+_current: ContextVar[Principal] = ContextVar("principal", default=ANONYMOUS)
 
 
 def current_principal() -> Principal:
+    """Return the authenticated client, or else ANONYMOUS, who has no permissions."""
     return _current.get()
 
 

@@ -1,5 +1,7 @@
 """Permissions of the client whose request is served."""
 
+from contextvars import Context
+
 from trimast.auth.principal import ANYBODY, Principal, acting_for, current_principal, unrestricted
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.identity import IdentityKind
@@ -41,3 +43,10 @@ def test_a_machine_with_the_name_of_a_person_is_told_apart() -> None:
     assert [Principal(kind, "root", None).by for kind in (None, *IdentityKind)] == [
         *("root", "master root", "agent root", "root")
     ]
+
+
+def test_code_without_a_principal_has_no_permissions() -> None:
+    principal = Context().run(current_principal)
+    for verb in Verb:
+        assert principal.validate_any_permission(verb) is not None
+        assert principal.validate_permission(verb, owner="") is not None
