@@ -32,6 +32,7 @@ from master.registry.records import TaskRecord
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.validation import count_copied_parts
 from trimast.model.ports import as_resources, ports_in
 from trimast.model.refusal import Refused
 from trimast.model.resources import Resources
@@ -43,6 +44,8 @@ CHECKS_MAX: Final = 1_000
 CHECKS_PER_JOB: Final = 3
 CHECKS_PER_START: Final = 7
 """The costs of examining one job and of starting one instance, in comparisons."""
+PARTS_PER_CHECK: Final = 25
+"""Copying this many variables or arguments into a task counts as one comparison."""
 SAMPLE: Final = 64
 """A search ends when it has found this many agents with room, or one for each instance."""
 TURNS_PER_CLUSTER: Final = 64
@@ -81,7 +84,8 @@ def take_turn(
                 scheduler.rounds.pop(role, None)
             if scheduler.queue.has_role(role):
                 state.allocator.wake(jobs_of(role))
-            return [propose(state, result, now_ms)], checks + CHECKS_PER_START * len(result.numbers)
+            start_checks = CHECKS_PER_START + count_copied_parts(job.info) // PARTS_PER_CHECK
+            return [propose(state, result, now_ms)], checks + start_checks * len(result.numbers)
         current.skipped.add(name)
         current.is_over_quota &= result in _QUOTAS
     del scheduler.rounds[role]

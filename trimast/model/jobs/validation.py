@@ -160,6 +160,13 @@ def _check_copies(job: JobInfo) -> None:
             )
 
 
+def count_copied_parts(job: JobInfo) -> int:
+    """Return the number of variables, labels, arguments and placeholders of one instance."""
+    command = job.template.command
+    pairs = len(command.environment) + len(job.template.labels)
+    return pairs + len(command.arguments) + _count_placeholders(job)
+
+
 def _count_placeholders(job: JobInfo) -> int:
     if not job.is_filled_in:
         return 0

@@ -2,6 +2,10 @@
 
 import pytest
 
+from master.leader.effects import LeaderEffect, propose
+from master.leader.jobs import starts
+from master.leader.state import LeaderState
+from master.registry.command import Command
 from master.registry.jobs.records import JobState
 from master.registry.jobs.submission import JobAction
 from master.views.job_rows import open_instances
@@ -191,3 +195,19 @@ def test_a_job_behind_a_bridge_runs_where_the_agent_has_one() -> None:
     cluster.submit(count=3, network="bridge")
     assert len(cluster.running[having]) == 2
     assert not cluster.running[without]
+
+
+def test_large_jobs_start_in_separate_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
+    iterations = []
+
+    def record(state: LeaderState, start: Command, now_ms: int) -> LeaderEffect:
+        iterations.append(state.allocation_runs)
+        return propose(state, start, now_ms)
+
+    monkeypatch.setattr(starts, "propose", record)
+    cluster = JobCluster()
+    for name in ("a", "b"):
+        cluster.submit(name=name, command=["true"] * 25_000)
+    cluster.connect("a1")
+    cluster.wait(100)
+    assert len(set(iterations)) == len(cluster.all_running) == 2
