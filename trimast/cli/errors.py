@@ -89,7 +89,7 @@ def cli_errors() -> Iterator[None]:
     except (BadDescription, errors.InvalidRequest) as error:
         raise InvalidUsage(str(error)) from error
     except errors.NoLeader as error:
-        raise LeaderMissing(str(error)) from error
+        raise _leader_missing(error) from error
     except (errors.ClusterError, JobFailed) as error:
         raise Failed(str(error)) from error
     except click.ClickException:
@@ -99,6 +99,14 @@ def cli_errors() -> Iterator[None]:
         if failure is None:
             raise
         raise failure from error
+
+
+def _leader_missing(error: Exception) -> LeaderMissing:
+    """Refer to the command that needs no leader, and that names impaired masters."""
+    context = click.get_current_context(silent=True)
+    if context is not None and context.command.name == "status":
+        return LeaderMissing(str(error))
+    return LeaderMissing(f"{error}; for the cause, see: trimast status")
 
 
 def _convert_error(error: Exception) -> Failed | None:
@@ -112,7 +120,7 @@ def _convert_error(error: Exception) -> Failed | None:
 
     match error:
         case NoLeader() | LeaderUnreachable():
-            return LeaderMissing(str(error))
+            return _leader_missing(error)
         case NoResponse() | ContentRefused():
             return Failed(str(error))
         case grpc.aio.AioRpcError():

@@ -167,6 +167,7 @@ def test_without_a_leader_the_exit_code_is_3(command: list[str]) -> None:
             result = await trimast(name, *options, *tail)
         assert result.code == 3
         assert "no master leads" in result.err
+        assert "see: trimast status" in result.err
         assert master.address in result.err
         assert len(result.err.splitlines()) == 1
 
