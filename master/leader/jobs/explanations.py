@@ -131,7 +131,11 @@ def explain(
         if info.is_gang:
             yield _explain_gang(info, running, rooms)
         elif retrying:
-            yield f"  {pluralize(retrying, 'instance')} will be retried"
+            # Nobody knows which of the instances that a lost agent had prefetched have started.
+            yield (
+                f"  {pluralize(retrying, 'instance')} returned to the queue, after running or "
+                "while waiting on an agent"
+            )
         if queue.reserved:
             yield (
                 f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}"
