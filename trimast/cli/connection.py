@@ -28,6 +28,7 @@ from trimast.jobs.masters import (
 from trimast.model.identity import IdentityKind
 from trimast.net.api_client import RESPONSE_MIN_S, ApiClient
 from trimast.net.http_peer import HttpPeer
+from trimast.net.time_budget import TimeBudget
 
 if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity
@@ -49,6 +50,7 @@ class Masters:
         timeout_s: the timeout of each request, including the search for the leader.
         identity: the directory of the certificate; by default, it is found by the addresses.
         is_local, http, name, directory, local_http: see `FoundCluster`.
+        budget: the limit for all requests of the command together.
     """
 
     addresses: tuple[str, ...]
@@ -59,6 +61,7 @@ class Masters:
     name: str = ""
     directory: Path | None = None
     local_http: Mapping[str, str] = field(default_factory=dict)
+    budget: TimeBudget = field(default_factory=TimeBudget, compare=False)
 
     @property
     def is_patient(self) -> bool:
@@ -79,6 +82,7 @@ class Masters:
             list(self.http.values()),
             warn=lambda message: click.echo(f"trimast: {message}", err=True),
             local_http=self.local_http,
+            budget=self.budget,
         )
 
     @contextmanager
@@ -121,7 +125,8 @@ def masters_options(command: CommandT) -> CommandT:
             default=TIMEOUT_DEFAULT_S,
             show_default=True,
             metavar="SECONDS",
-            help="How long each request to the masters may take.",
+            help="How long to wait for the masters: in total, or for each request if the "
+            "command waits or streams.",
         ),
         click.option(
             "--dir",
@@ -152,8 +157,14 @@ def _remember_cluster(context: click.Context, _option: click.Parameter, name: st
     context.meta[_CLUSTER_KEY] = name or ""
 
 
-def resolve_masters(master: str | None, directory: Path | None, timeout_s: float) -> Masters:
-    """Return the masters that the options of `masters_options` select; see `choose_cluster`."""
+def resolve_masters(
+    master: str | None, directory: Path | None, timeout_s: float, *, waits: bool = False
+) -> Masters:
+    """Return the masters that the options of `masters_options` select; see `choose_cluster`.
+
+    Args:
+        waits: The command waits or streams, so the timeout applies to each of its requests.
+    """
     context = click.get_current_context(silent=True)
     name = "" if context is None else context.meta.get(_CLUSTER_KEY, "")
     if directory and (master or name):
@@ -189,18 +200,23 @@ def resolve_masters(master: str | None, directory: Path | None, timeout_s: float
         found.name,
         found.directory,
         found.local_http,
+        budget=TimeBudget() if waits else TimeBudget(timeout_s),
     )
 
 
 @contextmanager
-def open_api(master: str | None, directory: Path | None, timeout_s: float) -> Iterator[ApiClient]:
+def open_api(
+    master: str | None, directory: Path | None, timeout_s: float, *, waits: bool = False
+) -> Iterator[ApiClient]:
     """Open a client for the options of `masters_options`, and convert its errors to `Failed`."""
-    with cli_errors(), resolve_masters(master, directory, timeout_s).api() as api:
+    with cli_errors(), resolve_masters(master, directory, timeout_s, waits=waits).api() as api:
         yield api
 
 
 @contextmanager
-def open_jobs(master: str | None, directory: Path | None, timeout_s: float) -> Iterator[JobApi]:
+def open_jobs(
+    master: str | None, directory: Path | None, timeout_s: float, *, waits: bool = False
+) -> Iterator[JobApi]:
     """Open a client of the job routes, like `open_api`."""
-    with cli_errors(), resolve_masters(master, directory, timeout_s).jobs() as client:
+    with cli_errors(), resolve_masters(master, directory, timeout_s, waits=waits).jobs() as client:
         yield client

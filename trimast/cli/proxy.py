@@ -85,7 +85,7 @@ def proxy(
     """
     if zookeeper_port is not None and (is_wildcard(host) or not _is_ipv4(host)):
         raise click.UsageError("--zookeeper-port needs an IPv4 address in --host to advertise")
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     run_async(lambda: _serve(masters, host, port, zookeeper_port))
 
 
@@ -101,7 +101,7 @@ def open_web(
     port: int, link: bool, master: str | None, directory: Path | None, timeout_s: float
 ) -> None:
     """Open the web UI of a cluster with certificates, through `trimast proxy`."""
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     if link:
         _print_link(masters)
     else:

@@ -40,6 +40,7 @@ from trimast.net.errors import (
 )
 from trimast.net.http_peer import HttpPeer
 from trimast.net.short_http import HttpResponse, ShortConnection
+from trimast.net.time_budget import TimeBudget
 
 if TYPE_CHECKING:
     from trimast.auth.own_identity import OwnIdentity
@@ -107,6 +108,7 @@ class ApiClient:
         http: The HTTP addresses of masters, if they are known without `identity`.
         warn: Receives a message when a follower responds in place of an unreachable leader.
         local_http: Where a master on this machine listens, by its advertised address.
+        budget: A limit for all requests together, which several clients may share.
     """
 
     def __init__(
@@ -117,9 +119,11 @@ class ApiClient:
         http: Sequence[str] = (),
         warn: Callable[[str], None] = lambda _message: None,
         local_http: Mapping[str, str] | None = None,
+        budget: TimeBudget | None = None,
     ) -> None:
         self.addresses = addresses
         self._timeout_s = timeout_s
+        self._budget = budget or TimeBudget()
         self._identity = identity
         self._warn = warn
         self._local_http = local_http or {}
@@ -217,35 +221,39 @@ class ApiClient:
             NoLeader: The request had no effect.
             OutcomeUnknown: The request may have taken effect.
         """
-        deadline_s = time.monotonic() + self._timeout_s
-        failed: list[str] = []
-        outcome = None
-        try:
-            while True:
-                try:
-                    return json.loads(self._exchange(method, path, query, body, deadline_s).body)
-                except _Lost as lost:
-                    failed.append(str(lost))
-                if find_outcome is not None:
-                    outcome = find_outcome(self._until(deadline_s))
-                if outcome is not None and outcome is not False:
-                    return outcome
-                if len(failed) == LEADERS_MAX or time.monotonic() >= deadline_s:
-                    break
-        except NoLeader as error:
-            if not failed:
-                raise NoLeader(f"{error}; {NO_EFFECT}") from None
-            raise _leaders_failed(failed, is_known=False) from error
-        raise _leaders_failed(failed, is_known=outcome is False)
+        with self._budget.spend(self._timeout_s) as timeout_s:
+            deadline_s = time.monotonic() + timeout_s
+            failed: list[str] = []
+            outcome = None
+            try:
+                while True:
+                    try:
+                        return json.loads(
+                            self._exchange(method, path, query, body, deadline_s).body
+                        )
+                    except _Lost as lost:
+                        failed.append(str(lost))
+                    if find_outcome is not None:
+                        outcome = find_outcome(self._until(deadline_s))
+                    if outcome is not None and outcome is not False:
+                        return outcome
+                    if len(failed) == LEADERS_MAX or time.monotonic() >= deadline_s:
+                        break
+            except NoLeader as error:
+                if not failed:
+                    raise NoLeader(f"{error}; {NO_EFFECT}") from None
+                raise _leaders_failed(failed, is_known=False) from error
+            raise _leaders_failed(failed, is_known=outcome is False)
 
     def upload(self, data: bytes) -> str:
         """Store a file on the masters over gRPC, and return its URI; see `store_content`."""
-        try:
-            return str(_run_in_thread(self._upload(data), self._timeout_s))
-        except NoLeader as error:
-            raise NoLeader(f"{error}; {NO_EFFECT}") from None
+        with self._budget.spend(self._timeout_s) as timeout_s:
+            try:
+                return str(_run_in_thread(self._upload(data, timeout_s), timeout_s))
+            except NoLeader as error:
+                raise NoLeader(f"{error}; {NO_EFFECT}") from None
 
-    async def _upload(self, data: bytes) -> str:
+    async def _upload(self, data: bytes, timeout_s: float) -> str:
         from random import Random
 
         from trimast.net import content, leader_finder
@@ -254,7 +262,7 @@ class ApiClient:
             self.addresses, random=Random(), identity=self._own_identity()
         )
         try:
-            return await content.store_content(finder, data, self._timeout_s)
+            return await content.store_content(finder, data, timeout_s)
         except leader_finder.NoLeader as error:
             raise (Denied if error.is_refusal else NoLeader)(str(error)) from None
         except content.ContentRefused as error:
@@ -273,13 +281,14 @@ class ApiClient:
             is_patient: Wait for the whole timeout. Otherwise a master that is much slower than the
                 others counts as unreachable, so that a frozen one does not delay the result.
         """
-        deadline_s = time.monotonic() + self._timeout_s
-        with suppress(Denied):
-            if reports := self._poll(self._http, deadline_s, is_patient=is_patient):
-                return reports
-        left_s = max(_time_left_s(deadline_s), PROBE_TIMEOUT_S)
-        addresses = _run_in_thread(self._find_masters(left_s), left_s)
-        return self._poll(addresses, deadline_s, is_patient=is_patient)
+        with self._budget.spend(self._timeout_s) as timeout_s:
+            deadline_s = time.monotonic() + timeout_s
+            with suppress(Denied):
+                if reports := self._poll(self._http, deadline_s, is_patient=is_patient):
+                    return reports
+            left_s = max(_time_left_s(deadline_s), PROBE_TIMEOUT_S)
+            addresses = _run_in_thread(self._find_masters(left_s), left_s)
+            return self._poll(addresses, deadline_s, is_patient=is_patient)
 
     def _poll(
         self, addresses: Sequence[str], deadline_s: float, *, is_patient: bool
@@ -326,18 +335,19 @@ class ApiClient:
     def _read(
         self, method: str, path: str, query: Mapping[str, Any], body: Document = None
     ) -> HttpResponse:
-        deadline_s = time.monotonic() + self._timeout_s + query.get("wait_ms", 0) / 1000
-        while True:
-            # A blocking query may use its additional time only to wait for a response.
-            send_by_s = min(deadline_s, time.monotonic() + self._timeout_s)
-            try:
-                return self._exchange(method, path, query, body, send_by_s)
-            except OutcomeUnknown as error:  # A read has no effect to be unsure about.
-                raise NoLeader(f"{str(error).partition(';')[0]}; try again") from None
-            except _Lost as lost:
-                if time.monotonic() > deadline_s:
-                    raise NoLeader(f"{lost} failed during this request; try again") from None
-            time.sleep(RETRY_S)
+        with self._budget.spend(self._timeout_s) as timeout_s:
+            deadline_s = time.monotonic() + timeout_s + query.get("wait_ms", 0) / 1000
+            while True:
+                # A blocking query may use its additional time only to wait for a response.
+                send_by_s = min(deadline_s, time.monotonic() + timeout_s)
+                try:
+                    return self._exchange(method, path, query, body, send_by_s)
+                except OutcomeUnknown as error:  # A read has no effect to be unsure about.
+                    raise NoLeader(f"{str(error).partition(';')[0]}; try again") from None
+                except _Lost as lost:
+                    if time.monotonic() > deadline_s:
+                        raise NoLeader(f"{lost} failed during this request; try again") from None
+                time.sleep(RETRY_S)
 
     def _exchange(
         self, method: str, path: str, query: Mapping[str, Any], body: Document, deadline_s: float

@@ -110,6 +110,21 @@ async def check_hung_writes(name: str, arguments: str) -> None:
         assert UNKNOWN_EFFECT in result.err, result.err
 
 
+def test_the_requests_of_a_command_share_its_timeout() -> None:
+    def cancel_slowly(_request: object) -> dict[str, object]:
+        time.sleep(0.3)
+        return {"name": "x", "is_changed": True}
+
+    async def story() -> None:
+        async with FakeMaster() as master:
+            master.api.responses["POST /v1/jobs/x/cancel"] = cancel_slowly
+            result = await run_in_time("cancel", "x " * 40, master.address)
+        assert "the next request was not sent" in result.err
+        assert result.err.count("is being cancelled") == len(master.api.received)
+
+    asyncio.run(story())
+
+
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("check", [check_frozen_master, check_hung_reads, check_hung_writes])
 def test_every_command_obeys_its_timeout(

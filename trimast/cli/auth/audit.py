@@ -61,7 +61,7 @@ def audit(
     """
     if attempts and launches:
         raise InvalidUsage("choose either --attempts or --launches")
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=verify)
     if verify:
         with cli_errors():
             verdict = check_audit(masters)

@@ -199,7 +199,7 @@ def revoke(
     """
     if destroy_volumes and not cancel:
         raise InvalidUsage("--destroy-volumes needs --cancel")
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=cancel)
     run_async(
         lambda: _revoke(masters, IdentityKind(kind), name, cancels=cancel, destroys=destroy_volumes)
     )

@@ -80,7 +80,7 @@ def drain(
         deadline_ms = None if deadline is None else duration_ms(deadline)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--deadline") from None
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(master, directory, timeout_s, waits=waits) as api:
         agent_id = _resolve(api, agent)
         api.write("POST", f"{_path(agent_id)}/drain", {"deadline_ms": deadline_ms})
         click.echo(f"{agent_id} accepts no new tasks; see: trimast agents", err=True)

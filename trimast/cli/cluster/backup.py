@@ -120,7 +120,7 @@ def backup(
         raise InvalidUsage(
             f"{out} already exists; choose another name, or pass --force to overwrite it"
         )
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     written = run_async(lambda: _fetch(masters, out, any_master=any_master))
     head = written.head
     current = "current" if head.leading else "possibly stale"

@@ -67,7 +67,7 @@ def debug(
     It contains no keys, tokens, environments or output of tasks. It does contain the names of
     hosts, users and jobs. If parts are missing, the rest is written, and the exit code is 1.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     output = output or Path(time.strftime("trimast-debug-%Y%m%dT%H%M%SZ.tar.gz", time.gmtime()))
     if output.exists():
         raise InvalidUsage(f"{output} exists already; choose another --output")

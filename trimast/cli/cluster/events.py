@@ -47,7 +47,7 @@ def events(
     as_json: bool,
 ) -> None:
     """Stream cluster events, one per line, each with its log index."""
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     after = None if first is None else max(0, first - 1)
     run_async(lambda: _print_events(masters, after, follow=follow, as_json=as_json))
 

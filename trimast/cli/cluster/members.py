@@ -60,7 +60,13 @@ def add(
     listing the new and the existing masters. It becomes a voter when it has caught up.
     """
     added = [_parse_member(text) for text in new]
-    _change(resolve_masters(master, directory, timeout_s), retry_timeout_s, added, (), as_json)
+    _change(
+        resolve_masters(master, directory, timeout_s, waits=True),
+        retry_timeout_s,
+        added,
+        (),
+        as_json,
+    )
 
 
 @click.command()
@@ -80,7 +86,7 @@ def remove(
 
     Masters that have joined and are waiting for an odd number of voters are promoted now.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     _change(masters, retry_timeout_s, (), gone, as_json)
     with cli_errors():
         admit_waiting(masters)
@@ -107,7 +113,7 @@ def replace(
     """
     member = _parse_member(new)
     removed = [] if member["id"] == gone else [gone]
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     _change(masters, retry_timeout_s, [member], removed, as_json)
 
 

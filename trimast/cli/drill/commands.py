@@ -193,7 +193,7 @@ def _run(options: Options, new_fault: Callable[[Masters], Fault]) -> None:
 @contextmanager
 def _choose_cluster(options: Options) -> Iterator[Masters]:
     if not options.temporary:
-        yield resolve_masters(options.master, options.directory, options.timeout_s)
+        yield resolve_masters(options.master, options.directory, options.timeout_s, waits=True)
         return
     if options.master or options.directory:
         raise InvalidUsage("--temporary cannot be combined with --master or --dir")
@@ -201,7 +201,7 @@ def _choose_cluster(options: Options) -> Iterator[Masters]:
     try:
         run_async(lambda: bring_up(directory, agents=3, resources=TEMPORARY_CLUSTER_RESOURCES))
         try:
-            yield resolve_masters(None, directory, options.timeout_s)
+            yield resolve_masters(None, directory, options.timeout_s, waits=True)
         finally:
             bring_down(directory)
     finally:

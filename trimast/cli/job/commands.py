@@ -104,7 +104,7 @@ def wait(
 
     This waits as long as the jobs take: --timeout applies to each request to the masters.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     with cli_errors(), masters.jobs() as client:
         found = client.states([_require_job(name, "wait") for name in names])
         if rollout and (others := [row["name"] for row in found if not row["is_service"]]):
@@ -123,7 +123,7 @@ def scale(
     name: str, count: int, waits: bool, master: str | None, directory: Path | None, timeout_s: float
 ) -> None:
     """Change the number of instances of a service, down to 0."""
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=waits)
     with cli_errors(), masters.jobs() as client:
         result = client.scale(_require_job(name, "scale"), count)
         verb = "is scaled to" if result["is_changed"] else "already has"

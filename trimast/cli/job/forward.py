@@ -46,7 +46,7 @@ def forward(
     Each connection goes to a healthy instance. Only processes of this Unix user and of root can use
     the port. The agents must be reachable from this machine.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
 
     async def run() -> None:
         with masters.jobs() as client:

@@ -78,7 +78,7 @@ def logs(
     """
     if follow and out is not None:
         raise InvalidUsage("--follow and --out are mutually exclusive")
-    with open_jobs(master, directory, timeout_s) as client:
+    with open_jobs(master, directory, timeout_s, waits=True) as client:
         for name, number in map(parse_instance, names):
             if follow:
                 with closing(_Follower(client, number, is_stderr=is_stderr)) as follower:
@@ -346,7 +346,7 @@ def fetch(
     a service, unfinished instances contribute what their latest attempt has written so far. The
     command fails if DIR/NUMBER/ has other matching files, such as those of an earlier job.
     """
-    with open_jobs(master, directory, timeout_s) as client:
+    with open_jobs(master, directory, timeout_s, waits=True) as client:
         found = locate(client, *parse_instance(name))
         undecided = Gaps() if found.job["is_service"] else found.undecided
         if not is_partial:

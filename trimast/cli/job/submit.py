@@ -115,7 +115,7 @@ def submit(
         fields["items"] = _read_lines(each_line)
     if waits and "cron" in fields:
         raise InvalidUsage("a cron job never finishes: submit it without --wait")
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=waits)
     if not is_job_file:
         fields = _prepare_script(fields, is_local=masters.is_local)
         if each_line is not None and not mentions_item(fields):
@@ -245,7 +245,7 @@ def run(
     code. The usual options of srun and docker run, such as --mem, --time and -it, are accepted too.
     """
     fields = build_job_fields(command, options)
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     fields = _prepare_script(fields, is_local=masters.is_local)
     _note_sandboxed_output(fields, is_local=masters.is_local)
     task_input = _connect_input(fields, has_terminal=has_terminal, ignores_stdin=ignores_stdin)

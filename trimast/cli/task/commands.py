@@ -81,7 +81,7 @@ def logs(
     With --follow, wait for a job instance that has not started yet. What the agent no longer has
     is read from the job's result store.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     name = "stderr" if is_stderr else "stdout"
     begun: list[tuple[str, TaskOutput]] = []
     missed: list[int] = []

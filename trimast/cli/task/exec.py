@@ -55,7 +55,7 @@ def execute(
     """
     with cli_errors():
         check_description({"command": command})
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     row, agent = locate_task(masters, task_id, framework_id)
     path = f"/exec/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     try:
@@ -136,7 +136,7 @@ def attach(
     The task must have been started with a terminal (`tty_info`). For other tasks, use `trimast task
     logs`, or open a shell with `trimast task exec --tty`.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     row, agent = locate_task(masters, task_id, framework_id)
     path = f"/attach/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     run_async(lambda: use_terminal(agent, path))

@@ -52,7 +52,7 @@ def files(
     PATH is relative to the sandbox; default: the sandbox itself. If the agent no longer has the
     sandbox, this reads the job's result store, which has only the results.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s, waits=True)
     download = None if target is None else _Download(target)
 
     def from_agent() -> None:
