@@ -74,3 +74,16 @@ def test_a_frozen_disk_blocks_no_request(
     assert until(lambda: request_status(cluster, "admin", "/ready") == 200)
     cluster.run("audit", "--verify")
     assert until(lambda: not list(disk.path.glob("**/content/.*")))
+
+
+@pytest.mark.timeout(240)
+def test_a_master_with_a_frozen_disk_can_be_replaced(
+    cluster: JoinedCluster, disk: LoopDisk
+) -> None:
+    cluster.set_up("join", cluster.token("master"))
+    cluster.run("master", "transfer", "--to", "m1")
+    with disk.frozen():
+        cluster.run("master", "remove", "m1")
+        cluster.run("run", "--", "true")
+        assert request_status(cluster, "admin", "/health") == 200
+        assert "m4" in cluster.run("master", "list")
