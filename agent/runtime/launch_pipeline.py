@@ -218,7 +218,7 @@ def termination_event(
             memory, (summary, line) = _memory_exceeded(report), _summarize(report, sandbox, secrets)
             return ev.ProcessExited(*run, report.exit_code, report.signal, memory, summary, line)
         case LaunchPhase.FAILED:
-            return start_failed(run, report.reason)
+            return start_failed(run, report.reason, is_declined=_lacks_descriptors(report.reason))
         case LaunchPhase.REVOKED:
             return revoked_event(run)
         case LaunchPhase.VANISHED:
@@ -226,6 +226,13 @@ def termination_event(
         case _:
             assert report.phase is LaunchPhase.UNKNOWN, report
             return ev.ProcessMissing(*run)
+
+
+def _lacks_descriptors(reason: str) -> bool:
+    """Return whether a launcher had too many open files. Launchers report errors only as text."""
+    # Only the first number counts, because the name of the user's program may follow it.
+    error = reason.removeprefix("its cgroup cannot be created: ")
+    return error.startswith(f"[Errno {errno.EMFILE}]")
 
 
 def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[RunSummary, str]:

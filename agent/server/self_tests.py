@@ -3,6 +3,7 @@
 import errno
 import mmap
 import os
+import resource
 import tempfile
 from collections.abc import Callable
 from functools import partial
@@ -13,12 +14,15 @@ from agent.runtime.launcher_containerizer import LauncherContainerizer
 from agent.server.journal import DISK_FULL_ERRNOS, JournalWriter
 from agent.server.stall_monitor import Component
 from agent.server.work_dir import WorkDir
+from trimast.process.disk_threads import DiskThreads
 
 BUSY_DISK_BYTES_MIN: Final = 1024 * 1024
 """A disk that writes this much in a second is busy, not hung."""
 PODMAN_TIMEOUT_S: Final = 30
 PODMAN_INTERVAL_S: Final = 15
 """Each self-test of podman starts a process."""
+FREE_DESCRIPTORS_MIN: Final = 8
+"""The launcher needs a few descriptors at once to start a task."""
 _SECTOR_BYTES: Final = 512
 _WRITTEN_SECTORS_COLUMN: Final = 6
 
@@ -35,12 +39,16 @@ def list_components(
     is_sandbox_disk_busy = watch_disk(work_dir.sandboxes)
     is_launcher_disk_busy = watch_disk(work_dir.path)
     has_prepared_tasks = _watch_counter(lambda: preparers.prepared_count, step_min=1)
+    proc_reader = DiskThreads("self-test")
 
     async def test_journal() -> None:
         await journal.run_in_turn(partial(write_test_file, work_dir.journal.parent, sync=True))
 
     async def test_sandboxes() -> None:
         await preparers.run_in_turn(partial(write_test_file, work_dir.sandboxes, sync=False))
+
+    async def test_launcher_descriptors() -> None:
+        await proc_reader.run(check_free_descriptors, containerizer.link.pid)
 
     return [
         Component("it cannot write to its work directory", test_journal, is_journal_disk_busy),
@@ -54,6 +62,9 @@ def list_components(
             containerizer.link.ping,
             # The launcher has a journal of its own.
             is_busy=lambda: is_launcher_disk_busy() or is_disk_full(),
+        ),
+        Component(
+            "its launcher cannot start tasks", test_launcher_descriptors, is_busy=lambda: False
         ),
         Component(
             "podman does not respond",
@@ -77,6 +88,17 @@ def write_test_file(directory: Path, *, sync: bool) -> None:
         # operator has deleted all sandboxes, the next launch creates their directory again.
         if error.errno not in {*DISK_FULL_ERRNOS, errno.ENOENT}:
             raise
+
+
+def check_free_descriptors(pid: int) -> None:
+    """Raise OSError if a process can hardly open another file. This blocks."""
+    try:
+        open_count = len(os.listdir(f"/proc/{pid}/fd"))
+        soft_limit, _ = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+    except OSError:
+        return  # Other self-tests find a missing launcher, and an agent without descriptors.
+    if soft_limit - open_count < FREE_DESCRIPTORS_MIN:
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
 
 def watch_disk(path: Path) -> Callable[[], bool]:

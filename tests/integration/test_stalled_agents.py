@@ -10,7 +10,7 @@ import resource
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -117,13 +117,24 @@ def stopped_launcher(site: Site) -> Iterator[None]:
 
 
 @contextmanager
-def no_descriptors(site: Site) -> Iterator[None]:
-    soft, hard = resource.prlimit(site.agent.pid, resource.RLIMIT_NOFILE)
-    resource.prlimit(site.agent.pid, resource.RLIMIT_NOFILE, (3, hard))
+def descriptor_limit(pid: int, limit: int) -> Iterator[None]:
+    soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+    resource.prlimit(pid, resource.RLIMIT_NOFILE, (limit, hard))
     try:
         yield
     finally:
-        resource.prlimit(site.agent.pid, resource.RLIMIT_NOFILE, (soft, hard))
+        with suppress(ProcessLookupError):  # A launcher may exit, and is then replaced.
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (soft, hard))
+
+
+def no_descriptors(site: Site) -> AbstractContextManager[None]:
+    return descriptor_limit(site.agent.pid, 3)
+
+
+def few_launcher_descriptors(site: Site) -> AbstractContextManager[None]:
+    """Leave the launcher one descriptor, which is too few to start a task."""
+    [launcher] = launchers_under(site.machine)
+    return descriptor_limit(launcher.pid, psutil.Process(launcher.pid).num_fds() + 1)
 
 
 @pytest.mark.parametrize(
@@ -160,6 +171,18 @@ def test_a_job_array_finishes_beside_a_stalled_agent(
         assert len(site.starts(array)) == INSTANCES
     assert reason in cluster.run("events", "--no-follow")
     cluster.run("status")
+
+
+def test_a_launcher_without_descriptors_is_reported_and_fails_no_instance(site: Site) -> None:
+    with few_launcher_descriptors(site):
+        site.await_state("stalled")
+        assert site.victim_row()["stall"] == "its launcher cannot start tasks (Too many open files)"
+    site.await_state("active")
+    with few_launcher_descriptors(site):
+        site.submit("declined", "--lost-after", "1s")
+        site.cluster.run("job", "wait", "declined")
+    site.await_state("active")
+    assert site.starts("declined") == list(range(INSTANCES))
 
 
 def test_an_idle_agent_stays_stalled_across_a_failover_and_returns(site: Site) -> None:
