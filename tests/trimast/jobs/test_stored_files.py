@@ -57,7 +57,7 @@ def run_task(served: ServedCluster, *arguments: str) -> Result:
     )
     with pytest.MonkeyPatch.context() as patch:
         for module in ("commands", "files"):
-            patch.setattr(f"trimast.cli.task.{module}.resolve_masters", lambda *_: masters)
+            patch.setattr(f"trimast.cli.task.{module}.resolve_masters", lambda *_, **__: masters)
         return CliRunner().invoke(task, arguments, catch_exceptions=False)
 
 
