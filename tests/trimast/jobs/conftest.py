@@ -17,5 +17,5 @@ def _served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ServedC
             monkeypatch.setattr(f"trimast.jobs.{module}.connect", lambda _: cluster.client)
         for module in ("logs", "commands", "attempts"):
             opened = nullcontext(cluster.client)
-            monkeypatch.setattr(f"trimast.cli.job.{module}.open_jobs", lambda *_, o=opened: o)
+            monkeypatch.setattr(f"trimast.cli.job.{module}.open_jobs", lambda *_, o=opened, **__: o)
         yield cluster
