@@ -254,7 +254,7 @@ pictures: setup test-tools
 	$(BIN)/python -m tests.pictures
 
 protos: setup
-	$(BIN)/python -m protos.generate
+	$(BIN)/python -m trimast.protos.generate
 
 clean:
 	rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis build dist *.egg-info

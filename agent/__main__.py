@@ -1,4 +1,4 @@
-"""`python -m agent`: runs an agent until it is asked to stop."""
+"""`python -m trimast.agent`: runs an agent until it is asked to stop."""
 
 import trimast.process.lean_imports  # noqa: F401
 
@@ -8,8 +8,8 @@ import gc
 import sys
 from typing import Final
 
-from agent.assembly import run_agent
-from agent.config import AgentConfig
+from trimast.agent.assembly import run_agent
+from trimast.agent.config import AgentConfig
 from trimast.auth.argv_tokens import hide_tokens
 from trimast.process.logs import set_up_logs
 from trimast.process.settings import settings_command

@@ -9,48 +9,48 @@ from typing import Final
 import structlog
 from msgspec.structs import replace
 
-from agent.auth.guard import AgentAccess
-from agent.config import CLEANUP, AgentConfig
-from agent.core import events as ev
-from agent.core.dispatch import Agent
-from agent.core.effects import AgentEffect
-from agent.core.failures import split_suspect_order, tasks_of
-from agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
-from agent.core.write_ahead import records_of
-from agent.mesos.executor_streams import ExecutorStreams
-from agent.results.uploader import Uploader
-from agent.runtime.accounts import ClusterAccounts
-from agent.runtime.bridge import validate_bridge_support
-from agent.runtime.gpu_monitor import GpuWatch
-from agent.runtime.isolation import isolation_settings
-from agent.runtime.launcher_containerizer import LauncherContainerizer
-from agent.runtime.launcher_link import LauncherUnusable
-from agent.runtime.podman.settings import podman_rules
-from agent.runtime.prober import Prober
-from agent.sandbox.collector.collector import Collector
-from agent.sandbox.collector.policy import Limits
-from agent.sandbox.contents import Size
-from agent.sandbox.disk_usage import DiskLimits, DiskWatch
-from agent.sandbox.fetcher.fetcher import Fetcher
-from agent.sandbox.fetcher.metrics import FetchMetrics
-from agent.sandbox.fetcher.settings import fetch_rules
-from agent.sandbox.file_routes import wait_for_recovery
-from agent.sandbox.log_rotation import LogRotation
-from agent.sandbox.sandboxes import Sandboxes
-from agent.sandbox.volumes import Volumes
-from agent.server import machine
-from agent.server.core_failure import FailureHistory, restart_process
-from agent.server.disk_space import FREE_INODES_MIN, DiskSpaceMonitor
-from agent.server.effects import EffectPerformer
-from agent.server.journal import JournalUnusable, JournalWriter
-from agent.server.master_link import LinkEvent, MasterLink
-from agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
-from agent.server.routes import add_routes
-from agent.server.self_tests import list_components
-from agent.server.stall_monitor import StallMonitor
-from agent.server.startup import RealStamps, ReconfigurationRefused, restore
-from agent.server.task_sampler import TaskSampler
-from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
+from trimast.agent.auth.guard import AgentAccess
+from trimast.agent.config import CLEANUP, AgentConfig
+from trimast.agent.core import events as ev
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import AgentEffect
+from trimast.agent.core.failures import split_suspect_order, tasks_of
+from trimast.agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
+from trimast.agent.core.write_ahead import records_of
+from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.results.uploader import Uploader
+from trimast.agent.runtime.accounts import ClusterAccounts
+from trimast.agent.runtime.bridge import validate_bridge_support
+from trimast.agent.runtime.gpu_monitor import GpuWatch
+from trimast.agent.runtime.isolation import isolation_settings
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.runtime.launcher_link import LauncherUnusable
+from trimast.agent.runtime.podman.settings import podman_rules
+from trimast.agent.runtime.prober import Prober
+from trimast.agent.sandbox.collector.collector import Collector
+from trimast.agent.sandbox.collector.policy import Limits
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.disk_usage import DiskLimits, DiskWatch
+from trimast.agent.sandbox.fetcher.fetcher import Fetcher
+from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
+from trimast.agent.sandbox.fetcher.settings import fetch_rules
+from trimast.agent.sandbox.file_routes import wait_for_recovery
+from trimast.agent.sandbox.log_rotation import LogRotation
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.volumes import Volumes
+from trimast.agent.server import machine
+from trimast.agent.server.core_failure import FailureHistory, restart_process
+from trimast.agent.server.disk_space import FREE_INODES_MIN, DiskSpaceMonitor
+from trimast.agent.server.effects import EffectPerformer
+from trimast.agent.server.journal import JournalUnusable, JournalWriter
+from trimast.agent.server.master_link import LinkEvent, MasterLink
+from trimast.agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
+from trimast.agent.server.routes import add_routes
+from trimast.agent.server.self_tests import list_components
+from trimast.agent.server.stall_monitor import StallMonitor
+from trimast.agent.server.startup import RealStamps, ReconfigurationRefused, restore
+from trimast.agent.server.task_sampler import TaskSampler
+from trimast.agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.auth.principal import current_user
 from trimast.model.addresses import join_host_port, local_host
@@ -87,7 +87,7 @@ async def run_agent(config: AgentConfig) -> int:
     try:
         work_dir = open_work_dir(config.work_dir)
         if config.join:
-            from agent.auth.join import join_if_new  # See `agent/auth/guard.py`.
+            from trimast.agent.auth.join import join_if_new  # See `agent/auth/guard.py`.
 
             await join_if_new(config, work_dir.journal)
         agent = RunningAgent(config, work_dir, after_failure=restart_process)

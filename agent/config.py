@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network
 from pathlib import Path
 
-from agent.core.limits import ImagePull, Isolation
-from agent.core.reconfiguration import Reconfiguration
+from trimast.agent.core.limits import ImagePull, Isolation
+from trimast.agent.core.reconfiguration import Reconfiguration
 from trimast.model.addresses import check_origins, split_host_port
 from trimast.model.attributes import attributes_from_text
 from trimast.model.jobs.results import normalize_store

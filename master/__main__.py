@@ -1,4 +1,4 @@
-"""Command line of a master: `python -m master`, or `trimast master`."""
+"""Command line of a master: `python -m trimast.master`, or `trimast master`."""
 
 import trimast.process.lean_imports  # noqa: F401
 
@@ -10,26 +10,26 @@ from typing import NoReturn
 
 import click
 
-from master.assembly import run_master
-from master.auth.basic_auth import CredentialsRefused
-from master.config import MasterConfig
-from master.server.replication_settings import (
+from trimast.auth.identity_directory import TlsFilesRefused
+from trimast.master.assembly import run_master
+from trimast.master.auth.basic_auth import CredentialsRefused
+from trimast.master.config import MasterConfig
+from trimast.master.server.replication_settings import (
     check_members_known,
     follow_address,
     replication_config,
 )
-from replication.state_machine import SnapshotUnreadable
-from replication.storage.checked_file import CheckedFileDamaged
-from replication.storage.configuration_codec import ConfigurationUnreadable
-from replication.storage.identity import DataDirectoryRefused
-from replication.storage.snapshot_file import SnapshotDamaged
-from replication.storage.term_file import TermFileDamaged
-from replication.storage.wal_format import WalDamaged
-from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.net.errors import CannotListen
 from trimast.process.background_writer import flush_writers
 from trimast.process.logs import set_up_logs
 from trimast.process.settings import settings_command
+from trimast.replication.state_machine import SnapshotUnreadable
+from trimast.replication.storage.checked_file import CheckedFileDamaged
+from trimast.replication.storage.configuration_codec import ConfigurationUnreadable
+from trimast.replication.storage.identity import DataDirectoryRefused
+from trimast.replication.storage.snapshot_file import SnapshotDamaged
+from trimast.replication.storage.term_file import TermFileDamaged
+from trimast.replication.storage.wal_format import WalDamaged
 
 ABOUT = """Run one master.
 

@@ -10,84 +10,79 @@ from typing import Final
 import structlog
 from prometheus_client import CollectorRegistry
 
-from master.api.access_routes import AccessRoutes
-from master.api.agent_routes import AgentRoutes
-from master.api.backup_routes import BackupRoutes
-from master.api.backups import (
+from trimast.master.api.access_routes import AccessRoutes
+from trimast.master.api.agent_routes import AgentRoutes
+from trimast.master.api.backup_routes import BackupRoutes
+from trimast.master.api.backups import (
     BackupScheduler,
     BackupSender,
     BackupSource,
     LogPosition,
     add_backup_metrics,
 )
-from master.api.cluster_service import ClusterService
-from master.api.content_replicator import ContentReplicator
-from master.api.content_service import ContentService
-from master.api.content_store import ContentStore
-from master.api.drill_routes import DrillRoutes
-from master.api.framework_routes import FrameworkRoutes
-from master.api.job_routes import JobRoutes
-from master.api.job_waiters import JobWaiters
-from master.api.log_routes import LogRoutes
-from master.api.master_routes import MasterRoutes
-from master.api.openapi.document import OpenApiRoutes
-from master.api.pool_routes import PoolRoutes
-from master.api.report_routes import ReportRoutes
-from master.api.role_routes import RoleRoutes
-from master.api.router import Router
-from master.api.sandbox_routes import SandboxRoutes
-from master.api.secret_routes import SecretRoutes
-from master.api.session_routes import SessionRoutes
-from master.api.status_routes import StatusRoutes
-from master.api.task_routes import TaskRoutes
-from master.api.web.routes import WebUi, is_from_web_ui
-from master.api.web.watch import WatchApi
-from master.api.web.watch_hub import WatchHub
-from master.auth.guard import MasterAccess
-from master.auth.interceptor import Caller, CallLimits
-from master.auth.secret_cipher import SecretCipher
-from master.config import MasterConfig
-from master.discovery.catalog import AddressReader
-from master.discovery.routes import ServiceRoutes
-from master.effects import EffectPerformer
-from master.leader.state import LeaderState
-from master.mesos.forwarder import CallForwarder
-from master.mesos.master_info import MasterDescription
-from master.mesos.operator_events import WATCHERS_MAX, ClusterWatch
-from master.mesos.routes import MesosEndpoints
-from master.mesos.scheduler_codec import StreamEffect
-from master.mesos.scheduler_service import SchedulerService
-from master.mesos.zookeeper import LeaderPublisher
-from master.metrics.counters import MasterMetrics
-from master.metrics.gauges import QuorumCollector, StateCollector
-from master.recovery.archive import CONTENT_DIRECTORY
-from master.server.admission import Admission
-from master.server.agent_service import AgentService
-from master.server.deaf_time import DeafTime
-from master.server.failover_recorder import FailoverRecorder
-from master.server.file_watch import FileWatch
-from master.server.health import CONTACT_AGO_MAX_MS, MasterHealth, add_health_routes
-from master.server.hooks import HookRunner
-from master.server.leader_changes import LeaderChanges
-from master.server.leader_check import LeaderCheck, transfer_before_shutdown
-from master.server.leadership import Leadership
-from master.server.operator_requests import OperatorRequests
-from master.server.partitioned_agents import transfer_when_partitioned
-from master.server.peers import PeerDirectory
-from master.server.registry_log import RegistryLog
-from master.server.replication_settings import named_masters, persist_members, replication_config
-from master.server.running_jobs import RunningJobsService
-from master.server.streams import Streams
-from master.server.supervision import Supervision
-from protos.trimast.v1 import (
-    agent_link_pb2_grpc,
-    cluster_pb2_grpc,
-    content_pb2_grpc,
-    scheduler_link_pb2_grpc,
+from trimast.master.api.cluster_service import ClusterService
+from trimast.master.api.content_replicator import ContentReplicator
+from trimast.master.api.content_service import ContentService
+from trimast.master.api.content_store import ContentStore
+from trimast.master.api.drill_routes import DrillRoutes
+from trimast.master.api.framework_routes import FrameworkRoutes
+from trimast.master.api.job_routes import JobRoutes
+from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.api.log_routes import LogRoutes
+from trimast.master.api.master_routes import MasterRoutes
+from trimast.master.api.openapi.document import OpenApiRoutes
+from trimast.master.api.pool_routes import PoolRoutes
+from trimast.master.api.report_routes import ReportRoutes
+from trimast.master.api.role_routes import RoleRoutes
+from trimast.master.api.router import Router
+from trimast.master.api.sandbox_routes import SandboxRoutes
+from trimast.master.api.secret_routes import SecretRoutes
+from trimast.master.api.session_routes import SessionRoutes
+from trimast.master.api.status_routes import StatusRoutes
+from trimast.master.api.task_routes import TaskRoutes
+from trimast.master.api.web.routes import WebUi, is_from_web_ui
+from trimast.master.api.web.watch import WatchApi
+from trimast.master.api.web.watch_hub import WatchHub
+from trimast.master.auth.guard import MasterAccess
+from trimast.master.auth.interceptor import Caller, CallLimits
+from trimast.master.auth.secret_cipher import SecretCipher
+from trimast.master.config import MasterConfig
+from trimast.master.discovery.catalog import AddressReader
+from trimast.master.discovery.routes import ServiceRoutes
+from trimast.master.effects import EffectPerformer
+from trimast.master.leader.state import LeaderState
+from trimast.master.mesos.forwarder import CallForwarder
+from trimast.master.mesos.master_info import MasterDescription
+from trimast.master.mesos.operator_events import WATCHERS_MAX, ClusterWatch
+from trimast.master.mesos.routes import MesosEndpoints
+from trimast.master.mesos.scheduler_codec import StreamEffect
+from trimast.master.mesos.scheduler_service import SchedulerService
+from trimast.master.mesos.zookeeper import LeaderPublisher
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.metrics.gauges import QuorumCollector, StateCollector
+from trimast.master.recovery.archive import CONTENT_DIRECTORY
+from trimast.master.server.admission import Admission
+from trimast.master.server.agent_service import AgentService
+from trimast.master.server.deaf_time import DeafTime
+from trimast.master.server.failover_recorder import FailoverRecorder
+from trimast.master.server.file_watch import FileWatch
+from trimast.master.server.health import CONTACT_AGO_MAX_MS, MasterHealth, add_health_routes
+from trimast.master.server.hooks import HookRunner
+from trimast.master.server.leader_changes import LeaderChanges
+from trimast.master.server.leader_check import LeaderCheck, transfer_before_shutdown
+from trimast.master.server.leadership import Leadership
+from trimast.master.server.operator_requests import OperatorRequests
+from trimast.master.server.partitioned_agents import transfer_when_partitioned
+from trimast.master.server.peers import PeerDirectory
+from trimast.master.server.registry_log import RegistryLog
+from trimast.master.server.replication_settings import (
+    named_masters,
+    persist_members,
+    replication_config,
 )
-from replication.node.fail_stop import Fatal
-from replication.node.raft_log import RaftLog
-from replication.storage.data_directory import check_data_format
+from trimast.master.server.running_jobs import RunningJobsService
+from trimast.master.server.streams import Streams
+from trimast.master.server.supervision import Supervision
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import join_host_port
 from trimast.model.agent_link import Order
@@ -108,6 +103,15 @@ from trimast.process.event_loop import LoopWatch, Throttle
 from trimast.process.fatal import abort_process, make_failed_asserts_fatal, start_critical_task
 from trimast.process.garbage_collector import enable_incremental_gc
 from trimast.process.readiness import SystemdNotify, write_ready_file
+from trimast.protos.trimast.v1 import (
+    agent_link_pb2_grpc,
+    cluster_pb2_grpc,
+    content_pb2_grpc,
+    scheduler_link_pb2_grpc,
+)
+from trimast.replication.node.fail_stop import Fatal
+from trimast.replication.node.raft_log import RaftLog
+from trimast.replication.storage.data_directory import check_data_format
 
 log = structlog.get_logger()
 
@@ -325,7 +329,7 @@ async def run_master(config: MasterConfig) -> None:
         services,
     ]
     if access.identity is not None:
-        from master.auth.join import JoinRoutes  # See `master/auth/guard.py`.
+        from trimast.master.auth.join import JoinRoutes  # See `master/auth/guard.py`.
 
         route_owners.append(
             JoinRoutes(
@@ -380,7 +384,7 @@ async def run_master(config: MasterConfig) -> None:
         grpc_port = await access.start_grpc(server)
         await http.start()
         if config.dns_port is not None:
-            from master.discovery.dns_server import dns_server  # The import is slow.
+            from trimast.master.discovery.dns_server import dns_server  # The import is slow.
 
             dns = dns_server(addresses, config.dns_server, prometheus, connections.other // 5)
             await dns.start(config.host, config.dns_port)

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from master.leader.jobs.queue import QueuePolicy
-from master.leader.settings import LeaderSettings
+from trimast.master.leader.jobs.queue import QueuePolicy
+from trimast.master.leader.settings import LeaderSettings
 from trimast.model.addresses import (
     check_origins,
     is_host,

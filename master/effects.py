@@ -6,17 +6,17 @@ from typing import assert_never
 
 import structlog
 
-from master.leader import effects as fx
-from master.leader.events import LeaderEvent, StreamDrained
-from master.mesos.operator_events import ClusterWatch
-from master.mesos.scheduler_codec import StreamEffect
-from master.metrics.counters import MasterMetrics
-from master.registry.command import Command
-from master.registry.outcome import Outcome
-from master.server.failover_recorder import FailoverRecorder
-from master.server.hooks import HookRunner
-from master.server.operator_requests import OperatorRequests
-from master.server.streams import Streams
+from trimast.master.leader import effects as fx
+from trimast.master.leader.events import LeaderEvent, StreamDrained
+from trimast.master.mesos.operator_events import ClusterWatch
+from trimast.master.mesos.scheduler_codec import StreamEffect
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.registry.command import Command
+from trimast.master.registry.outcome import Outcome
+from trimast.master.server.failover_recorder import FailoverRecorder
+from trimast.master.server.hooks import HookRunner
+from trimast.master.server.operator_requests import OperatorRequests
+from trimast.master.server.streams import Streams
 from trimast.model.agent_link import AgentRejected, Order, Welcome
 from trimast.model.status import BRAKE_REMEDY
 

@@ -1,7 +1,7 @@
 """Compiles every .proto file under protos/ to the Python and the stubs that stand beside it.
 
-python -m protos.generate           writes what has changed and removes what is left over
-python -m protos.generate --check   only names what is stale, and fails if anything is
+python -m trimast.protos.generate           writes what has changed and removes what is left over
+python -m trimast.protos.generate --check   only names what is stale, and fails if anything is
 """
 
 import argparse
@@ -21,7 +21,7 @@ SCRIPTS: Final = Path(sysconfig.get_path("scripts"))
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    parser = argparse.ArgumentParser(prog="python -m protos.generate")
+    parser = argparse.ArgumentParser(prog="python -m trimast.protos.generate")
     parser.add_argument("--check", action="store_true", help="write nothing, name what is stale")
     check_only: bool = parser.parse_args(arguments).check
 
@@ -101,7 +101,7 @@ def _contents(root: Path) -> dict[Path, bytes]:
 
 
 def _below(root: Path, pattern: str) -> list[Path]:
-    return sorted(path.relative_to(root) for path in (root / "protos").rglob(pattern))
+    return sorted(path.relative_to(root) for path in (root / "trimast" / "protos").rglob(pattern))
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from replication.config import PeerAddress
+from trimast.replication.config import PeerAddress
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Protocol
 
-from replication.health import ElectionCause, HealthReport
-from replication.membership import ChangeListener, MembershipChange, MembershipStatus
+from trimast.replication.health import ElectionCause, HealthReport
+from trimast.replication.membership import ChangeListener, MembershipChange, MembershipStatus
 
 
 @dataclass(frozen=True, slots=True)

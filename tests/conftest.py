@@ -29,6 +29,7 @@ from hypothesis import HealthCheck, settings
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
+from tests.wheel import install_wheel
 from trimast.auth.principal import ANYBODY, set_current_principal
 
 settings.register_profile(
@@ -75,8 +76,6 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> LoadSco
 @pytest.fixture(scope="session")
 def installed_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a virtual environment with the wheel of this checkout."""
-    from tests.wheel import install_wheel  # It imports setuptools, which most tests do not need.
-
     return install_wheel(tmp_path_factory)
 
 
@@ -123,7 +122,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def _isolation() -> str:
     """Determined in another process, because this one would be moved into a cgroup."""
     code = (
-        "from agent.launcher.cgroups.detection import find_groups;"
+        "from trimast.agent.launcher.cgroups.detection import find_groups;"
         "groups = find_groups('trimast-test/probe'); groups.close();"
         "print(groups.kind if groups.kind != 'process' else 'nothing, because ' + groups.reason)"
     )

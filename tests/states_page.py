@@ -3,8 +3,13 @@
 from pathlib import Path
 from typing import Final
 
-from master.registry.jobs.lifecycle import AttemptOutcome, FinishedAttempt, Result, next_step
-from master.registry.jobs.records import Instance, StopReason
+from trimast.master.registry.jobs.lifecycle import (
+    AttemptOutcome,
+    FinishedAttempt,
+    Result,
+    next_step,
+)
+from trimast.master.registry.jobs.records import Instance, StopReason
 from trimast.model.ids import AgentId
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import NEXT_STATES, TERMINAL_STATES, TaskState

@@ -9,27 +9,27 @@ import pytest
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from master.config import MasterConfig
-from master.leader.presence import StreamId
-from master.mesos.forwarder import CallForwarder
-from master.mesos.master_info import MasterDescription
-from master.mesos.operator_api import SUPPORTED
-from master.mesos.operator_events import ClusterWatch
-from master.mesos.routes import MesosEndpoints
-from master.mesos.scheduler_codec import event_from_call
-from master.metrics.counters import MasterMetrics
-from master.registry.state import RegistryState
-from master.server.health import MasterHealth, add_health_routes
-from master.server.leader_check import LeaderCheck
-from master.server.operator_requests import OperatorRequests
-from master.server.peers import MasterAddress, PeerDirectory
-from master.server.streams import Streams
-from protos.mesos.v1.master import master_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from replication.membership import BLANK
+from trimast.master.config import MasterConfig
+from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.forwarder import CallForwarder
+from trimast.master.mesos.master_info import MasterDescription
+from trimast.master.mesos.operator_api import SUPPORTED
+from trimast.master.mesos.operator_events import ClusterWatch
+from trimast.master.mesos.routes import MesosEndpoints
+from trimast.master.mesos.scheduler_codec import event_from_call
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.health import MasterHealth, add_health_routes
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.operator_requests import OperatorRequests
+from trimast.master.server.peers import MasterAddress, PeerDirectory
+from trimast.master.server.streams import Streams
 from trimast.model.ids import MasterId
 from trimast.net.messages import BadMessage
 from trimast.process.event_loop import Throttle
+from trimast.protos.mesos.v1.master import master_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.replication.membership import BLANK
 
 DOCS = Path(__file__).parent.parent / "docs"
 _SECTION = re.compile(r"^## (.*)$", re.M)

@@ -12,31 +12,35 @@ ROOT = Path(__file__).parent.parent
 LINES_MAX = 700
 FILES_PER_DIRECTORY_MAX = 35
 
-OWN = {"agent", "master", "protos", "replication", "tests", "trimast"}
+OWN = {"tests", "trimast"}
 
 PURE = ("agent/core", "master/leader", "master/registry", "master/views", "trimast/model")
 """The cores and their values. They use no clock, randomness or I/O."""
 
 _MODEL = {"trimast.model"}
-_LAUNCHER_VALUES = ("agent.launcher.cgroups.interface", "agent.launcher.json_codec")
+_LAUNCHER_VALUES = ("trimast.agent.launcher.cgroups.interface", "trimast.agent.launcher.json_codec")
 """Pure modules that the agent's core shares with the launcher."""
-_SHARED = {"protos", *(f"trimast.{name}" for name in ("model", "process", "net", "auth", "mesos"))}
+_SHARED = {
+    "trimast.protos",
+    *(f"trimast.{name}" for name in ("model", "process", "net", "auth", "mesos")),
+}
 _STORAGE = _SHARED | {
-    f"replication.{name}"
+    f"trimast.replication.{name}"
     for name in (
         *("config", "membership", "observer", "pinned", "replicated_log", "state_machine"),
         *("health", "storage"),
     )
 }
-_TRANSPORT = _STORAGE | {"replication.transport"}
-_RAFT = _TRANSPORT | {"replication.raft"}
-_RECONFIGURATION = _RAFT | {"replication.reconfiguration"}
+_TRANSPORT = _STORAGE | {"trimast.replication.transport"}
+_RAFT = _TRANSPORT | {"trimast.replication.raft"}
+_RECONFIGURATION = _RAFT | {"trimast.replication.reconfiguration"}
+_CLIENTS = _SHARED | {"trimast.framework", "trimast.jobs", "trimast.local"}
 
 MAY_IMPORT = {
-    "agent": _SHARED | {"agent"},
-    "agent/core": _MODEL | {"agent.core", *_LAUNCHER_VALUES},
+    "agent": _SHARED | {"trimast.agent"},
+    "agent/core": _MODEL | {"trimast.agent.core", *_LAUNCHER_VALUES},
     "agent/launcher": {
-        "agent.launcher",
+        "trimast.agent.launcher",
         "trimast.process.durable_files",
         "trimast.process.mounts",
         "trimast.process.system_calls",
@@ -44,18 +48,19 @@ MAY_IMPORT = {
         "trimast.model.ids",
         "trimast.model.value",
     },
-    "master": _SHARED | {"master", "replication"},
-    "master/registry": _MODEL | {"master.registry"},
-    "master/leader": _MODEL | {"master.registry", "master.leader"},
-    "master/views": _MODEL | {"master.registry", "master.leader", "master.views"},
-    "protos": {"protos"},
-    "replication": _MODEL | {"replication"},
+    "master": _SHARED | {"trimast.master", "trimast.replication"},
+    "master/registry": _MODEL | {"trimast.master.registry"},
+    "master/leader": _MODEL | {"trimast.master.registry", "trimast.master.leader"},
+    "master/views": _MODEL
+    | {"trimast.master.registry", "trimast.master.leader", "trimast.master.views"},
+    "protos": {"trimast.protos"},
+    "replication": _MODEL | {"trimast.replication"},
     "replication/storage": _STORAGE,
     "replication/transport": _TRANSPORT,
     "replication/raft": _RAFT,
     "replication/reconfiguration": _RECONFIGURATION,
-    "replication/recovery": _RECONFIGURATION | {"replication.recovery"},
-    "replication/node": _SHARED | {"replication"},
+    "replication/recovery": _RECONFIGURATION | {"trimast.replication.recovery"},
+    "replication/node": _SHARED | {"trimast.replication"},
     "trimast": _SHARED | {"trimast.jobs"},
     "trimast/model": _MODEL,
     "trimast/process": _MODEL | {"trimast.process"},
@@ -63,10 +68,10 @@ MAY_IMPORT = {
     "trimast/local": _SHARED | {"trimast.local"},
     "trimast/jobs": _SHARED | {"trimast.jobs", "trimast.local"},
     "trimast/snakemake": {"trimast.jobs", "trimast.snakemake"},
-    "trimast/plugins": {"trimast"},
+    "trimast/plugins": {"trimast.jobs", "trimast.snakemake", "trimast.submitit"},
     "trimast/dask": {"trimast.dask", "trimast.jobs"},
-    "trimast/examples": {"trimast"},
-    "trimast/cli": {"trimast", "protos"},
+    "trimast/examples": _CLIENTS | {"trimast.examples"},
+    "trimast/cli": _CLIENTS | {"trimast.cli", "trimast.examples", "trimast.hooks"},
 }
 """The modules of this project that each directory may import. The longest matching path counts."""
 
@@ -131,20 +136,28 @@ def name_of(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
 
+def module_of(path: Path) -> str:
+    name = name_of(path).removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+    if name.startswith("trimast"):
+        return name
+    return f"trimast.{name}"
+
+
 def imported_modules(path: Path) -> Iterator[str]:
     for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module is not None:
             assert node.level == 0, f"{path}: write the import in full"
-            is_top = node.module in OWN  # As in `from replication import pinned`.
+            # Their modules have different rules, as in `from trimast.replication import pinned`.
+            is_top = node.module in {"trimast", "trimast.replication"}
             yield from (
                 f"{node.module}.{each.name}" if is_top else node.module for each in node.names
             )
 
 
 def is_pure(path: Path) -> bool:
-    is_shared = name_of(path).removesuffix(".py").replace("/", ".") in _LAUNCHER_VALUES
+    is_shared = module_of(path) in _LAUNCHER_VALUES
     return is_shared or any(path.is_relative_to(ROOT / directory) for directory in PURE)
 
 
@@ -223,24 +236,9 @@ def test_a_file_imports_only_what_its_place_allows() -> None:
     assert problems_in(sources(), problems_of) == []
 
 
-def test_packages_that_the_wheel_moves_are_imported_with_from() -> None:
-    """The wheel would have `import trimast.master.x`, which does not bind `master`."""
-
-    def problems_of(path: Path) -> Iterator[str]:
-        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
-            for alias in node.names if isinstance(node, ast.Import) else ():
-                if alias.name.partition(".")[0] in OWN - {"trimast"}:
-                    yield f"replace `import {alias.name}` with `from ... import ...`"
-
-    assert problems_in(sources(), problems_of) == []
-
-
 def test_no_imports_run_in_a_circle() -> None:
     """Not even for annotations: whoever reads one file of a circle must read all of them."""
-    paths = {
-        ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path
-        for path in sources()
-    }
+    paths = {module_of(path): path for path in sources()}
 
     def imported(path: Path) -> Iterator[str]:
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):

@@ -13,7 +13,6 @@ from typing import Final
 
 import pytest
 
-from setup import MOVED
 from trimast.process import modules
 
 _ROOT: Final = Path(__file__).parents[1]
@@ -30,9 +29,9 @@ def build_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
         if not any(directory.glob("*.whl")):
             # setuptools writes into the source tree, so it gets a copy.
             source = tmp_path_factory.mktemp("source")
-            for name in ("trimast", *MOVED):
+            for name in ("agent", "master", "protos", "replication", "trimast"):
                 caches = shutil.ignore_patterns("__pycache__")
-                shutil.copytree(_ROOT / name, source / name, ignore=caches)
+                shutil.copytree(_ROOT / name, source / name, symlinks=True, ignore=caches)
             for name in ("LICENSE", "README.md", "pyproject.toml", "setup.py"):
                 shutil.copy(_ROOT / name, source)
             options = ("--no-deps", "--no-build-isolation", "-w", directory)

@@ -10,10 +10,10 @@ import structlog
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from agent.auth.owners import OrderedLaunches, RequestOwners
-from agent.config import AgentConfig
-from agent.launcher.json_codec import DecodeError, Decoder, encode
-from agent.mesos.executor_api import PATHS as EXECUTOR_PATHS
+from trimast.agent.auth.owners import OrderedLaunches, RequestOwners
+from trimast.agent.config import AgentConfig
+from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
+from trimast.agent.mesos.executor_api import PATHS as EXECUTOR_PATHS
 from trimast.auth.access_log import AccessLog
 from trimast.auth.call_limits import ClientCalls
 from trimast.auth.hash_chain import ChainedFile

@@ -7,8 +7,8 @@ from typing import Final
 
 from aiohttp import web
 
-from agent.sandbox.files import PathLookup
-from agent.sandbox.sandboxes import Sandboxes, owner_of
+from trimast.agent.sandbox.files import PathLookup
+from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS

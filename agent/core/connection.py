@@ -1,17 +1,17 @@
 """Registers the agent with the leader, and shuts the agent down."""
 
-from agent.core import effects as fx
-from agent.core.effects import AgentEffect, ExitAgent
-from agent.core.events import LinkClosed, LinkOpened, StopRequested
-from agent.core.executors.shutdown import shut_down
-from agent.core.log_effects import LogRegistered
-from agent.core.records import AgentRegistered
-from agent.core.state import AgentState, IdWritten, Link, PendingStop, Stamps
-from agent.core.tasks.kill import grace_of, kill_task, revoke
-from agent.core.tasks.reports import resend_all, write_everything
-from agent.core.tasks.task import Phase, Task
-from agent.core.timers import Timer, TimerKind
-from agent.core.write_ahead import write
+from trimast.agent.core import effects as fx
+from trimast.agent.core.effects import AgentEffect, ExitAgent
+from trimast.agent.core.events import LinkClosed, LinkOpened, StopRequested
+from trimast.agent.core.executors.shutdown import shut_down
+from trimast.agent.core.log_effects import LogRegistered
+from trimast.agent.core.records import AgentRegistered
+from trimast.agent.core.state import AgentState, IdWritten, Link, PendingStop, Stamps
+from trimast.agent.core.tasks.kill import grace_of, kill_task, revoke
+from trimast.agent.core.tasks.reports import resend_all, write_everything
+from trimast.agent.core.tasks.task import Phase, Task
+from trimast.agent.core.timers import Timer, TimerKind
+from trimast.agent.core.write_ahead import write
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import Welcome

@@ -9,9 +9,9 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from agent.core import effects as fx
-from agent.core import events as ev
-from agent.core.connection import (
+from trimast.agent.core import effects as fx
+from trimast.agent.core import events as ev
+from trimast.agent.core.connection import (
     begin_stopping,
     close_link,
     continue_stopping,
@@ -22,8 +22,8 @@ from agent.core.connection import (
     on_stop_requested,
     on_welcome,
 )
-from agent.core.effects import AgentEffect, ReconcileVolumes, ReleaseSandbox
-from agent.core.events import (
+from trimast.agent.core.effects import AgentEffect, ReconcileVolumes, ReleaseSandbox
+from trimast.agent.core.events import (
     DiskSpaceChanged,
     ExecutorMessageReceived,
     ExecutorReported,
@@ -32,7 +32,7 @@ from agent.core.events import (
     ProbeCompleted,
     VolumesGone,
 )
-from agent.core.executors.calls import (
+from trimast.agent.core.executors.calls import (
     on_executor_message,
     on_executor_reported,
     on_executor_subscribed,
@@ -40,19 +40,23 @@ from agent.core.executors.calls import (
     on_forward_to_executor,
     on_shut_down_executor,
 )
-from agent.core.executors.executor import Executor
-from agent.core.executors.launch import on_executor_started, on_volumes_linked, resize_executors
-from agent.core.executors.shutdown import (
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.executors.launch import (
+    on_executor_started,
+    on_volumes_linked,
+    resize_executors,
+)
+from trimast.agent.core.executors.shutdown import (
     on_executor_ended,
     on_executor_kill_due,
     on_subscription_timeout,
     shut_down,
     watch_idle_executors,
 )
-from agent.core.gpus import on_gpus_checked
-from agent.core.log_effects import OrderRefusal, RefuseOrder
-from agent.core.records import EpochSeen
-from agent.core.state import (
+from trimast.agent.core.gpus import on_gpus_checked
+from trimast.agent.core.log_effects import OrderRefusal, RefuseOrder
+from trimast.agent.core.records import EpochSeen
+from trimast.agent.core.state import (
     AgentState,
     EpochWritten,
     ExecutorEndWritten,
@@ -61,18 +65,22 @@ from agent.core.state import (
     Stamps,
     StartAllowed,
 )
-from agent.core.tasks.checks import on_probe_completed, on_probe_due, on_time_up
-from agent.core.tasks.exceeded_limits import on_disk_exceeded
-from agent.core.tasks.exits import on_process_exited, on_process_missing, on_process_vanished
-from agent.core.tasks.kill import (
+from trimast.agent.core.tasks.checks import on_probe_completed, on_probe_due, on_time_up
+from trimast.agent.core.tasks.exceeded_limits import on_disk_exceeded
+from trimast.agent.core.tasks.exits import (
+    on_process_exited,
+    on_process_missing,
+    on_process_vanished,
+)
+from trimast.agent.core.tasks.kill import (
     kill_broken_groups,
     on_kill_due,
     on_kill_tasks,
     on_pause_tasks,
     on_process_paused,
 )
-from agent.core.tasks.launch import on_process_started, on_run_tasks, on_start_failed, start
-from agent.core.tasks.reports import (
+from trimast.agent.core.tasks.launch import on_process_started, on_run_tasks, on_start_failed, start
+from trimast.agent.core.tasks.reports import (
     on_reports_acknowledged,
     on_resend_due,
     send_ready,
@@ -81,10 +89,10 @@ from agent.core.tasks.reports import (
     write_complete,
     write_deferred,
 )
-from agent.core.tasks.task import ProbePurpose, Task
-from agent.core.tasks.uploads import on_upload_ended
-from agent.core.timers import TimerKind
-from agent.core.write_ahead import write, written
+from trimast.agent.core.tasks.task import ProbePurpose, Task
+from trimast.agent.core.tasks.uploads import on_upload_ended
+from trimast.agent.core.timers import TimerKind
+from trimast.agent.core.write_ahead import write, written
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
 from trimast.model.agent_link import (

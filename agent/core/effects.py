@@ -2,8 +2,8 @@
 
 from signal import SIGTERM
 
-from agent.core.executor_messages import ExecutorMessage
-from agent.core.log_effects import (
+from trimast.agent.core.executor_messages import ExecutorMessage
+from trimast.agent.core.log_effects import (
     LogExecutorEvent,
     LogRegistered,
     LogReportsAcknowledged,
@@ -11,8 +11,8 @@ from agent.core.log_effects import (
     LogTaskRecovered,
     RefuseOrder,
 )
-from agent.core.records import Record
-from agent.core.tasks.task import ProbePurpose
+from trimast.agent.core.records import Record
+from trimast.agent.core.tasks.task import ProbePurpose
 from trimast.model.access import AccessRules
 from trimast.model.agent import VolumeRecord
 from trimast.model.agent_link import AgentMessage, LinkId, TaskSecret

@@ -2,8 +2,8 @@
 
 from enum import StrEnum
 
-from agent.core.executor_messages import ExecutorStatus
-from agent.core.tasks.task import OverDisk, ProbePurpose
+from trimast.agent.core.executor_messages import ExecutorStatus
+from trimast.agent.core.tasks.task import OverDisk, ProbePurpose
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
 from trimast.model.agent import BrokenGpu, HeldVolume

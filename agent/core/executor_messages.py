@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from agent.core.executors.executor import ExecutorMetadata
+from trimast.agent.core.executors.executor import ExecutorMetadata
 from trimast.model.checks import CheckResult
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.resources import Resources

@@ -9,13 +9,13 @@ several tasks, the agent first handles them one at a time to find the culprit.
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from agent.core import events as ev
-from agent.core.effects import AgentEffect, FindProcess
-from agent.core.records import TaskAccepted
-from agent.core.state import AgentState, Stamps
-from agent.core.tasks.reports import finish_task
-from agent.core.tasks.task import Phase, Task
-from agent.core.write_ahead import write
+from trimast.agent.core import events as ev
+from trimast.agent.core.effects import AgentEffect, FindProcess
+from trimast.agent.core.records import TaskAccepted
+from trimast.agent.core.state import AgentState, Stamps
+from trimast.agent.core.tasks.reports import finish_task
+from trimast.agent.core.tasks.task import Phase, Task
+from trimast.agent.core.write_ahead import write
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState

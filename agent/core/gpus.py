@@ -6,9 +6,9 @@ A task keeps its GPUs until it finishes, even across agent restarts.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from agent.core.effects import AgentEffect
-from agent.core.events import GpusChecked
-from agent.core.state import AgentState
+from trimast.agent.core.effects import AgentEffect
+from trimast.agent.core.events import GpusChecked
+from trimast.agent.core.state import AgentState
 from trimast.model.agent_link import BrokenGpus
 from trimast.model.resources import Resources
 from trimast.model.status_update import GPUS_LABEL

@@ -6,7 +6,7 @@ from enum import StrEnum
 from functools import lru_cache
 from typing import Final
 
-from agent.launcher.cgroups.interface import PERIOD_US, Bounds
+from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.model.resources import Resources
 from trimast.model.task import Limits
 

@@ -2,10 +2,10 @@
 
 from enum import StrEnum
 
-from agent.core.effects import AgentEffect
-from agent.core.records import AgentConfigured
-from agent.core.state import AgentState
-from agent.core.write_ahead import write
+from trimast.agent.core.effects import AgentEffect
+from trimast.agent.core.records import AgentConfigured
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.write_ahead import write
 from trimast.model.resource_syntax import resources_from_text
 
 

@@ -6,9 +6,9 @@ Class names and the order of fields are the format: see docs/decisions/0044-form
 from collections.abc import Iterable
 from typing import Final
 
-from agent.core.executors.executor import ExecutorMetadata
-from agent.core.tasks.task import NO_METADATA, TaskMetadata
-from agent.launcher.json_codec import Decoder, encode
+from trimast.agent.core.executors.executor import ExecutorMetadata
+from trimast.agent.core.tasks.task import NO_METADATA, TaskMetadata
+from trimast.agent.launcher.json_codec import Decoder, encode
 from trimast.model.ids import AgentId, ExecutorKey, TaskKey
 from trimast.model.status_update import StatusUpdate
 from trimast.model.value import Value

@@ -9,12 +9,12 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from agent.core import records as rec
-from agent.core.effects import AgentEffect, FindProcess, OpenLink
-from agent.core.executors.executor import Executor
-from agent.core.state import AgentRules, AgentState
-from agent.core.tasks.reports import forget
-from agent.core.tasks.task import Kill, Phase, Task, UpdateStream
+from trimast.agent.core import records as rec
+from trimast.agent.core.effects import AgentEffect, FindProcess, OpenLink
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.state import AgentRules, AgentState
+from trimast.agent.core.tasks.reports import forget
+from trimast.agent.core.tasks.task import Kill, Phase, Task, UpdateStream
 from trimast.model.agent import AgentInfo
 from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
 from trimast.model.status_update import StatusUpdate

@@ -4,13 +4,13 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from agent.core.events import OrderReceived
-from agent.core.executors.executor import Executor
-from agent.core.records import AgentConfigured, Record
-from agent.core.tasks.completed import Completed
-from agent.core.tasks.task import GroupName, Task
-from agent.core.timers import Timers
-from agent.core.users import EVERY_USER, TaskUsers
+from trimast.agent.core.events import OrderReceived
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.records import AgentConfigured, Record
+from trimast.agent.core.tasks.completed import Completed
+from trimast.agent.core.tasks.task import GroupName, Task
+from trimast.agent.core.timers import Timers
+from trimast.agent.core.users import EVERY_USER, TaskUsers
 from trimast.model.agent import AgentInfo, BrokenGpu
 from trimast.model.agent_link import LinkId
 from trimast.model.framework import FrameworkInfo

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 
-from agent.core import records as rec
-from agent.core.effects import WriteRecords
-from agent.core.records import Record
-from agent.core.state import AgentState, Consequence
+from trimast.agent.core import records as rec
+from trimast.agent.core.effects import WriteRecords
+from trimast.agent.core.records import Record
+from trimast.agent.core.state import AgentState, Consequence
 
 
 def write(

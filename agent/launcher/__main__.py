@@ -1,4 +1,4 @@
-"""`python -m agent.launcher DIRECTORY IDLE_SECONDS [ROOT]`: the launcher; only agents start it.
+"""`python -m trimast.agent.launcher DIRECTORY IDLE_SECONDS [ROOT]`: the launcher of an agent.
 
 ROOT is the path of its cgroups below each cgroup mount; without it, tasks get no cgroups. It writes
 one byte to standard output once agents can connect.
@@ -9,13 +9,13 @@ import resource
 import signal
 import sys
 
-from agent.launcher.cgroups.detection import find_groups
-from agent.launcher.fork import UMASK
-from agent.launcher.journal import Journal
-from agent.launcher.journal_format import JournalVersionError
-from agent.launcher.log import log
-from agent.launcher.server import AnotherLauncher, Launcher, listen, lock_directory
-from agent.launcher.task_cgroups import TaskCgroups
+from trimast.agent.launcher.cgroups.detection import find_groups
+from trimast.agent.launcher.fork import UMASK
+from trimast.agent.launcher.journal import Journal
+from trimast.agent.launcher.journal_format import JournalVersionError
+from trimast.agent.launcher.log import log
+from trimast.agent.launcher.server import AnotherLauncher, Launcher, listen, lock_directory
+from trimast.agent.launcher.task_cgroups import TaskCgroups
 
 FAILED = 1
 ALREADY_RUNNING = 75

@@ -13,7 +13,7 @@ import select
 import signal
 from typing import Any, Final
 
-from agent.launcher.namespaces import enter_new_network, return_to
+from trimast.agent.launcher.namespaces import enter_new_network, return_to
 from trimast.model.value import Value
 from trimast.process.system_calls import memfd_create, pidfd_open, spawn_session
 

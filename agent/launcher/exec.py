@@ -21,12 +21,12 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final, NoReturn
 
-from agent.launcher.fork import adopt_context, reset_oom_score, reset_signals
-from agent.launcher.launch import Launch, is_same_process
-from agent.launcher.log import log
-from agent.launcher.messages import ExecReport, LaunchPhase, Restrictions, StartExec, User
-from agent.launcher.namespaces import TaskNamespaces, fork_inside
-from agent.launcher.proc_stat import (
+from trimast.agent.launcher.fork import adopt_context, reset_oom_score, reset_signals
+from trimast.agent.launcher.launch import Launch, is_same_process
+from trimast.agent.launcher.log import log
+from trimast.agent.launcher.messages import ExecReport, LaunchPhase, Restrictions, StartExec, User
+from trimast.agent.launcher.namespaces import TaskNamespaces, fork_inside
+from trimast.agent.launcher.proc_stat import (
     CODE_START,
     ENVIRONMENT_END,
     ENVIRONMENT_START,
@@ -35,7 +35,7 @@ from agent.launcher.proc_stat import (
     STATE,
     stat_of,
 )
-from agent.launcher.processes import process_facts
+from trimast.agent.launcher.processes import process_facts
 from trimast.model.ids import LaunchId
 from trimast.process.system_calls import pidfd_open
 

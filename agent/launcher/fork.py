@@ -15,19 +15,19 @@ import signal
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from agent.launcher.bridge import join_bridge
-from agent.launcher.launch import Launch, launch_of_child
-from agent.launcher.messages import Restrictions, StartTask, User
-from agent.launcher.namespaces import enter_new_namespaces
-from agent.launcher.relay import run_behind_relay
-from agent.launcher.restrictions import (
+from trimast.agent.launcher.bridge import join_bridge
+from trimast.agent.launcher.launch import Launch, launch_of_child
+from trimast.agent.launcher.messages import Restrictions, StartTask, User
+from trimast.agent.launcher.namespaces import enter_new_namespaces
+from trimast.agent.launcher.relay import run_behind_relay
+from trimast.agent.launcher.restrictions import (
     drop_privileges,
     leave_keyring,
     limit_capabilities,
     limit_resources,
     limit_rss,
 )
-from agent.launcher.terminal import listen_for_agents, run_in_terminal
+from trimast.agent.launcher.terminal import listen_for_agents, run_in_terminal
 from trimast.process.user_paths import open_task_file
 
 BATCH_MAX: Final = 64

@@ -9,10 +9,15 @@ name of the copy, and the intact records remain in use.
 import os
 from typing import Final
 
-from agent.launcher.journal_format import Preallocator, frame, free_bytes, read_intact_frames
-from agent.launcher.json_codec import DecodeError, Decoder, encode
-from agent.launcher.launch import Launch
-from agent.launcher.messages import NO_TOTALS, LaunchPhase, Totals
+from trimast.agent.launcher.journal_format import (
+    Preallocator,
+    frame,
+    free_bytes,
+    read_intact_frames,
+)
+from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, Totals
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 from trimast.process.durable_files import sync_directory, write_all

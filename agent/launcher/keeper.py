@@ -1,5 +1,5 @@
-"""`python -m agent.launcher.keeper DIRECTORY ...`: forks a launcher, and outlives it if it is
-killed.
+"""`python -m trimast.agent.launcher.keeper DIRECTORY ...`: forks a launcher, and outlives it
+if it is killed.
 
 Only the parent of a process learns its exit status. When a launcher dies, the kernel reparents its
 tasks to the nearest ancestor that is a subreaper, which is this process. The keeper records each
@@ -17,10 +17,10 @@ import sys
 import time
 from typing import Any, Final
 
-from agent.launcher.__main__ import main as launch
-from agent.launcher.json_codec import encode
-from agent.launcher.orphans import CHILDREN, ORPHANS, Orphan, OrphanExit
-from agent.launcher.proc_stat import (
+from trimast.agent.launcher.__main__ import main as launch
+from trimast.agent.launcher.json_codec import encode
+from trimast.agent.launcher.orphans import CHILDREN, ORPHANS, Orphan, OrphanExit
+from trimast.agent.launcher.proc_stat import (
     FLAGS,
     GONE,
     PARENT,

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from signal import SIGKILL
 from typing import Final
 
-from agent.launcher.messages import NO_TOTALS, LaunchPhase, StartTask, TaskReport, Totals
-from agent.launcher.processes import open_if_same, process_facts
+from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, StartTask, TaskReport, Totals
+from trimast.agent.launcher.processes import open_if_same, process_facts
 from trimast.model.ids import JOBS, LaunchId
 from trimast.process.system_calls import pidfd_open
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from agent.launcher.bridge import Bridge
-from agent.launcher.cgroups.interface import PROCESS, Bounds, Usage
+from trimast.agent.launcher.bridge import Bridge
+from trimast.agent.launcher.cgroups.interface import PROCESS, Bounds, Usage
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 

@@ -10,10 +10,10 @@ import time
 from dataclasses import dataclass
 from typing import Final
 
-from agent.launcher.cgroups.interface import Groups
-from agent.launcher.launch import Launch
-from agent.launcher.messages import Totals
-from agent.launcher.processes import cpu_ticks
+from trimast.agent.launcher.cgroups.interface import Groups
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.messages import Totals
+from trimast.agent.launcher.processes import cpu_ticks
 from trimast.process.system_calls import read_child_usage
 
 _TICK_MS: Final = 1000 // os.sysconf("SC_CLK_TCK")

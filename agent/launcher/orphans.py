@@ -9,9 +9,9 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
-from agent.launcher.json_codec import DecodeError, Decoder
-from agent.launcher.launch import Launch
-from agent.launcher.processes import process_facts
+from trimast.agent.launcher.json_codec import DecodeError, Decoder
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.processes import process_facts
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 

@@ -8,8 +8,8 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from agent.launcher.launch import Launch
-from agent.launcher.messages import LaunchPhase, StartTask
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.messages import LaunchPhase, StartTask
 from trimast.model.ids import LaunchId
 
 

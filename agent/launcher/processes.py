@@ -5,7 +5,7 @@ import os
 import signal
 from dataclasses import dataclass
 
-from agent.launcher.proc_stat import (
+from trimast.agent.launcher.proc_stat import (
     GONE,
     GROUP,
     REAPED_SYSTEM_TICKS,

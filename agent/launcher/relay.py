@@ -18,8 +18,8 @@ import struct
 from contextlib import suppress
 from typing import Final
 
-from agent.launcher.messages import Streams
-from agent.launcher.terminal import exit_like, wait_for_exit
+from trimast.agent.launcher.messages import Streams
+from trimast.agent.launcher.terminal import exit_like, wait_for_exit
 from trimast.process.durable_files import write_all
 from trimast.process.system_calls import pidfd_open
 

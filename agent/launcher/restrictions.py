@@ -10,7 +10,7 @@ import resource
 from collections.abc import Iterable
 from typing import Any, Final
 
-from agent.launcher.messages import Restrictions
+from trimast.agent.launcher.messages import Restrictions
 
 USUAL_CAPABILITIES: Final = (0, 1, 3, 4, 5, 6, 7, 8, 10, 18, 31)
 """The default capabilities by number; `agent/runtime/isolation.py` has their names."""

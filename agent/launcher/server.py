@@ -11,17 +11,17 @@ import time
 from itertools import takewhile
 from typing import Final, assert_never
 
-from agent.launcher import messages as msg
-from agent.launcher.exec import ExecProcess, ExecProcesses
-from agent.launcher.fork import BATCH_MAX
-from agent.launcher.journal import Journal
-from agent.launcher.launch import RECORDS_DAMAGED, Launch, report_of
-from agent.launcher.log import log
-from agent.launcher.messages import BadMessage, LaunchPhase, Order, Report, TaskReport
-from agent.launcher.prefetch import PrefetchQueues, has_succeeded
-from agent.launcher.supervisor import Supervisor
-from agent.launcher.task_cgroups import TaskCgroups
-from agent.launcher.wire import ORDERS, SOCKET_NAME, FrameReader, to_frame
+from trimast.agent.launcher import messages as msg
+from trimast.agent.launcher.exec import ExecProcess, ExecProcesses
+from trimast.agent.launcher.fork import BATCH_MAX
+from trimast.agent.launcher.journal import Journal
+from trimast.agent.launcher.launch import RECORDS_DAMAGED, Launch, report_of
+from trimast.agent.launcher.log import log
+from trimast.agent.launcher.messages import BadMessage, LaunchPhase, Order, Report, TaskReport
+from trimast.agent.launcher.prefetch import PrefetchQueues, has_succeeded
+from trimast.agent.launcher.supervisor import Supervisor
+from trimast.agent.launcher.task_cgroups import TaskCgroups
+from trimast.agent.launcher.wire import ORDERS, SOCKET_NAME, FrameReader, to_frame
 from trimast.model.ids import LaunchId
 
 RETRY_S: Final = 0.005

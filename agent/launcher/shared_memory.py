@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from agent.launcher.namespaces import enter_own_shm, return_to
+from trimast.agent.launcher.namespaces import enter_own_shm, return_to
 
 
 class PrivateShm:

@@ -8,16 +8,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from agent.launcher.fork import Spawner, is_protected_from_oom
-from agent.launcher.journal import Journal, started_record, starting_record
-from agent.launcher.launch import Launch
-from agent.launcher.log import log
-from agent.launcher.messages import LaunchPhase, StartTask
-from agent.launcher.namespaces import hide_others
-from agent.launcher.proc_stat import boot_id, mark_of
-from agent.launcher.shared_memory import PrivateShm, try_in_child
-from agent.launcher.task_cgroups import TaskCgroups
-from agent.launcher.vfork import Vforker, can_vfork
+from trimast.agent.launcher.fork import Spawner, is_protected_from_oom
+from trimast.agent.launcher.journal import Journal, started_record, starting_record
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.log import log
+from trimast.agent.launcher.messages import LaunchPhase, StartTask
+from trimast.agent.launcher.namespaces import hide_others
+from trimast.agent.launcher.proc_stat import boot_id, mark_of
+from trimast.agent.launcher.shared_memory import PrivateShm, try_in_child
+from trimast.agent.launcher.task_cgroups import TaskCgroups
+from trimast.agent.launcher.vfork import Vforker, can_vfork
 from trimast.model.ids import LaunchId
 
 

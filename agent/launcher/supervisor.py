@@ -14,21 +14,27 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from agent.launcher.cgroups.interface import PROCESS, Bounds
-from agent.launcher.journal import Journal, LaunchForgotten, Record, marked_record, started_record
-from agent.launcher.launch import (
+from trimast.agent.launcher.cgroups.interface import PROCESS, Bounds
+from trimast.agent.launcher.journal import (
+    Journal,
+    LaunchForgotten,
+    Record,
+    marked_record,
+    started_record,
+)
+from trimast.agent.launcher.launch import (
     LAUNCHER_DIED,
     MACHINE_RESTARTED,
     Launch,
     is_same_process,
     report_of,
 )
-from agent.launcher.log import log
-from agent.launcher.messages import LaunchPhase, StartTask, TaskReport
-from agent.launcher.oom_kills import OomKillCounter
-from agent.launcher.orphans import NEVER_SPAWNED, OrphanExit, Orphans
-from agent.launcher.proc_stat import boot_id
-from agent.launcher.processes import (
+from trimast.agent.launcher.log import log
+from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
+from trimast.agent.launcher.oom_kills import OomKillCounter
+from trimast.agent.launcher.orphans import NEVER_SPAWNED, OrphanExit, Orphans
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.launcher.processes import (
     has_in_environment,
     is_running,
     kill_remaining_members,
@@ -36,8 +42,8 @@ from agent.launcher.processes import (
     process_facts,
     signal_group,
 )
-from agent.launcher.starter import Starter
-from agent.launcher.task_cgroups import TaskCgroups
+from trimast.agent.launcher.starter import Starter
+from trimast.agent.launcher.task_cgroups import TaskCgroups
 from trimast.model.ids import LaunchId
 
 LINGER_POLL_S: Final = 0.02

@@ -5,13 +5,13 @@ import signal
 from collections.abc import Iterable
 from typing import Final
 
-from agent.launcher.cgroups.files import kill_listed
-from agent.launcher.cgroups.interface import LAUNCHER, Bounds, Groups, Usage
-from agent.launcher.launch import Launch
-from agent.launcher.log import log
-from agent.launcher.messages import StartTask
-from agent.launcher.meter import Meter
-from agent.launcher.processes import is_stopped, list_tree, process_facts, signal_group
+from trimast.agent.launcher.cgroups.files import kill_listed
+from trimast.agent.launcher.cgroups.interface import LAUNCHER, Bounds, Groups, Usage
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.log import log
+from trimast.agent.launcher.messages import StartTask
+from trimast.agent.launcher.meter import Meter
+from trimast.agent.launcher.processes import is_stopped, list_tree, process_facts, signal_group
 from trimast.process.system_calls import pidfd_send_signal
 
 _TRIAL: Final = "trial"

@@ -19,8 +19,13 @@ import termios
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from agent.launcher.messages import BadMessage, TerminalInput, TerminalMessage, TerminalResize
-from agent.launcher.wire import TERMINAL_MESSAGES, FrameReader, to_frame
+from trimast.agent.launcher.messages import (
+    BadMessage,
+    TerminalInput,
+    TerminalMessage,
+    TerminalResize,
+)
+from trimast.agent.launcher.wire import TERMINAL_MESSAGES, FrameReader, to_frame
 from trimast.process.system_calls import pidfd_open
 
 INPUT_BYTES_MAX: Final = 64 * 1024

@@ -18,16 +18,16 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
-from agent.launcher.fork import OOM_SCORE_ADJ
-from agent.launcher.launch import Launch, launch_of_child
-from agent.launcher.messages import Restrictions, StartTask
-from agent.launcher.restrictions import (
+from trimast.agent.launcher.fork import OOM_SCORE_ADJ
+from trimast.agent.launcher.launch import Launch, launch_of_child
+from trimast.agent.launcher.messages import Restrictions, StartTask
+from trimast.agent.launcher.restrictions import (
     USUAL_CAPABILITIES,
     limit_capabilities,
     limit_rss,
     set_no_new_privs,
 )
-from agent.launcher.shared_memory import PrivateShm
+from trimast.agent.launcher.shared_memory import PrivateShm
 from trimast.model.ids import LaunchId
 from trimast.process.system_calls import spawn_session
 from trimast.process.user_paths import open_task_file

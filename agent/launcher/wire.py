@@ -2,8 +2,8 @@
 
 from typing import Final, Generic, TypeVar
 
-from agent.launcher.json_codec import DecodeError, Decoder, encode
-from agent.launcher.messages import BadMessage, Order, Report, TerminalMessage
+from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
+from trimast.agent.launcher.messages import BadMessage, Order, Report, TerminalMessage
 
 SOCKET_NAME: Final = "socket"
 LENGTH_BYTES: Final = 4

@@ -6,10 +6,10 @@ from typing import Final
 from aiohttp import web
 from google.protobuf.message import DecodeError
 
-from protos.mesos.v1.agent import agent_pb2
 from trimast.mesos.calls import JSON, PROTOBUF, Refusal
 from trimast.mesos.json_parser import message_from_json
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1.agent import agent_pb2
 
 RECORDIO: Final = "application/recordio"
 MESSAGE_TYPE: Final = "Message-Content-Type"

@@ -7,15 +7,15 @@ from typing import Final, assert_never
 
 from aiohttp import web
 
-from agent.core.container_ids import container_id
-from agent.core.events import (
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.events import (
     AgentEvent,
     ExecutorMessageReceived,
     ExecutorReported,
     ExecutorSubscribed,
     ExecutorUnsubscribed,
 )
-from agent.core.executor_messages import (
+from trimast.agent.core.executor_messages import (
     Acknowledged,
     EndTask,
     ExecutorMessage,
@@ -26,11 +26,9 @@ from agent.core.executor_messages import (
     Shutdown,
     Subscribed,
 )
-from agent.core.executors.executor import Executor
-from agent.core.state import AgentState
-from agent.mesos.executor_streams import ExecutorStream, ExecutorStreams
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.executor import executor_pb2
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.state import AgentState
+from trimast.agent.mesos.executor_streams import ExecutorStream, ExecutorStreams
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.mesos.calls import JSON, Refusal, accepted_type, encoded, read_call
 from trimast.mesos.codecs.agents import agent_info_to_proto
@@ -51,6 +49,8 @@ from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage, missing_fields
 from trimast.process.clock import wall_ms
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.executor import executor_pb2
 
 PATHS: Final = ("/api/v1/executor", "/slave(1)/api/v1/executor")
 HEARTBEAT_S: Final = 30 * 60.0

@@ -6,8 +6,8 @@ from typing import Final
 
 import structlog
 
-from agent.core.effects import CloseExecutorStream, SendToExecutor
-from agent.core.executor_messages import ExecutorMessage
+from trimast.agent.core.effects import CloseExecutorStream, SendToExecutor
+from trimast.agent.core.executor_messages import ExecutorMessage
 
 log = structlog.get_logger()
 

@@ -7,10 +7,10 @@ import stat
 import threading
 from typing import Final
 
-from agent.sandbox.files import FileInfo, PathLookup, SandboxPath, list_directory, open_file
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.agent import agent_pb2
+from trimast.agent.sandbox.files import FileInfo, PathLookup, SandboxPath, list_directory, open_file
 from trimast.mesos.calls import Refusal
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.agent import agent_pb2
 
 READ_BYTES_MAX: Final = 1024 * 1024
 _OFFSET_MAX: Final = 2**63 - 1 - READ_BYTES_MAX

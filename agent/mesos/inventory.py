@@ -7,9 +7,9 @@ the same name.
 from functools import lru_cache
 from typing import NamedTuple
 
-from agent.core.executors.executor import Executor
-from agent.core.state import AgentState
-from agent.core.tasks.task import Phase, Task
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Phase, Task
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorKey, FrameworkId, TaskKey
 from trimast.model.resource_syntax import resources_from_text

@@ -6,10 +6,10 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from agent.core.container_ids import container_id
-from agent.core.state import AgentState
-from agent.core.tasks.task import Phase, Task
-from agent.mesos.inventory import (
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Phase, Task
+from trimast.agent.mesos.inventory import (
     ExecutorEntry,
     framework_of,
     group_by_framework,

@@ -8,10 +8,10 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry
 
-from agent.core.state import AgentState
-from agent.core.tasks.task import Phase
-from agent.mesos.inventory import framework_ids
-from agent.server.metrics import milli_in_use
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Phase
+from trimast.agent.mesos.inventory import framework_ids
+from trimast.agent.server.metrics import milli_in_use
 from trimast.mesos.metrics import RESOURCES, resource_metrics, system_metrics
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
 

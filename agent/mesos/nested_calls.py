@@ -9,25 +9,23 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from agent.mesos.content_types import negotiate_format, record_type_of_request
-from agent.mesos.nested_containers import (
+from trimast.agent.mesos.content_types import negotiate_format, record_type_of_request
+from trimast.agent.mesos.nested_containers import (
     Name,
     NestedContainer,
     NestedContainers,
     OutputChunk,
     Parents,
 )
-from agent.mesos.nested_streams import (
+from trimast.agent.mesos.nested_streams import (
     CONNECTION_CHECK_S,
     Output,
     forward_input,
     read_calls,
     stream_output,
 )
-from agent.runtime.exec import ExecFailed, ExecOrder
-from agent.runtime.terminals import AttachedTerminal, Terminals
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.agent import agent_pb2
+from trimast.agent.runtime.exec import ExecFailed, ExecOrder
+from trimast.agent.runtime.terminals import AttachedTerminal, Terminals
 from trimast.auth.access_log import record_read, record_refused, record_run
 from trimast.mesos.calls import Refusal, encoded, require
 from trimast.mesos.codecs.commands import command_from_proto
@@ -36,6 +34,8 @@ from trimast.model.access import Verb
 from trimast.model.ids import validate_id
 from trimast.net.messages import BadMessage
 from trimast.process.fair_slots import NoFreeSlot
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.agent import agent_pb2
 
 NO_SWITCHBOARD: Final = "I/O switchboard server was disabled for this container"
 """The message by which clients recognize that a task has no terminal."""

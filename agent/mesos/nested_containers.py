@@ -13,15 +13,20 @@ from typing import Final
 
 import structlog
 
-from agent.core.container_ids import container_id
-from agent.core.effects import StartProcess
-from agent.core.gpus import GPU_VARIABLES
-from agent.core.state import AgentState
-from agent.core.tasks.task import Phase
-from agent.runtime.command_line import CannotStart, environment, program_and_arguments, user_of
-from agent.runtime.exec import ExecOrder, ExecProcess, ExecProcesses
-from agent.runtime.pipes import Pipes, read_some
-from agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.gpus import GPU_VARIABLES
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Phase
+from trimast.agent.runtime.command_line import (
+    CannotStart,
+    environment,
+    program_and_arguments,
+    user_of,
+)
+from trimast.agent.runtime.exec import ExecOrder, ExecProcess, ExecProcesses
+from trimast.agent.runtime.pipes import Pipes, read_some
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_user
 from trimast.mesos.calls import Refusal

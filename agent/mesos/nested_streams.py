@@ -7,12 +7,12 @@ from typing import Any, Final, Protocol
 
 from aiohttp import ClientError, web
 
-from agent.mesos.content_types import ResponseFormat, call_from_record
-from agent.mesos.nested_containers import OutputChunk
-from protos.mesos.v1.agent import agent_pb2
+from trimast.agent.mesos.content_types import ResponseFormat, call_from_record
+from trimast.agent.mesos.nested_containers import OutputChunk
 from trimast.mesos.calls import Refusal, encoded
 from trimast.mesos.recordio import BadRecord, RecordReader, to_record
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1.agent import agent_pb2
 
 HEARTBEAT_S: Final = 30.0
 CONNECTION_CHECK_S: Final = 0.5

@@ -8,13 +8,13 @@ from typing import Final
 
 from aiohttp import web
 
-from agent.core.container_ids import container_id
-from agent.core.state import AgentState
-from agent.core.tasks.reports import status_of_executor, status_of_task
-from agent.core.tasks.task import Task
-from agent.mesos.content_types import MESSAGE_TYPE, RECORDIO, negotiate_format
-from agent.mesos.file_calls import FileCalls
-from agent.mesos.inventory import (
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.reports import status_of_executor, status_of_task
+from trimast.agent.core.tasks.task import Task
+from trimast.agent.mesos.content_types import MESSAGE_TYPE, RECORDIO, negotiate_format
+from trimast.agent.mesos.file_calls import FileCalls
+from trimast.agent.mesos.inventory import (
     NOT_STARTED,
     ExecutorEntry,
     framework_of,
@@ -23,11 +23,9 @@ from agent.mesos.inventory import (
     list_executor_entries,
     resources_of,
 )
-from agent.mesos.nested_calls import NestedCalls
-from agent.mesos.nested_containers import NestedContainer, NestedContainers
-from agent.runtime.usage import TaskUsage
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.agent import agent_pb2
+from trimast.agent.mesos.nested_calls import NestedCalls
+from trimast.agent.mesos.nested_containers import NestedContainer, NestedContainers
+from trimast.agent.runtime.usage import TaskUsage
 from trimast.auth.access_log import record_read
 from trimast.mesos.calls import Refusal, Steps, encoded, in_slices, read_call, require
 from trimast.mesos.codecs.agents import agent_info_to_proto
@@ -50,6 +48,8 @@ from trimast.mesos.resource_formats import fit_resources
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, LaunchId
 from trimast.model.resources import Resources
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.agent import agent_pb2
 
 PATHS: Final = ("/api/v1", "/slave(1)/api/v1")
 

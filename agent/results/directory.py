@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
-from agent.results.syncfs import can_sync_whole, sync_whole
+from trimast.agent.results.syncfs import can_sync_whole, sync_whole
 from trimast.model.accounts import is_login_account
 from trimast.net.result_store import StoreError
 from trimast.process.durable_files import write_all

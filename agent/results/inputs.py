@@ -5,9 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
-from agent.sandbox.fetcher.sandbox_tree import SandboxTree
-from agent.sandbox.fetcher.settings import FetchFailed
-from agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag
+from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag
 from trimast.model.jobs.results import INPUTS_DIRECTORY, JobInput
 from trimast.net.confined_store import open_confined
 from trimast.net.result_store import ObjectLost, StoreError, read_manifest, read_verified

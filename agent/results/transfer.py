@@ -11,10 +11,10 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from agent.results.access import check_listed, find_listed
-from agent.results.directory import Destination, DirectoryWriter
-from agent.sandbox.job_files import read_results
-from agent.sandbox.log_rotation import NAMES
+from trimast.agent.results.access import check_listed, find_listed
+from trimast.agent.results.directory import Destination, DirectoryWriter
+from trimast.agent.sandbox.job_files import read_results
+from trimast.agent.sandbox.log_rotation import NAMES
 from trimast.model.jobs.patterns import matches_output
 from trimast.model.jobs.results import ResultPlan
 from trimast.net.result_store import (

@@ -23,10 +23,10 @@ from typing import Final
 import prometheus_client
 import structlog
 
-from agent.core.effects import UploadResults
-from agent.core.events import UploadEnded
-from agent.results.transfer import Transfer, store_batch
-from agent.runtime.errors import report_internal_error
+from trimast.agent.core.effects import UploadResults
+from trimast.agent.core.events import UploadEnded
+from trimast.agent.results.transfer import Transfer, store_batch
+from trimast.agent.runtime.errors import report_internal_error
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import LaunchId
 from trimast.net.result_store import FILE_SCHEME, StoreError

@@ -8,11 +8,11 @@ from typing import Final
 
 import structlog
 
-from agent.core.users import CLIENT
-from agent.launcher.json_codec import encode
-from agent.runtime.command_line import CannotStart, User
-from agent.runtime.uids import UIDS_FILE_NAME, has_account, read_uids
-from agent.sandbox.contents import Note
+from trimast.agent.core.users import CLIENT
+from trimast.agent.launcher.json_codec import encode
+from trimast.agent.runtime.command_line import CannotStart, User
+from trimast.agent.runtime.uids import UIDS_FILE_NAME, has_account, read_uids
+from trimast.agent.sandbox.contents import Note
 from trimast.auth.identity_directory import write_private
 from trimast.model.accounts import UnixAccount, choose_uid, is_login_account
 from trimast.model.identity import is_name

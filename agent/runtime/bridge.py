@@ -17,12 +17,12 @@ from typing import Any, Final
 import structlog
 from msgspec.structs import replace
 
-from agent.core.events import ProcessPaused, ProcessStarted
-from agent.launcher.bridge import Bridge, release
-from agent.launcher.json_codec import Decoder, encode
-from agent.runtime.command_line import CannotStart
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.podman.records import container_name, owner_of
+from trimast.agent.core.events import ProcessPaused, ProcessStarted
+from trimast.agent.launcher.bridge import Bridge, release
+from trimast.agent.launcher.json_codec import Decoder, encode
+from trimast.agent.runtime.command_line import CannotStart
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.podman.records import container_name, owner_of
 from trimast.model.container import PortMapping
 from trimast.model.ids import LaunchId
 from trimast.process.fatal import start_critical_task

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from agent.core.effects import StartProcess
-from agent.core.users import CLIENT
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.users import CLIENT
 from trimast.model.accounts import CLUSTER_UIDS
 from trimast.model.command import CommandInfo
 

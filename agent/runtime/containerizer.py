@@ -3,8 +3,8 @@
 from signal import SIGTERM
 from typing import Protocol
 
-from agent.core import events as ev
-from agent.core.effects import FindProcess, ResizeProcess, StartProcess
+from trimast.agent.core import events as ev
+from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
 from trimast.model.ids import TaskKey
 
 ContainerEvent = (

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from agent.launcher import messages as msg
-from agent.runtime.pipes import Pipes, open_pipes, open_terminal
+from trimast.agent.launcher import messages as msg
+from trimast.agent.runtime.pipes import Pipes, open_pipes, open_terminal
 from trimast.model.ids import LaunchId
 
 END_TIMEOUT_S: Final = 5.0

@@ -9,8 +9,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from agent.launcher.cgroups.interface import Device
-from agent.launcher.messages import StartTask
+from trimast.agent.launcher.cgroups.interface import Device
+from trimast.agent.launcher.messages import StartTask
 from trimast.process.gpus import gpu_files
 
 _CUDA: Final = "CUDA_VISIBLE_DEVICES"

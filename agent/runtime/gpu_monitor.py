@@ -11,7 +11,7 @@ from typing import Final
 
 import structlog
 
-from agent.core.events import GpusChecked
+from trimast.agent.core.events import GpusChecked
 from trimast.model.agent import BrokenGpu
 from trimast.process.gpus import amd_gpus
 

@@ -5,12 +5,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from agent.config import ALL, BRIDGE_SUBNET, CLUSTER, AgentConfig
-from agent.core.limits import BoundsRules, Isolation
-from agent.launcher.json_codec import encode
-from agent.runtime.accounts import ClusterAccounts
-from agent.runtime.gpu_devices import MachineGpus, machine_gpus
-from agent.runtime.uids import IMAGE_UIDS, IMAGE_UIDS_FILE_NAME, UidAllocator, UidClaims
+from trimast.agent.config import ALL, BRIDGE_SUBNET, CLUSTER, AgentConfig
+from trimast.agent.core.limits import BoundsRules, Isolation
+from trimast.agent.launcher.json_codec import encode
+from trimast.agent.runtime.accounts import ClusterAccounts
+from trimast.agent.runtime.gpu_devices import MachineGpus, machine_gpus
+from trimast.agent.runtime.uids import IMAGE_UIDS, IMAGE_UIDS_FILE_NAME, UidAllocator, UidClaims
 from trimast.model.container import CAPABILITIES
 from trimast.model.ids import LaunchId
 

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from agent.core.limits import BoundsRules, bounds_of
+from trimast.agent.core.limits import BoundsRules, bounds_of
 from trimast.model.jobs.threads import OPENMP_OVERRIDES, OPENMP_VARIABLE, THREAD_VARIABLES
 from trimast.model.resources import Resources
 from trimast.model.task import Limits, TaskInfo

@@ -7,21 +7,21 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from agent.core import events as ev
-from agent.core.effects import StartProcess
-from agent.core.events import StartFailed
-from agent.launcher.messages import LaunchPhase, TaskReport
-from agent.runtime.command_line import CannotStart, user_of_sandbox
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.errors import report_internal_error
-from agent.runtime.preparation import LaunchPreparer, Prepared
-from agent.runtime.secrets import TaskSecrets
-from agent.sandbox.call_counts import read_call_counts
-from agent.sandbox.contents import delete_partial_input, record_input
-from agent.sandbox.fetcher.fetcher import Fetcher
-from agent.sandbox.fetcher.settings import FetchFailed
-from agent.sandbox.sandboxes import Sandboxes, owner_of
-from agent.sandbox.volumes import VolumeMissing
+from trimast.agent.core import events as ev
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.events import StartFailed
+from trimast.agent.launcher.messages import LaunchPhase, TaskReport
+from trimast.agent.runtime.command_line import CannotStart, user_of_sandbox
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.errors import report_internal_error
+from trimast.agent.runtime.preparation import LaunchPreparer, Prepared
+from trimast.agent.runtime.secrets import TaskSecrets
+from trimast.agent.sandbox.call_counts import read_call_counts
+from trimast.agent.sandbox.contents import delete_partial_input, record_input
+from trimast.agent.sandbox.fetcher.fetcher import Fetcher
+from trimast.agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
+from trimast.agent.sandbox.volumes import VolumeMissing
 from trimast.auth.principal import current_user, working_for
 from trimast.model.command import Uri
 from trimast.model.ids import LaunchId

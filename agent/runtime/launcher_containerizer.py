@@ -12,17 +12,17 @@ from pathlib import Path
 import structlog
 from msgspec.structs import replace
 
-from agent.core.effects import FindProcess, ResizeProcess, StartProcess
-from agent.core.events import ProcessPaused, ProcessStarted, StartFailed, StopReason
-from agent.core.limits import Isolation, bounds_of
-from agent.launcher import messages as msg
-from agent.launcher.cgroups.interface import PROCESS
-from agent.launcher.messages import ResizeTask, SignalTask, StartTask, WatchTask
-from agent.runtime.bridge import Bridges
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.exec import ExecProcesses
-from agent.runtime.isolation import NO_ISOLATION, IsolationSettings
-from agent.runtime.launch_pipeline import (
+from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
+from trimast.agent.core.events import ProcessPaused, ProcessStarted, StartFailed, StopReason
+from trimast.agent.core.limits import Isolation, bounds_of
+from trimast.agent.launcher import messages as msg
+from trimast.agent.launcher.cgroups.interface import PROCESS
+from trimast.agent.launcher.messages import ResizeTask, SignalTask, StartTask, WatchTask
+from trimast.agent.runtime.bridge import Bridges
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.exec import ExecProcesses
+from trimast.agent.runtime.isolation import NO_ISOLATION, IsolationSettings
+from trimast.agent.runtime.launch_pipeline import (
     LaunchFetcher,
     LaunchPreparerPool,
     revoked_event,
@@ -30,21 +30,21 @@ from agent.runtime.launch_pipeline import (
     started_event,
     termination_event,
 )
-from agent.runtime.launcher_link import IDLE_S, LauncherLink, LauncherUnusable
-from agent.runtime.podman.client import Podman
-from agent.runtime.podman.command import IMAGE_ID
-from agent.runtime.podman.containers import RECORDS, Containers
-from agent.runtime.podman.images import Images
-from agent.runtime.podman.orders import PodmanOrders
-from agent.runtime.podman.records import ContainerRecords
-from agent.runtime.podman.settings import NO_PODMAN, PodmanRules
-from agent.runtime.preparation import LaunchPreparer, Prepared, watch_order
-from agent.runtime.secrets import TaskSecrets
-from agent.runtime.terminals import Terminals
-from agent.runtime.usage import TaskUsage, UsageQuery
-from agent.sandbox.fetcher.fetcher import Fetcher
-from agent.sandbox.sandboxes import Sandboxes
-from agent.sandbox.volumes import Volumes
+from trimast.agent.runtime.launcher_link import IDLE_S, LauncherLink, LauncherUnusable
+from trimast.agent.runtime.podman.client import Podman
+from trimast.agent.runtime.podman.command import IMAGE_ID
+from trimast.agent.runtime.podman.containers import RECORDS, Containers
+from trimast.agent.runtime.podman.images import Images
+from trimast.agent.runtime.podman.orders import PodmanOrders
+from trimast.agent.runtime.podman.records import ContainerRecords
+from trimast.agent.runtime.podman.settings import NO_PODMAN, PodmanRules
+from trimast.agent.runtime.preparation import LaunchPreparer, Prepared, watch_order
+from trimast.agent.runtime.secrets import TaskSecrets
+from trimast.agent.runtime.terminals import Terminals
+from trimast.agent.runtime.usage import TaskUsage, UsageQuery
+from trimast.agent.sandbox.fetcher.fetcher import Fetcher
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.ids import LaunchId, TaskKey
 
 

@@ -9,10 +9,10 @@ from typing import Final
 
 import structlog
 
-from agent.launcher import messages as msg
-from agent.launcher.cgroups.interface import PROCESS
-from agent.launcher.server import peer_pid
-from agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader, to_frame
+from trimast.agent.launcher import messages as msg
+from trimast.agent.launcher.cgroups.interface import PROCESS
+from trimast.agent.launcher.server import peer_pid
+from trimast.agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader, to_frame
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.fatal import start_critical_task
 from trimast.process.modules import isolated_module_command
@@ -241,7 +241,7 @@ class LauncherLink:
         devnull = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
         ready, ready_out = os.pipe2(os.O_CLOEXEC)
         try:
-            command = isolated_module_command("agent.launcher.keeper")
+            command = isolated_module_command("trimast.agent.launcher.keeper")
             command += [str(self._directory), str(self._idle_s), self._cgroups_root]
             keeper = spawn_session(command[0], command, {}, files=(devnull, ready_out, log_file))
         finally:

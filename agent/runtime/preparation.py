@@ -12,15 +12,15 @@ from typing import Final
 import structlog
 from msgspec.structs import replace
 
-from agent.core.effects import StartProcess
-from agent.core.limits import bounds_of
-from agent.core.users import CLIENT
-from agent.launcher.bridge import Bridge
-from agent.launcher.cgroups.interface import Bounds
-from agent.launcher.messages import Restrictions, StartTask, Streams, WatchTask
-from agent.launcher.wire import MESSAGE_BYTES_MAX
-from agent.runtime.accounts import choose_name, format_passwd_entry, write_passwd
-from agent.runtime.command_line import (
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.limits import bounds_of
+from trimast.agent.core.users import CLIENT
+from trimast.agent.launcher.bridge import Bridge
+from trimast.agent.launcher.cgroups.interface import Bounds
+from trimast.agent.launcher.messages import Restrictions, StartTask, Streams, WatchTask
+from trimast.agent.launcher.wire import MESSAGE_BYTES_MAX
+from trimast.agent.runtime.accounts import choose_name, format_passwd_entry, write_passwd
+from trimast.agent.runtime.command_line import (
     CannotStart,
     User,
     environment,
@@ -28,16 +28,16 @@ from agent.runtime.command_line import (
     runs_as_image_user,
     user_of,
 )
-from agent.runtime.isolation import IsolationSettings, cgroup_name
-from agent.runtime.job_size import NO_SIZE, JobSize, size_of
-from agent.runtime.podman.command import SANDBOX
-from agent.runtime.podman.mounts import ContainerVolumes
-from agent.runtime.podman.records import ContainerRecord
-from agent.runtime.secrets import TaskSecrets
-from agent.runtime.terminals import Terminals
-from agent.sandbox.contents import TMP, record_outputs
-from agent.sandbox.sandboxes import OPEN, PRIVATE, Sandboxes, open_to_container
-from agent.sandbox.volumes import Volumes
+from trimast.agent.runtime.isolation import IsolationSettings, cgroup_name
+from trimast.agent.runtime.job_size import NO_SIZE, JobSize, size_of
+from trimast.agent.runtime.podman.command import SANDBOX
+from trimast.agent.runtime.podman.mounts import ContainerVolumes
+from trimast.agent.runtime.podman.records import ContainerRecord
+from trimast.agent.runtime.secrets import TaskSecrets
+from trimast.agent.runtime.terminals import Terminals
+from trimast.agent.sandbox.contents import TMP, record_outputs
+from trimast.agent.sandbox.sandboxes import OPEN, PRIVATE, Sandboxes, open_to_container
+from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
 from trimast.model.jobs.info import ERROR, JOBS, OUTPUT, PEERS, STDIN, SURVIVES_OOM

@@ -11,18 +11,18 @@ from typing import Final
 import aiohttp
 from msgspec.structs import replace
 
-from agent.core.effects import RunProbe, StartProcess
-from agent.core.events import ProbeCompleted
-from agent.core.gpus import GPU_VARIABLES
-from agent.runtime.command_line import (
+from trimast.agent.core.effects import RunProbe, StartProcess
+from trimast.agent.core.events import ProbeCompleted
+from trimast.agent.core.gpus import GPU_VARIABLES
+from trimast.agent.runtime.command_line import (
     CannotStart,
     environment,
     program_and_arguments,
     user_of_sandbox,
 )
-from agent.runtime.errors import report_internal_error
-from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
-from agent.sandbox.sandboxes import Sandboxes, owner_of
+from trimast.agent.runtime.errors import report_internal_error
+from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
+from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.model.addresses import join_host_port
 from trimast.model.checks import CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo

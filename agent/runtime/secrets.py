@@ -18,10 +18,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from agent.core.effects import StartProcess
-from agent.runtime.command_line import CannotStart, User
-from agent.runtime.podman.records import container_name, owner_of
-from agent.sandbox.last_line import read_last_line
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.runtime.command_line import CannotStart, User
+from trimast.agent.runtime.podman.records import container_name, owner_of
+from trimast.agent.sandbox.last_line import read_last_line
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.secrets import DIRECTORY, to_variable
 from trimast.process.mounts import read_mounts

@@ -16,8 +16,8 @@ from typing import Final
 
 import structlog
 
-from agent.core.users import CLIENT
-from agent.launcher.json_codec import DecodeError, Decoder, encode
+from trimast.agent.core.users import CLIENT
+from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.auth.identity_directory import write_private
 
 log = structlog.get_logger()

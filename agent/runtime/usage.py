@@ -5,8 +5,8 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from agent.launcher.cgroups.interface import Usage
-from agent.launcher.messages import UsageReport
+from trimast.agent.launcher.cgroups.interface import Usage
+from trimast.agent.launcher.messages import UsageReport
 from trimast.model.ids import LaunchId
 
 RESPONSE_TIMEOUT_S: Final = 2.0

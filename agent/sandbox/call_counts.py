@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from agent.sandbox.last_line import read_last_line
+from trimast.agent.sandbox.last_line import read_last_line
 from trimast.model.status_update import NO_CALLS, CallCounts
 
 FILE: Final = "call-counts"

@@ -12,10 +12,10 @@ from typing import Final
 import structlog
 from prometheus_client import CollectorRegistry, Counter
 
-from agent.core.events import DiskExceeded
-from agent.core.state import AgentState
-from agent.core.tasks.task import OverDisk, Phase, Task
-from agent.sandbox.sandboxes import Sandboxes, owner_of
+from trimast.agent.core.events import DiskExceeded
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import OverDisk, Phase, Task
+from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.auth.principal import current_user, working_for
 from trimast.model.resource_syntax import resources_from_text
 from trimast.process.clock import monotonic_ms

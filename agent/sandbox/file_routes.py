@@ -16,9 +16,15 @@ from urllib.parse import quote
 
 from aiohttp import typedefs, web
 
-from agent.sandbox.files import ENTRIES_MAX, PathLookup, SandboxPath, list_directory, open_file
-from agent.sandbox.log_rotation import dropped_bytes
-from agent.sandbox.sandboxes import Sandboxes, validate_read_access
+from trimast.agent.sandbox.files import (
+    ENTRIES_MAX,
+    PathLookup,
+    SandboxPath,
+    list_directory,
+    open_file,
+)
+from trimast.agent.sandbox.log_rotation import dropped_bytes
+from trimast.agent.sandbox.sandboxes import Sandboxes, validate_read_access
 from trimast.mesos.facts import AGENT
 from trimast.mesos.legacy_routes import add_endpoint, json_response
 from trimast.model.ids import FrameworkId, TaskId, TaskKey

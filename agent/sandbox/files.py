@@ -14,8 +14,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
-from agent.core.container_ids import fence_of
-from agent.sandbox.sandboxes import Sandboxes, validate_read_access
+from trimast.agent.core.container_ids import fence_of
+from trimast.agent.sandbox.sandboxes import Sandboxes, validate_read_access
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.process.user_paths import check_hard_link, open_beneath, open_directory
 

@@ -31,10 +31,10 @@ from typing import Final
 
 from aiohttp import web
 
-from agent.sandbox.contents import TMP, Contents, FileKind, validate_not_deleted
-from agent.sandbox.log_rotation import NAMES, dropped_bytes
-from agent.sandbox.machine_crash import EXPLANATION, is_unsynced
-from agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
+from trimast.agent.sandbox.contents import TMP, Contents, FileKind, validate_not_deleted
+from trimast.agent.sandbox.log_rotation import NAMES, dropped_bytes
+from trimast.agent.sandbox.machine_crash import EXPLANATION, is_unsynced
+from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of, validate_read_access
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.command import is_output_name

@@ -10,8 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from agent.launcher.proc_stat import boot_id
-from agent.sandbox.contents import Note, write_note
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.sandbox.contents import Note, write_note
 from trimast.process.user_paths import walk_tree
 
 WRITEBACK_S: Final = 60

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from agent.sandbox.contents import Note, Size, write_note
-from agent.sandbox.machine_crash import mark_unsynced
+from trimast.agent.sandbox.contents import Note, Size, write_note
+from trimast.agent.sandbox.machine_crash import mark_unsynced
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.ids import JOBS, AgentId, FrameworkId, LaunchId, TaskId, TaskKey

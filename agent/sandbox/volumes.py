@@ -16,11 +16,11 @@ from typing import Final
 
 import structlog
 
-from agent.core.effects import LinkVolumes
-from agent.core.events import VolumesGone, VolumesLinked
-from agent.core.volumes import Step, plan
-from agent.sandbox.collector.trash import remove_trees
-from agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
+from trimast.agent.core.effects import LinkVolumes
+from trimast.agent.core.events import VolumesGone, VolumesLinked
+from trimast.agent.core.volumes import Step, plan
+from trimast.agent.sandbox.collector.trash import remove_trees
+from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
 from trimast.auth.principal import current_user, working_for
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName

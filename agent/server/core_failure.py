@@ -13,7 +13,7 @@ from typing import Final, NoReturn
 
 import structlog
 
-from agent.launcher.json_codec import DecodeError, Decoder, encode
+from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.auth.identity_directory import write_private
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.value import Value

@@ -9,7 +9,7 @@ from typing import Final
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from agent.core.events import DiskSpaceChanged
+from trimast.agent.core.events import DiskSpaceChanged
 
 log = structlog.get_logger()
 

@@ -6,10 +6,10 @@ from typing import Any, Protocol, assert_never
 
 import structlog
 
-from agent.auth.guard import AgentAccess
-from agent.core import effects as fx
-from agent.core.effects import CloseExecutorStream, LinkVolumes, RunProbe, SendToExecutor
-from agent.core.log_effects import (
+from trimast.agent.auth.guard import AgentAccess
+from trimast.agent.core import effects as fx
+from trimast.agent.core.effects import CloseExecutorStream, LinkVolumes, RunProbe, SendToExecutor
+from trimast.agent.core.log_effects import (
     LogExecutorEvent,
     LogRegistered,
     LogReportsAcknowledged,
@@ -18,17 +18,17 @@ from agent.core.log_effects import (
     OrderRefusal,
     RefuseOrder,
 )
-from agent.core.state import AgentState
-from agent.mesos.executor_streams import ExecutorStreams
-from agent.results.uploader import Uploader
-from agent.runtime.containerizer import Containerizer
-from agent.runtime.prober import Prober
-from agent.sandbox.disk_usage import DiskLimits
-from agent.sandbox.sandboxes import Sandboxes
-from agent.sandbox.volumes import Volumes
-from agent.server.journal import JournalWriter
-from agent.server.master_link import MasterLink
-from agent.server.metrics import AgentMetrics
+from trimast.agent.core.state import AgentState
+from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.results.uploader import Uploader
+from trimast.agent.runtime.containerizer import Containerizer
+from trimast.agent.runtime.prober import Prober
+from trimast.agent.sandbox.disk_usage import DiskLimits
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.volumes import Volumes
+from trimast.agent.server.journal import JournalWriter
+from trimast.agent.server.master_link import MasterLink
+from trimast.agent.server.metrics import AgentMetrics
 from trimast.model import agent_link
 from trimast.model.ids import ExecutorKey, LaunchId, TaskKey
 from trimast.model.jobs.info import JOBS

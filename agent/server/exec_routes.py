@@ -22,11 +22,11 @@ import structlog
 from aiohttp import ClientError, WSMsgType, web
 from aiohttp.http_exceptions import HttpProcessingError
 
-from agent.core.state import AgentState
-from agent.core.tasks.task import Phase, Task
-from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcess, ExecProcesses
-from agent.runtime.terminals import Terminals
-from agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Phase, Task
+from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcess, ExecProcesses
+from trimast.agent.runtime.terminals import Terminals
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import record_refused, record_run
 from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal

@@ -12,8 +12,8 @@ from typing import Final
 
 from aiohttp import web
 
-from agent.runtime.terminals import Terminals
-from agent.server.exec_routes import NO_TERMINAL, ExecChecks, ExecRefused
+from trimast.agent.runtime.terminals import Terminals
+from trimast.agent.server.exec_routes import NO_TERMINAL, ExecChecks, ExecRefused
 from trimast.auth.access_log import record_run
 from trimast.model.ids import LaunchId
 from trimast.net.http_server import json_error

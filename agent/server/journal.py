@@ -11,8 +11,8 @@ from typing import Final
 
 import structlog
 
-from agent.core.records import Record, records_from_bytes, records_to_bytes
-from agent.launcher.journal_format import (
+from trimast.agent.core.records import Record, records_from_bytes, records_to_bytes
+from trimast.agent.launcher.journal_format import (
     JournalDamagedError,
     JournalVersionError,
     Preallocator,
@@ -20,7 +20,7 @@ from agent.launcher.journal_format import (
     free_bytes,
     read_frames,
 )
-from agent.launcher.json_codec import DecodeError
+from trimast.agent.launcher.json_codec import DecodeError
 from trimast.process.durable_files import sync_directory, write_all
 from trimast.process.fatal import abort_process, start_critical_task
 

@@ -11,10 +11,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from agent.core import events as ev
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import access_pb2, agent_link_pb2
-from protos.trimast.v1 import agent_link_pb2 as pb
+from trimast.agent.core import events as ev
 from trimast.auth.codec import access_rules_from_proto, client_grant_from_proto
 from trimast.mesos.codecs.agents import (
     KILL,
@@ -58,6 +55,9 @@ from trimast.model.status_update import StatusUpdate
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, TaskInfo
 from trimast.net.message_map import MessageMap
 from trimast.net.messages import BadMessage, check_text, in_batches, valid_text
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 LINK_TIMEOUT_MS_MIN: Final = 100
 

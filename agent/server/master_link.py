@@ -12,12 +12,11 @@ from typing import Final
 import grpc.aio
 import structlog
 
-from agent.core.events import LinkClosed, LinkOpened, Order, OrderReceived, UnreadableOrder
-from agent.core.tasks.unsent_reports import UnsentReports
-from agent.server.link_codec import OrderDecoder, message_to_protos, reports_to_protos
-from agent.server.standby_streams import Call, Invitation, StandbyStreams
-from agent.server.tls_diagnosis import diagnose_tls
-from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
+from trimast.agent.core.events import LinkClosed, LinkOpened, Order, OrderReceived, UnreadableOrder
+from trimast.agent.core.tasks.unsent_reports import UnsentReports
+from trimast.agent.server.link_codec import OrderDecoder, message_to_protos, reports_to_protos
+from trimast.agent.server.standby_streams import Call, Invitation, StandbyStreams
+from trimast.agent.server.tls_diagnosis import diagnose_tls
 from trimast.model.addresses import host_in
 from trimast.model.agent_link import (
     AgentMessage,
@@ -34,6 +33,7 @@ from trimast.net.failover import Heartbeats
 from trimast.net.leader_finder import QUERY_TIMEOUT_S, LeaderFinder, NoLeader
 from trimast.net.messages import BadMessage
 from trimast.process.fatal import start_critical_task
+from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 
 log = structlog.get_logger()
 

@@ -10,13 +10,13 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from agent.core.gpus import gpus_in_use
-from agent.core.log_effects import OrderRefusal
-from agent.core.state import AgentState
-from agent.core.tasks.task import ProbePurpose
-from agent.mesos.inventory import resources_in
-from agent.runtime.launcher_link import LauncherLink
-from agent.runtime.usage import TaskUsage
+from trimast.agent.core.gpus import gpus_in_use
+from trimast.agent.core.log_effects import OrderRefusal
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import ProbePurpose
+from trimast.agent.mesos.inventory import resources_in
+from trimast.agent.runtime.launcher_link import LauncherLink
+from trimast.agent.runtime.usage import TaskUsage
 from trimast.model.checks import ProbeKind
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
 

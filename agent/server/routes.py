@@ -8,32 +8,32 @@ import structlog
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from agent.auth.guard import AgentAccess
-from agent.auth.owners import RequestOwners
-from agent.config import ALWAYS, ONLY_ON_LOOPBACK, AgentConfig
-from agent.core.events import AgentEvent
-from agent.core.executors.executor import Executor
-from agent.core.state import AgentState
-from agent.core.tasks.task import Task
-from agent.mesos.executor_api import ExecutorApi
-from agent.mesos.executor_streams import ExecutorStreams
-from agent.mesos.file_calls import FileCalls
-from agent.mesos.inventory import ExecutorEntry
-from agent.mesos.legacy_routes import add_legacy_routes
-from agent.mesos.metrics import MetricsSnapshot
-from agent.mesos.nested_calls import NestedCalls
-from agent.mesos.nested_containers import NestedContainers, Parents
-from agent.mesos.operator_api import OperatorApi
-from agent.runtime.launcher_containerizer import LauncherContainerizer
-from agent.sandbox.file_routes import FilesApi, add_sandbox_routes
-from agent.sandbox.files import PathLookup
-from agent.sandbox.job_files import add_job_files_route
-from agent.sandbox.log_rotation import LogRotation
-from agent.sandbox.sandboxes import Sandboxes
-from agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHandler
-from agent.server.input_routes import InputHandler
-from agent.server.metrics import AgentMetrics
-from agent.server.usage_routes import add_task_usage_route, add_usage_routes
+from trimast.agent.auth.guard import AgentAccess
+from trimast.agent.auth.owners import RequestOwners
+from trimast.agent.config import ALWAYS, ONLY_ON_LOOPBACK, AgentConfig
+from trimast.agent.core.events import AgentEvent
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Task
+from trimast.agent.mesos.executor_api import ExecutorApi
+from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.mesos.file_calls import FileCalls
+from trimast.agent.mesos.inventory import ExecutorEntry
+from trimast.agent.mesos.legacy_routes import add_legacy_routes
+from trimast.agent.mesos.metrics import MetricsSnapshot
+from trimast.agent.mesos.nested_calls import NestedCalls
+from trimast.agent.mesos.nested_containers import NestedContainers, Parents
+from trimast.agent.mesos.operator_api import OperatorApi
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.sandbox.file_routes import FilesApi, add_sandbox_routes
+from trimast.agent.sandbox.files import PathLookup
+from trimast.agent.sandbox.job_files import add_job_files_route
+from trimast.agent.sandbox.log_rotation import LogRotation
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHandler
+from trimast.agent.server.input_routes import InputHandler
+from trimast.agent.server.metrics import AgentMetrics
+from trimast.agent.server.usage_routes import add_task_usage_route, add_usage_routes
 from trimast.auth.principal import current_principal
 from trimast.mesos.facts import AGENT
 from trimast.mesos.legacy_routes import add_endpoint, flags_of

@@ -10,10 +10,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from agent.runtime.launcher_containerizer import LauncherContainerizer
-from agent.server.journal import DISK_FULL_ERRNOS, JournalWriter
-from agent.server.stall_monitor import Component
-from agent.server.work_dir import WorkDir
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.server.journal import DISK_FULL_ERRNOS, JournalWriter
+from trimast.agent.server.stall_monitor import Component
+from trimast.agent.server.work_dir import WorkDir
 from trimast.process.disk_threads import DiskThreads
 
 BUSY_DISK_BYTES_MIN: Final = 1024 * 1024

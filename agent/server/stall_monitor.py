@@ -11,7 +11,7 @@ from typing import Final
 
 import structlog
 
-from agent.core.events import StallChanged
+from trimast.agent.core.events import StallChanged
 
 log = structlog.get_logger()
 

@@ -14,10 +14,10 @@ from typing import Final
 import grpc.aio
 import structlog
 
-from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 from trimast.model.backoff import retry_delay_ms
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.fatal import start_critical_task
+from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 
 log = structlog.get_logger()
 

@@ -7,18 +7,18 @@ import secrets
 from collections.abc import Iterable
 from typing import Final
 
-from agent.config import CLEANUP, AgentConfig
-from agent.core.effects import AgentEffect
-from agent.core.failures import give_up
-from agent.core.reconfiguration import Reconfiguration, describe, forbidden_changes
-from agent.core.recovery import recover
-from agent.core.state import AgentRules, AgentState, Stamps
-from agent.core.users import EVERY_USER, TaskUsers
-from agent.launcher.proc_stat import boot_id
-from agent.runtime.bridge import validate_bridge_support
-from agent.server import machine
-from agent.server.journal import read_journal
-from agent.server.work_dir import WorkDir
+from trimast.agent.config import CLEANUP, AgentConfig
+from trimast.agent.core.effects import AgentEffect
+from trimast.agent.core.failures import give_up
+from trimast.agent.core.reconfiguration import Reconfiguration, describe, forbidden_changes
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.state import AgentRules, AgentState, Stamps
+from trimast.agent.core.users import EVERY_USER, TaskUsers
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.runtime.bridge import validate_bridge_support
+from trimast.agent.server import machine
+from trimast.agent.server.journal import read_journal
+from trimast.agent.server.work_dir import WorkDir
 from trimast.model.addresses import host_in, is_loopback
 from trimast.model.agent import AgentInfo
 from trimast.model.attributes import attributes_from_text

@@ -7,10 +7,10 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from agent.core.state import AgentState
-from agent.runtime.usage import TaskUsage
-from agent.sandbox.call_counts import read_call_counts
-from agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.core.state import AgentState
+from trimast.agent.runtime.usage import TaskUsage
+from trimast.agent.sandbox.call_counts import read_call_counts
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.agent_link import TaskSample
 from trimast.model.ids import LaunchId
 from trimast.model.status_update import NO_CALLS

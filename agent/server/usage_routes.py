@@ -5,12 +5,12 @@ from typing import Any
 
 from aiohttp import web
 
-from agent.core.state import AgentState
-from agent.core.tasks.reports import status_of_executor, status_of_task
-from agent.mesos.inventory import ExecutorEntry, list_executor_entries
-from agent.runtime.usage import TaskUsage
-from agent.sandbox.disk_usage import SandboxSizes
-from agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.reports import status_of_executor, status_of_task
+from trimast.agent.mesos.inventory import ExecutorEntry, list_executor_entries
+from trimast.agent.runtime.usage import TaskUsage
+from trimast.agent.sandbox.disk_usage import SandboxSizes
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.mesos.facts import AGENT
 from trimast.mesos.json_pieces import json_pieces
 from trimast.mesos.legacy_json import container_status_document

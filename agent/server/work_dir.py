@@ -5,8 +5,8 @@ import os
 from pathlib import Path
 from typing import Final
 
-from agent.launcher.journal import NAME as LAUNCHER_JOURNAL
-from agent.launcher.journal_format import HEADER_BYTES, JournalVersionError, check_version
+from trimast.agent.launcher.journal import NAME as LAUNCHER_JOURNAL
+from trimast.agent.launcher.journal_format import HEADER_BYTES, JournalVersionError, check_version
 from trimast.process.durable_files import sync_directory
 
 _JOURNAL: Final = "meta/journal"

@@ -8,9 +8,10 @@ from typing import Annotated, Final
 import msgspec
 from aiohttp import web
 
-from master.api.router import ApiError, Body, Call, Count, route
-from master.auth.guard import MasterAccess
-from master.registry.auth import (
+from trimast.auth.principal import current_principal
+from trimast.master.api.router import ApiError, Body, Call, Count, route
+from trimast.master.auth.guard import MasterAccess
+from trimast.master.registry.auth import (
     CreateToken,
     DeleteToken,
     FinishRotation,
@@ -20,8 +21,7 @@ from master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from master.registry.auth_state import AccessState
-from trimast.auth.principal import current_principal
+from trimast.master.registry.auth_state import AccessState
 from trimast.model.access import (
     Grant,
     IdentityRecord,

@@ -3,16 +3,16 @@
 from dataclasses import dataclass
 from typing import Literal
 
-from master.api.pages import Listing
-from master.api.router import ApiError, Body, Call, Count, has_labels, route
-from master.leader.agents import brake
-from master.leader.agents.drain import validate_activation
-from master.leader.events import BrakeReleased
-from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
-from master.registry.records import AgentRecord, Drain
-from master.views.cluster_counts import agent_state_of
-from master.views.details import ReservationRow, VolumeRow, reservation_rows, volume_rows
-from master.views.rows import AgentRow, agent_row
+from trimast.master.api.pages import Listing
+from trimast.master.api.router import ApiError, Body, Call, Count, has_labels, route
+from trimast.master.leader.agents import brake
+from trimast.master.leader.agents.drain import validate_activation
+from trimast.master.leader.events import BrakeReleased
+from trimast.master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
+from trimast.master.registry.records import AgentRecord, Drain
+from trimast.master.views.cluster_counts import agent_state_of
+from trimast.master.views.details import ReservationRow, VolumeRow, reservation_rows, volume_rows
+from trimast.master.views.rows import AgentRow, agent_row
 from trimast.model.access import Verb
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text, format_attributes

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, TypeVar
 
-from master.api.job_routes import find_with_attempts, parse_number
-from master.api.router import ApiError, Call
-from master.registry.jobs.records import JobRecord
-from master.views.attempts import OutputLocation, locate_attempt
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal, current_user
+from trimast.master.api.job_routes import find_with_attempts, parse_number
+from trimast.master.api.router import ApiError, Call
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.views.attempts import OutputLocation, locate_attempt
 from trimast.model.access import Verb
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import JOBS, InstanceId

@@ -5,11 +5,11 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-from master.api.router import ApiError, Body, Call, route
-from master.registry.auth_state import IdentityKey
-from master.registry.backups import HELD_BY_RESTORE, ReleaseHold, SetRecoveryKey
-from master.views.restore_hold import HoldAction, HoldRow, hold_rows
 from trimast.auth.recovery_key import is_recipient
+from trimast.master.api.router import ApiError, Body, Call, route
+from trimast.master.registry.auth_state import IdentityKey
+from trimast.master.registry.backups import HELD_BY_RESTORE, ReleaseHold, SetRecoveryKey
+from trimast.master.views.restore_hold import HoldAction, HoldRow, hold_rows
 from trimast.model.access import Verb
 
 JOBS_PER_BATCH: Final = 200

@@ -15,24 +15,24 @@ import grpc.aio
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from master.api.streamed_replies import StreamedReplies, write
-from master.config import MasterConfig
-from master.leader.events import CommandRequested
-from master.recovery.archive import ArchiveWriter, format_incomplete
-from master.registry.backups import RecordBackup, RecordBackupFailure
-from master.registry.command import Command
-from master.registry.snapshot import RegistrySnapshot, capture
-from master.registry.state import RegistryState
-from master.registry.summary import count
-from master.server.grpc_status import abort
-from master.server.leadership import Leadership
-from protos.trimast.v1 import cluster_pb2
-from replication.membership import Configuration
-from replication.recovery.backup_file import BackupHeader, BackupRefused, write_backup
+from trimast.master.api.streamed_replies import StreamedReplies, write
+from trimast.master.config import MasterConfig
+from trimast.master.leader.events import CommandRequested
+from trimast.master.recovery.archive import ArchiveWriter, format_incomplete
+from trimast.master.registry.backups import RecordBackup, RecordBackupFailure
+from trimast.master.registry.command import Command
+from trimast.master.registry.snapshot import RegistrySnapshot, capture
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.summary import count
+from trimast.master.server.grpc_status import abort
+from trimast.master.server.leadership import Leadership
 from trimast.model.ids import MasterId
 from trimast.model.strings import printable
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.disk_threads import DiskThreads
+from trimast.protos.trimast.v1 import cluster_pb2
+from trimast.replication.membership import Configuration
+from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused, write_backup
 
 log = structlog.get_logger()
 

@@ -10,22 +10,22 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 
-from master.api.backups import BackupSender
-from master.leader.events import CommandRequested
-from master.registry.frameworks import RemoveFramework
-from master.server.admission import Admission
-from master.server.grpc_status import abort, status_of
-from master.server.leader_check import LeaderCheck
-from master.server.operator_requests import LeadershipLost, OperatorRequests
-from master.server.partitioned_agents import PartitionedAgents, partitioned_agent
-from master.server.registry_log import RegistryLog
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.auth.access_log import record_read
 from trimast.auth.principal import current_principal
+from trimast.master.api.backups import BackupSender
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.frameworks import RemoveFramework
+from trimast.master.server.admission import Admission
+from trimast.master.server.grpc_status import abort, status_of
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
+from trimast.master.server.partitioned_agents import PartitionedAgents, partitioned_agent
+from trimast.master.server.registry_log import RegistryLog
 from trimast.model.ids import FrameworkId
 from trimast.model.refusal import Refused
 from trimast.process.event_loop import rest
 from trimast.process.fatal import start_critical_task
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 

@@ -10,15 +10,15 @@ from urllib.parse import unquote
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from master.api.content_store import ContentStore, NoSpace, files_of, find_references
-from master.registry.command import Entry
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.submission import SubmitJob
-from master.server.peers import PeerDirectory
-from replication.replicated_log import LogStatus
+from trimast.master.api.content_store import ContentStore, NoSpace, files_of, find_references
+from trimast.master.registry.command import Entry
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.server.peers import PeerDirectory
 from trimast.model.ids import JobName
 from trimast.net.content import ContentMissing, ContentUnavailable, copy_content
 from trimast.net.grpc_channel import open_channel
+from trimast.replication.replicated_log import LogStatus
 
 log = structlog.get_logger()
 

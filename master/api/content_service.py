@@ -7,11 +7,11 @@ import grpc
 import grpc.aio
 from prometheus_client import CollectorRegistry, Gauge
 
-from master.api.content_store import ContentStore, NoSpace, budget_for
-from protos.trimast.v1 import content_pb2, content_pb2_grpc
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
+from trimast.master.api.content_store import ContentStore, NoSpace, budget_for
 from trimast.net.content import NOT_COPIED_YET
+from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 

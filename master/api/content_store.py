@@ -24,9 +24,9 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
-from master.registry.jobs.records import JobRecord
 from trimast.auth.call_limits import is_limited, usable_limit
 from trimast.auth.principal import Principal, current_user
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.command import content_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo

@@ -11,26 +11,26 @@ from typing import Final
 import aiohttp
 import structlog
 
-from master.api.router import ApiError, Call, Count, route
-from master.leader.events import CommandRequested
-from master.registry.failovers import BeginDiskDrill, BeginDrill, BeginIsolationDrill
-from master.registry.versions import validate_supported
-from master.server.health import MasterHealth
-from master.server.leader_changes import LeaderChanges
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.server.supervision import Supervision
-from replication.node.raft_log import RaftLog
 from trimast.auth.access_log import record_refused
 from trimast.auth.allowed_users import allowed_uids, name_of
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.auth.principal import current_principal
+from trimast.master.api.router import ApiError, Call, Count, route
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.failovers import BeginDiskDrill, BeginDrill, BeginIsolationDrill
+from trimast.master.registry.versions import validate_supported
+from trimast.master.server.health import MasterHealth
+from trimast.master.server.leader_changes import LeaderChanges
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.supervision import Supervision
 from trimast.model.access import Verb
 from trimast.model.drill import DRILL_PATH, DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
 from trimast.model.identity import is_name
 from trimast.model.ids import JobName, MasterId
 from trimast.net.http_peer import HttpPeer, detail_in
 from trimast.process.clock import wall_ms
+from trimast.replication.node.raft_log import RaftLog
 
 log = structlog.get_logger()
 

@@ -3,13 +3,13 @@
 from dataclasses import dataclass
 from operator import attrgetter
 
-from master.api.offer_explanations import explain_offers
-from master.api.pages import Listing
-from master.api.router import ApiError, Call, route
-from master.registry.frameworks import RemoveFramework
-from master.registry.records import FrameworkRecord
-from master.views.details import FrameworkDetails, framework_details
-from master.views.rows import FrameworkRow, OfferRow, framework_row, offer_row
+from trimast.master.api.offer_explanations import explain_offers
+from trimast.master.api.pages import Listing
+from trimast.master.api.router import ApiError, Call, route
+from trimast.master.registry.frameworks import RemoveFramework
+from trimast.master.registry.records import FrameworkRecord
+from trimast.master.views.details import FrameworkDetails, framework_details
+from trimast.master.views.rows import FrameworkRow, OfferRow, framework_row, offer_row
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId
 from trimast.process.clock import monotonic_ms

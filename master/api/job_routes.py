@@ -10,19 +10,20 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from master.api.framework_routes import Explanation
-from master.api.job_parser import parse_job
-from master.api.job_waiters import JobWaiters
-from master.api.pages import ITEMS_MAX, Listing, PageRequest
-from master.api.redaction import may_read_output, redact_details, redact_job, without_output
-from master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
-from master.discovery.catalog import read_addresses
-from master.leader.jobs.replacements import can_move
-from master.registry.jobs.records import JobRecord, JobState, StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
-from master.registry.ownership import bind_stored_files
-from master.views.attempts import (
+from trimast.auth.principal import current_principal
+from trimast.master.api.framework_routes import Explanation
+from trimast.master.api.job_parser import parse_job
+from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
+from trimast.master.api.redaction import may_read_output, redact_details, redact_job, without_output
+from trimast.master.api.router import WAIT_MAX_MS, ApiError, Body, Call, Count, has_labels, route
+from trimast.master.discovery.catalog import read_addresses
+from trimast.master.leader.jobs.replacements import can_move
+from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
+from trimast.master.registry.ownership import bind_stored_files
+from trimast.master.views.attempts import (
     LOCATED_MAX,
     AttemptRow,
     InstanceStates,
@@ -31,8 +32,8 @@ from master.views.attempts import (
     deciding_attempt,
     locate_outputs,
 )
-from master.views.failure_groups import item_of, select_like
-from master.views.job_rows import (
+from trimast.master.views.failure_groups import item_of, select_like
+from trimast.master.views.job_rows import (
     InstanceRow,
     JobDetails,
     JobRow,
@@ -43,7 +44,6 @@ from master.views.job_rows import (
     job_row,
     warnings_about,
 )
-from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName

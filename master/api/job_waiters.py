@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
-from master.registry.state import RegistryState
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 
 

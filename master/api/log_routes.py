@@ -9,13 +9,13 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from master.api.attempt_results import LocatedAttempt, check_may_read, find_instance
-from master.api.job_routes import find_with_attempts, refresh_job
-from master.api.router import ApiError, Call, Count, route
-from master.api.sandbox_routes import SandboxRoutes
-from master.views.attempts import InstanceStates, locate_attempt
-from master.views.failure_groups import hostname_of
 from trimast.auth.principal import current_user
+from trimast.master.api.attempt_results import LocatedAttempt, check_may_read, find_instance
+from trimast.master.api.job_routes import find_with_attempts, refresh_job
+from trimast.master.api.router import ApiError, Call, Count, route
+from trimast.master.api.sandbox_routes import SandboxRoutes
+from trimast.master.views.attempts import InstanceStates, locate_attempt
+from trimast.master.views.failure_groups import hostname_of
 from trimast.model.access import Verb
 from trimast.net.file_range import FileRange
 from trimast.process.fair_slots import FairSlots

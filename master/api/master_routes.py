@@ -5,13 +5,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from master.api.router import ApiError, Body, Call, NotLeader, route
-from master.registry.epochs import ConfirmQuorum
-from master.server.leader_check import LeaderCheck, await_callback, transfer_leadership
-from master.server.operator_requests import LeadershipLost
-from master.server.peers import MasterAddress
-from replication.config import ID_PATTERN, PeerAddress
-from replication.membership import (
+from trimast.master.api.router import ApiError, Body, Call, NotLeader, route
+from trimast.master.registry.epochs import ConfirmQuorum
+from trimast.master.server.leader_check import LeaderCheck, await_callback, transfer_leadership
+from trimast.master.server.operator_requests import LeadershipLost
+from trimast.master.server.peers import MasterAddress
+from trimast.model.access import Verb
+from trimast.model.addresses import split_host_port
+from trimast.replication.config import ID_PATTERN, PeerAddress
+from trimast.replication.membership import (
     ChangeOutcome,
     ChangeRefusalCause,
     ChangeRefused,
@@ -19,9 +21,7 @@ from replication.membership import (
     MembershipChange,
     NewMember,
 )
-from replication.replicated_log import TransferOutcome
-from trimast.model.access import Verb
-from trimast.model.addresses import split_host_port
+from trimast.replication.replicated_log import TransferOutcome
 
 _TRANSFER_FAILURES: Final = {
     TransferOutcome.UNKNOWN_REPLICA: "there is no such master",

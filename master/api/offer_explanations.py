@@ -3,8 +3,8 @@
 from collections import Counter
 from typing import Final
 
-from master.leader.state import LeaderState
-from master.views.offer_reasons import Verdict, reasons, verdicts
+from trimast.master.leader.state import LeaderState
+from trimast.master.views.offer_reasons import Verdict, reasons, verdicts
 from trimast.model.ids import FrameworkId
 from trimast.process.clock import monotonic_ms
 from trimast.process.event_loop import rest

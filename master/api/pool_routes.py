@@ -8,12 +8,12 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from master.api.pages import Listing
-from master.api.router import ApiError, Body, Call, route
-from master.registry.pool_records import MACHINE_ATTRIBUTE, POOL_ATTRIBUTE, PoolInfo
-from master.registry.pools import RemovePool, SetPool
-from master.server.hooks import BUILT_IN_HOOKS
-from master.views.pools import PoolRow, pool_row
+from trimast.master.api.pages import Listing
+from trimast.master.api.router import ApiError, Body, Call, route
+from trimast.master.registry.pool_records import MACHINE_ATTRIBUTE, POOL_ATTRIBUTE, PoolInfo
+from trimast.master.registry.pools import RemovePool, SetPool
+from trimast.master.server.hooks import BUILT_IN_HOOKS
+from trimast.master.views.pools import PoolRow, pool_row
 from trimast.model.access import Verb
 from trimast.model.attributes import Attribute, attributes_from_text
 from trimast.model.ports import PORTS

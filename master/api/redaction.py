@@ -6,12 +6,12 @@ The message of a task is free text. It may quote an item, a path, a URL or a lin
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from master.registry.jobs.records import JobRecord
-from master.views.attempts import AttemptRow
-from master.views.failure_groups import FailureGroup
-from master.views.job_rows import InstanceRow, JobDetails, JobRow
-from master.views.rows import TaskRow
 from trimast.auth.principal import current_principal
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.views.attempts import AttemptRow
+from trimast.master.views.failure_groups import FailureGroup
+from trimast.master.views.job_rows import InstanceRow, JobDetails, JobRow
+from trimast.master.views.rows import TaskRow
 from trimast.model.access import Verb
 from trimast.model.status import JobSummary
 

@@ -10,21 +10,21 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 
-from master.api.job_routes import find_job, find_like, refresh_job
-from master.api.pages import Listing, PageRequest
-from master.api.redaction import may_read_output, without_output
-from master.api.router import ApiError, Call, Count, route
-from master.registry.jobs.records import JobRecord
-from master.registry.records import TaskRecord
-from master.views.attempts import InstanceStates
-from master.views.event_rows import EventRow, select_events
-from master.views.events import ClusterHistory, Subject
-from master.views.failure_groups import item_of
-from master.views.job_definition import define_job
-from master.views.job_report import JobReport, report_job
-from master.views.job_rows import InstanceRow, count_calls, instance_row
-from master.views.timeline import Timeline, build_timeline
 from trimast.auth.principal import current_principal, current_user
+from trimast.master.api.job_routes import find_job, find_like, refresh_job
+from trimast.master.api.pages import Listing, PageRequest
+from trimast.master.api.redaction import may_read_output, without_output
+from trimast.master.api.router import ApiError, Call, Count, route
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import TaskRecord
+from trimast.master.views.attempts import InstanceStates
+from trimast.master.views.event_rows import EventRow, select_events
+from trimast.master.views.events import ClusterHistory, Subject
+from trimast.master.views.failure_groups import item_of
+from trimast.master.views.job_definition import define_job
+from trimast.master.views.job_report import JobReport, report_job
+from trimast.master.views.job_rows import InstanceRow, count_calls, instance_row
+from trimast.master.views.timeline import Timeline, build_timeline
 from trimast.model.access import Verb
 from trimast.model.status_update import CallCounts
 from trimast.process.clock import wall_ms

@@ -23,19 +23,19 @@ from typing import Annotated, Any, Final, Literal, TypeVar, get_args, get_origin
 import msgspec
 from aiohttp import web
 
-from master.api.change_watch import ChangeWatch
-from master.api.pages import Listing, PageRequest, encode_page
-from master.leader.effects import RespondToOperator
-from master.leader.events import CommandRequested, LeaderEvent
-from master.leader.state import LeaderState
-from master.registry.command import Command
-from master.registry.state import RegistryState
-from master.server.grpc_status import http_status_of
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.auth.identity_directory import MASTERS_HEADER
 from trimast.auth.principal import current_user
+from trimast.master.api.change_watch import ChangeWatch
+from trimast.master.api.pages import Listing, PageRequest, encode_page
+from trimast.master.leader.effects import RespondToOperator
+from trimast.master.leader.events import CommandRequested, LeaderEvent
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.command import Command
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.grpc_status import http_status_of
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.model.access import Verb
 from trimast.model.encodable import is_encodable
 from trimast.model.refusal import RefusalReason, Refused

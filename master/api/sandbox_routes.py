@@ -19,19 +19,19 @@ from urllib.parse import quote
 import msgspec
 from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, web
 
-from master.api.attempt_results import (
+from trimast.auth.access_log import record_read, record_refused
+from trimast.auth.call_limits import ClientCalls, usable_limit
+from trimast.auth.http_guard import on_behalf_of
+from trimast.auth.principal import current_principal
+from trimast.master.api.attempt_results import (
     LocatedAttempt,
     StoredAttempt,
     find_instance,
     find_task,
     read_attempt,
 )
-from master.api.router import ApiError, Call, Count, route
-from master.registry.ownership import owner_of_task
-from trimast.auth.access_log import record_read, record_refused
-from trimast.auth.call_limits import ClientCalls, usable_limit
-from trimast.auth.http_guard import on_behalf_of
-from trimast.auth.principal import current_principal
+from trimast.master.api.router import ApiError, Call, Count, route
+from trimast.master.registry.ownership import owner_of_task
 from trimast.model.access import Verb
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.jobs.choices import DELETED_HEADER

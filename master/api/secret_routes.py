@@ -4,13 +4,18 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import Final
 
-from master.api.pages import Listing
-from master.api.router import ApiError, Body, Call, route
-from master.auth.secret_cipher import NoSecretsKey, SecretCipher
-from master.registry.records import SecretKey, SecretRecord
-from master.registry.secrets import DeleteSecret, SetSecret, find_secret, validate_secret_access
-from master.registry.state import RegistryState
 from trimast.auth.principal import current_principal
+from trimast.master.api.pages import Listing
+from trimast.master.api.router import ApiError, Body, Call, route
+from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
+from trimast.master.registry.records import SecretKey, SecretRecord
+from trimast.master.registry.secrets import (
+    DeleteSecret,
+    SetSecret,
+    find_secret,
+    validate_secret_access,
+)
+from trimast.master.registry.state import RegistryState
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE, ROLE_CHARS_MAX, validate_role
 from trimast.model.jobs.secrets import VALUE_BYTES_MAX, to_variable, validate_secret_name

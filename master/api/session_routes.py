@@ -7,14 +7,14 @@ from typing import Annotated
 
 import msgspec
 
-from master.api.router import ApiError, Body, Call, NotLeader, route
-from master.api.web.routes import SESSION_PAGE
-from master.auth.http_credentials import digest_of_secret
-from master.leader.events import CommandRequested
-from master.registry.logins import LINK_MS, CreateLink, OpenSession
-from master.server.leader_check import LeaderCheck
 from trimast.auth.http_guard import certificate_of
 from trimast.auth.principal import ANYBODY, acting_for
+from trimast.master.api.router import ApiError, Body, Call, NotLeader, route
+from trimast.master.api.web.routes import SESSION_PAGE
+from trimast.master.auth.http_credentials import digest_of_secret
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.logins import LINK_MS, CreateLink, OpenSession
+from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.access import Verb
 from trimast.model.identity import audit_name
 from trimast.model.refusal import RefusalReason

@@ -8,20 +8,20 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from master.api.backups import backup_error
-from master.api.drill_routes import is_owner
-from master.api.redaction import redact_summary
-from master.api.router import ApiError, Call, route
-from master.config import MasterConfig
-from master.discovery.catalog import AddressReader, StaleRegistry
-from master.leader.agents import brake
-from master.registry.records import AgentRecord
-from master.server.admission import Admission
-from master.server.health import MasterHealth
-from master.server.leader_check import LeaderCheck
-from master.views.cluster_counts import agent_state_of
-from master.views.job_health import summarize_jobs
 from trimast.auth.principal import current_principal
+from trimast.master.api.backups import backup_error
+from trimast.master.api.drill_routes import is_owner
+from trimast.master.api.redaction import redact_summary
+from trimast.master.api.router import ApiError, Call, route
+from trimast.master.config import MasterConfig
+from trimast.master.discovery.catalog import AddressReader, StaleRegistry
+from trimast.master.leader.agents import brake
+from trimast.master.registry.records import AgentRecord
+from trimast.master.server.admission import Admission
+from trimast.master.server.health import MasterHealth
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.views.cluster_counts import agent_state_of
+from trimast.master.views.job_health import summarize_jobs
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
 from trimast.model.status import (

@@ -10,9 +10,9 @@ import grpc.aio
 import structlog
 from google.protobuf.message import Message
 
-from master.server.grpc_status import abort
 from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import current_principal
+from trimast.master.server.grpc_status import abort
 from trimast.process.fair_slots import NoFreeSlot
 
 log = structlog.get_logger()

@@ -5,19 +5,19 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from master.api.pages import Listing, PageRequest
-from master.api.redaction import may_read_output, redact_task, without_output
-from master.api.router import ApiError, Body, Call, Count, has_labels, route
-from master.leader.events import PauseRequested
-from master.registry.jobs.records import JobRecord
-from master.registry.records import TaskRecord
-from master.registry.state import RegistryState
-from master.registry.tasks import RequestKill
-from master.views.attempts import AttemptRow, attempt_row, deciding_attempt
-from master.views.events import LAUNCHED, ClusterHistory
-from master.views.finished_tasks import FinishedTask, find_finished_task, seek_tasks
-from master.views.rows import TaskRow, task_row
 from trimast.auth.principal import current_principal
+from trimast.master.api.pages import Listing, PageRequest
+from trimast.master.api.redaction import may_read_output, redact_task, without_output
+from trimast.master.api.router import ApiError, Body, Call, Count, has_labels, route
+from trimast.master.leader.events import PauseRequested
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import RequestKill
+from trimast.master.views.attempts import AttemptRow, attempt_row, deciding_attempt
+from trimast.master.views.events import LAUNCHED, ClusterHistory
+from trimast.master.views.finished_tasks import FinishedTask, find_finished_task, seek_tasks
+from trimast.master.views.rows import TaskRow, task_row
 from trimast.model.access import Verb
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId

@@ -9,11 +9,11 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-from master.registry.command import Entry
-from master.registry.outcome import Outcome
-from master.registry.reservations import ConvertResources
-from master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.auth.hash_chain import BYTES_MAX, ChainedFile
+from trimast.master.registry.command import Entry
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.reservations import ConvertResources
+from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.refusal import Refused
 
 NAME: Final = "audit.jsonl"

@@ -15,15 +15,21 @@ from aiohttp import web
 from msgspec import msgpack
 from prometheus_client import CollectorRegistry
 
-from master.auth.audit import AuditLog, LaunchLog
-from master.auth.basic_auth import Credentials, CredentialsRefused, authenticate
-from master.auth.grpc_users import GrpcUsers
-from master.auth.http_credentials import HttpCredentials
-from master.auth.interceptor import end_call
-from master.auth.permissions import MASTER_ROUTES
-from master.config import MasterConfig
-from master.leader.events import CommandRequested, LeaderEvent
-from master.registry.auth import (
+from trimast.auth.access_log import AccessLog
+from trimast.auth.call_limits import ClientCalls
+from trimast.auth.http_guard import HttpAccess, restrict_to_local_users
+from trimast.auth.identity_directory import AUTHORITIES_HEADER, FOUNDING_FILE, SEAL_FILE
+from trimast.auth.local_users import LocalUsers
+from trimast.auth.principal import Principal, Unidentified
+from trimast.master.auth.audit import AuditLog, LaunchLog
+from trimast.master.auth.basic_auth import Credentials, CredentialsRefused, authenticate
+from trimast.master.auth.grpc_users import GrpcUsers
+from trimast.master.auth.http_credentials import HttpCredentials
+from trimast.master.auth.interceptor import end_call
+from trimast.master.auth.permissions import MASTER_ROUTES
+from trimast.master.config import MasterConfig
+from trimast.master.leader.events import CommandRequested, LeaderEvent
+from trimast.master.registry.auth import (
     CreateAuthority,
     FinishRotation,
     GrantAccess,
@@ -31,18 +37,12 @@ from master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from master.registry.auth_state import AccessState, IdentityKey
-from master.registry.backups import SetRecoveryKey
-from master.registry.collections import keep_newest
-from master.registry.command import Entry
-from master.registry.logins import ExpireLogins, ExpireSessions
-from master.registry.outcome import Outcome
-from trimast.auth.access_log import AccessLog
-from trimast.auth.call_limits import ClientCalls
-from trimast.auth.http_guard import HttpAccess, restrict_to_local_users
-from trimast.auth.identity_directory import AUTHORITIES_HEADER, FOUNDING_FILE, SEAL_FILE
-from trimast.auth.local_users import LocalUsers
-from trimast.auth.principal import Principal, Unidentified
+from trimast.master.registry.auth_state import AccessState, IdentityKey
+from trimast.master.registry.backups import SetRecoveryKey
+from trimast.master.registry.collections import keep_newest
+from trimast.master.registry.command import Entry
+from trimast.master.registry.logins import ExpireLogins, ExpireSessions
+from trimast.master.registry.outcome import Outcome
 from trimast.model.access import AuthorityRecord, Grant, InitialAccess
 from trimast.model.identity import Identity, IdentityKind, audit_name
 from trimast.model.refusal import Refused
@@ -52,10 +52,10 @@ from trimast.process.clock import wall_ms
 from trimast.process.disk_threads import DiskThreads
 
 if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
-    from master.auth.certificates import Signer
     from trimast.auth.authority import Seal
     from trimast.auth.identification import Identifier
     from trimast.auth.own_identity import OwnIdentity
+    from trimast.master.auth.certificates import Signer
 
 log = structlog.get_logger()
 
@@ -125,11 +125,11 @@ class MasterAccess:
             self._load(config.identity)
 
     def _load(self, directory: Path) -> None:
-        from master.auth.certificates import Signer
         from trimast.auth.authority import Seal
         from trimast.auth.bootstrap import unpack_identity
         from trimast.auth.identification import Identifier
         from trimast.auth.own_identity import OwnIdentity
+        from trimast.master.auth.certificates import Signer
 
         if self._config.join is not None:
             unpack_identity(self._config.join, directory)
@@ -149,7 +149,7 @@ class MasterAccess:
     def _refresh_certificate(self, authorities: tuple[AuthorityRecord, ...]) -> None:
         """Renew or reload the certificate. This blocks."""
         if self.identity is not None and self._seal is not None:
-            from master.auth.certificates import refresh_certificate
+            from trimast.master.auth.certificates import refresh_certificate
 
             hosts = (self._config.host, *self._config.host_names)
             refresh_certificate(self.identity, self._seal, authorities, hosts)

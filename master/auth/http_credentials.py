@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from master.auth.basic_auth import Authentication, Credentials
-from master.registry.auth_state import AccessState
 from trimast.auth.http_guard import Credential, SessionEnded
 from trimast.auth.principal import Principal
+from trimast.master.auth.basic_auth import Authentication, Credentials
+from trimast.master.registry.auth_state import AccessState
 from trimast.model.identity import IdentityKind
 from trimast.process.clock import wall_ms
 

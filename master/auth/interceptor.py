@@ -21,10 +21,6 @@ import grpc.aio
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from master.auth.grpc_users import describe_call, ip_address_of
-from master.auth.permissions import validate_method_access
-from master.server.grpc_status import abort
-from master.server.streams import IdleStreams
 from trimast.auth.access_log import record_refused
 from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.principal import (
@@ -34,6 +30,10 @@ from trimast.auth.principal import (
     current_principal,
     set_current_principal,
 )
+from trimast.master.auth.grpc_users import describe_call, ip_address_of
+from trimast.master.auth.permissions import validate_method_access
+from trimast.master.server.grpc_status import abort
+from trimast.master.server.streams import IdleStreams
 from trimast.net.metrics import RESPONSE_BUCKETS_S
 from trimast.net.open_files import REMEDY
 from trimast.process.clock import monotonic_ms

@@ -18,21 +18,21 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
-from master.api.router import ApiError, Body, Call, route
-from master.auth.certificates import BadSigningRequest, Signer, SigningRequest
-from master.leader.events import CommandRequested
-from master.registry.auth import EnrollIdentity
-from master.registry.auth_state import AccessState, IdentityKey
-from master.registry.outcome import Outcome
-from master.server.grpc_status import http_status_of
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.server.operator_requests import OperatorRequests
-from master.server.peers import peers_from_text
 from trimast.auth.access_log import FailedAttempts
 from trimast.auth.authority import NoAuthority, authority_to_json
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.principal import ANYBODY, acting_for
+from trimast.master.api.router import ApiError, Body, Call, route
+from trimast.master.auth.certificates import BadSigningRequest, Signer, SigningRequest
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.auth import EnrollIdentity
+from trimast.master.registry.auth_state import AccessState, IdentityKey
+from trimast.master.registry.outcome import Outcome
+from trimast.master.server.grpc_status import http_status_of
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.operator_requests import OperatorRequests
+from trimast.master.server.peers import peers_from_text
 from trimast.model.access import IdentityRecord
 from trimast.model.identity import IdentityKind, is_name
 from trimast.model.ids import AgentId

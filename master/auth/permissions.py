@@ -6,34 +6,39 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.leader import events as ev
-from master.leader.effects import CloseFrameworkStream
-from master.leader.events import FrameworkSubscribed, LeaderEvent
-from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
-from master.registry.auth import EnrollIdentity
-from master.registry.backups import ReleaseHold
-from master.registry.command import Command
-from master.registry.epochs import ConfirmQuorum
-from master.registry.failovers import BeginDrill
-from master.registry.jobs.command import validate_start
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.submission import SubmitJob
-from master.registry.logins import CreateLink
-from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
-from master.registry.ownership import OWNED_COMMANDS, name_of_job, owner_of_task, validate_access
-from master.registry.state import RegistryState
-from master.registry.tasks import RequestKill
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.auth.access_log import record_refused
 from trimast.auth.http_guard import Routes
 from trimast.auth.principal import Principal, current_principal
+from trimast.master.leader import events as ev
+from trimast.master.leader.effects import CloseFrameworkStream
+from trimast.master.leader.events import FrameworkSubscribed, LeaderEvent
+from trimast.master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
+from trimast.master.registry.auth import EnrollIdentity
+from trimast.master.registry.backups import ReleaseHold
+from trimast.master.registry.command import Command
+from trimast.master.registry.epochs import ConfirmQuorum
+from trimast.master.registry.failovers import BeginDrill
+from trimast.master.registry.jobs.command import validate_start
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.logins import CreateLink
+from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.ownership import (
+    OWNED_COMMANDS,
+    name_of_job,
+    owner_of_task,
+    validate_access,
+)
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Verb, validate_run
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
 from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 _CLUSTER_COMMANDS: Final = (
     *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),

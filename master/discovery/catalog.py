@@ -5,11 +5,11 @@ from functools import cached_property
 from hashlib import sha256
 from typing import Final, NamedTuple, Protocol
 
-from master.registry.state import RegistryState
-from master.views.service_addresses import InstanceAddress, address_of, numbers_of
-from replication.replicated_log import LogStatus
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.service_addresses import InstanceAddress, address_of, numbers_of
 from trimast.model.ids import JobName
 from trimast.process.event_loop import Slice, rest
+from trimast.replication.replicated_log import LogStatus
 
 CACHE_PER_INSTANCE_S: Final = 0.000_05
 """How long cached addresses are reused after a change, per instance of the service.

@@ -9,8 +9,8 @@ import structlog
 from dns.rcode import Rcode
 from prometheus_client import CollectorRegistry, Counter
 
-from master.discovery.catalog import AddressReader
-from master.discovery.dns_resolver import Forwarder, HostAddresses, QueryHandler
+from trimast.master.discovery.catalog import AddressReader
+from trimast.master.discovery.dns_resolver import Forwarder, HostAddresses, QueryHandler
 from trimast.model.addresses import join_host_port
 from trimast.net.errors import CannotListen, reason_of
 from trimast.process.event_loop import Throttle

@@ -10,11 +10,11 @@ from typing import Any, Final, Literal
 
 from aiohttp import web
 
-from master.api.router import ApiError, Call, route
-from master.api.status_routes import TargetGroup
-from master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
-from master.registry.jobs.records import JobRecord
-from master.views.service_addresses import InstanceAddress, services_of
+from trimast.master.api.router import ApiError, Call, route
+from trimast.master.api.status_routes import TargetGroup
+from trimast.master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.views.service_addresses import InstanceAddress, services_of
 from trimast.model.access import Verb
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import PORTS_MAX

@@ -3,17 +3,17 @@
 from functools import partial
 from typing import Final
 
-from master.leader.agents.usable_resources import offerable
-from master.leader.allocator.allocator import is_worth_offering
-from master.leader.allocator.ledger import holder_of
-from master.leader.allocator.pacing import Prospect
-from master.leader.effects import LeaderEffect
-from master.leader.frameworks.offers import open_offer, send_offers
-from master.leader.jobs.queue_updates import wake_for_changes
-from master.leader.jobs.starts import CHECKS_MAX, take_turn
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.records import Participant
+from trimast.master.leader.agents.usable_resources import offerable
+from trimast.master.leader.allocator.allocator import is_worth_offering
+from trimast.master.leader.allocator.ledger import holder_of
+from trimast.master.leader.allocator.pacing import Prospect
+from trimast.master.leader.effects import LeaderEffect
+from trimast.master.leader.frameworks.offers import open_offer, send_offers
+from trimast.master.leader.jobs.queue_updates import wake_for_changes
+from trimast.master.leader.jobs.starts import CHECKS_MAX, take_turn
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import Participant
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId
 from trimast.model.resource_kind import visible_to

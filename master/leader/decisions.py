@@ -3,63 +3,67 @@
 Only here do agents and frameworks learn of a command: nothing is announced before it is committed.
 """
 
-from master.leader.agents.drain import on_drain_decided
-from master.leader.agents.loss import on_agent_marked_unreachable, on_agent_removal_decided
-from master.leader.agents.registration import on_access_decided, on_agent_admitted, on_agent_trusted
-from master.leader.agents.reports import (
+from trimast.master.leader.agents.drain import on_drain_decided
+from trimast.master.leader.agents.loss import on_agent_marked_unreachable, on_agent_removal_decided
+from trimast.master.leader.agents.registration import (
+    on_access_decided,
+    on_agent_admitted,
+    on_agent_trusted,
+)
+from trimast.master.leader.agents.reports import (
     on_acknowledgement_decided,
     on_report_decided,
     on_task_marked_gone,
 )
-from master.leader.effects import LeaderEffect, RespondToOperator, propose
-from master.leader.events import CommandDecided, CommandRequested
-from master.leader.frameworks.accept_steps import on_conversion_decided
-from master.leader.frameworks.launch import on_launch_decided
-from master.leader.frameworks.operation_feedback import on_operation_acknowledgement_decided
-from master.leader.frameworks.reconciliation import on_kill_decided
-from master.leader.frameworks.subscription import (
+from trimast.master.leader.effects import LeaderEffect, RespondToOperator, propose
+from trimast.master.leader.events import CommandDecided, CommandRequested
+from trimast.master.leader.frameworks.accept_steps import on_conversion_decided
+from trimast.master.leader.frameworks.launch import on_launch_decided
+from trimast.master.leader.frameworks.operation_feedback import on_operation_acknowledgement_decided
+from trimast.master.leader.frameworks.reconciliation import on_kill_decided
+from trimast.master.leader.frameworks.subscription import (
     on_framework_admitted,
     on_framework_removed,
     on_tasks_retired,
 )
-from master.leader.jobs.cron import budget_for, on_cron_run_decided
-from master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
-from master.leader.jobs.queue_updates import update_jobs
-from master.leader.jobs.replacements import keep_room_for_replacements
-from master.leader.jobs.reports import on_instance_reports_decided
-from master.leader.jobs.rolling_updates import on_job_changed
-from master.leader.jobs.starts import on_instances_started
-from master.leader.jobs.stops import kill_tasks, on_instances_stopped, on_job_action_decided
-from master.leader.operator_commands import on_operators_conversion_decided
-from master.leader.periodic import PeriodicTask
-from master.leader.pools.machines import note_use, on_machine_moved, on_machines_requested
-from master.leader.restore_hold import on_hold_released
-from master.leader.roles import apply_role_changes, validate_role_limits
-from master.leader.state import LeaderState
-from master.registry.agents import (
+from trimast.master.leader.jobs.cron import budget_for, on_cron_run_decided
+from trimast.master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
+from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.jobs.replacements import keep_room_for_replacements
+from trimast.master.leader.jobs.reports import on_instance_reports_decided
+from trimast.master.leader.jobs.rolling_updates import on_job_changed
+from trimast.master.leader.jobs.starts import on_instances_started
+from trimast.master.leader.jobs.stops import kill_tasks, on_instances_stopped, on_job_action_decided
+from trimast.master.leader.operator_commands import on_operators_conversion_decided
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.pools.machines import note_use, on_machine_moved, on_machines_requested
+from trimast.master.leader.restore_hold import on_hold_released
+from trimast.master.leader.roles import apply_role_changes, validate_role_limits
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
     RemoveAgent,
     TrustAgent,
 )
-from master.registry.auth import AccessCommand
-from master.registry.backups import ReleaseHold
-from master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
-from master.registry.jobs.cron import RunCronJob
-from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
-from master.registry.jobs.routes import validate_route_labels
-from master.registry.jobs.starts import PrefetchInstances, StartInstances
-from master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
-from master.registry.jobs.surges import SurgeInstances
-from master.registry.pools import MoveMachine, RequestMachines, SetPool
-from master.registry.reservations import (
+from trimast.master.registry.auth import AccessCommand
+from trimast.master.registry.backups import ReleaseHold
+from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
+from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.jobs.routes import validate_route_labels
+from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
+from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
+from trimast.master.registry.jobs.surges import SurgeInstances
+from trimast.master.registry.pools import MoveMachine, RequestMachines, SetPool
+from trimast.master.registry.reservations import (
     AcknowledgeOperation,
     ConvertResources,
     RemoveDestroyedVolumes,
 )
-from master.registry.roles import SetRoles
-from master.registry.tasks import (
+from trimast.master.registry.roles import SetRoles
+from trimast.master.registry.tasks import (
     AcknowledgeStatusUpdate,
     LaunchGroup,
     LaunchTask,

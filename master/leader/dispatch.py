@@ -3,49 +3,49 @@
 from dataclasses import dataclass, replace
 from typing import assert_never
 
-from master.leader import events as ev
-from master.leader.agents import brake
-from master.leader.agents.capacity import on_broken_gpus, on_disk_pressure_changed
-from master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
-from master.leader.agents.registration import on_agent_connected, on_inventory_received
-from master.leader.agents.reports import on_agent_reported, on_report_acknowledged
-from master.leader.agents.stalls import on_stall_reported
-from master.leader.decisions import on_command_decided, on_command_requested
-from master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
-from master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
-from master.leader.frameworks.accept import on_offers_accepted
-from master.leader.frameworks.accept_steps import on_volumes_destroyed
-from master.leader.frameworks.decline import (
+from trimast.master.leader import events as ev
+from trimast.master.leader.agents import brake
+from trimast.master.leader.agents.capacity import on_broken_gpus, on_disk_pressure_changed
+from trimast.master.leader.agents.loss import on_agent_disconnected, on_goodbye, on_pong_received
+from trimast.master.leader.agents.registration import on_agent_connected, on_inventory_received
+from trimast.master.leader.agents.reports import on_agent_reported, on_report_acknowledged
+from trimast.master.leader.agents.stalls import on_stall_reported
+from trimast.master.leader.decisions import on_command_decided, on_command_requested
+from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
+from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
+from trimast.master.leader.frameworks.accept import on_offers_accepted
+from trimast.master.leader.frameworks.accept_steps import on_volumes_destroyed
+from trimast.master.leader.frameworks.decline import (
     on_offers_declined,
     on_offers_revived,
     on_offers_suppressed,
 )
-from master.leader.frameworks.executor_messages import (
+from trimast.master.leader.frameworks.executor_messages import (
     on_executor_exited,
     on_executor_message,
     on_executor_shutdown_requested,
     on_framework_message,
 )
-from master.leader.frameworks.operation_feedback import on_operation_acknowledged
-from master.leader.frameworks.paced_responses import on_stream_drained
-from master.leader.frameworks.reconciliation import (
+from trimast.master.leader.frameworks.operation_feedback import on_operation_acknowledged
+from trimast.master.leader.frameworks.paced_responses import on_stream_drained
+from trimast.master.leader.frameworks.reconciliation import (
     on_kill_requested,
     on_operation_states_requested,
     on_reconciliation_requested,
     on_state_check_requested,
 )
-from master.leader.frameworks.subscription import (
+from trimast.master.leader.frameworks.subscription import (
     on_framework_disconnected,
     on_framework_subscribed,
     on_framework_update_requested,
     on_teardown_requested,
 )
-from master.leader.operator_commands import on_conversion_requested, on_pause_requested
-from master.leader.pools.machines import on_hook_finished
-from master.leader.requests import request_number, respond_to_request
-from master.leader.state import LeaderState
-from master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
-from master.leader.timers import next_deadline_ms, on_deadline_passed
+from trimast.master.leader.operator_commands import on_conversion_requested, on_pause_requested
+from trimast.master.leader.pools.machines import on_hook_finished
+from trimast.master.leader.requests import request_number, respond_to_request
+from trimast.master.leader.state import LeaderState
+from trimast.master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
+from trimast.master.leader.timers import next_deadline_ms, on_deadline_passed
 from trimast.model import agent_link
 from trimast.model.agent_link import AgentRejected, Hello
 from trimast.model.operation import Operation

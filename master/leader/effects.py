@@ -1,11 +1,11 @@
 """Effects: the actions that the leader's core asks its server to perform."""
 
-from master.leader.presence import StreamId
-from master.leader.state import LeaderState
-from master.registry.command import Command, Entry
-from master.registry.jobs.limits import JobBudget
-from master.registry.outcome import Outcome
-from master.registry.pool_records import PoolInfo, PoolMachine
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.jobs.limits import JobBudget
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.pool_records import PoolInfo, PoolMachine
 from trimast.model.agent_link import LinkId, Order
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId

@@ -2,11 +2,11 @@
 
 from dataclasses import dataclass
 
-from master.leader.presence import StreamId
-from master.leader.steps import Step
-from master.registry.command import Command
-from master.registry.outcome import Outcome
-from master.registry.pool_records import PoolMachine
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.steps import Step
+from trimast.master.registry.command import Command
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.pool_records import PoolMachine
 from trimast.model.agent_link import AgentMessage, LinkId
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId

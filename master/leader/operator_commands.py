@@ -2,15 +2,21 @@
 
 from typing import Final
 
-from master.leader.effects import LeaderEffect, LogOperation, RespondToOperator, SendOrder, propose
-from master.leader.events import CommandDecided, ConversionRequested, PauseRequested
-from master.leader.frameworks.offers import withdraw_offers_of_agent
-from master.leader.presence import LinkStage
-from master.leader.roles import limits_against
-from master.leader.state import LeaderState
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import Participant
-from master.registry.reservations import ConvertResources, validate_volumes
+from trimast.master.leader.effects import (
+    LeaderEffect,
+    LogOperation,
+    RespondToOperator,
+    SendOrder,
+    propose,
+)
+from trimast.master.leader.events import CommandDecided, ConversionRequested, PauseRequested
+from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
+from trimast.master.leader.presence import LinkStage
+from trimast.master.leader.roles import limits_against
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import Participant
+from trimast.master.registry.reservations import ConvertResources, validate_volumes
 from trimast.model.agent_link import KeepVolumes, PauseTask
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import FrameworkId, TaskKey

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, NewType
 
-from master.leader.settings import MS_PER_AGENT
+from trimast.master.leader.settings import MS_PER_AGENT
 from trimast.model.agent import AgentInfo, BrokenGpu
 from trimast.model.agent_link import LinkId, TaskSample
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey

@@ -7,14 +7,14 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from master.leader import events as ev
-from master.leader.effects import LeaderEffect, RespondToOperator
-from master.registry.agents import AdmitAgent
-from master.registry.frameworks import AdmitFramework
-from master.registry.jobs.reports import UpdateInstanceStatuses
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.reservations import ConvertResources
-from master.registry.tasks import LaunchGroup, LaunchTask
+from trimast.master.leader import events as ev
+from trimast.master.leader.effects import LeaderEffect, RespondToOperator
+from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.frameworks import AdmitFramework
+from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.reservations import ConvertResources
+from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.refusal import RefusalReason
 
 _NON_REQUEST_EVENTS: Final = (

@@ -7,14 +7,14 @@ differ from the registry sends its inventory whenever it connects.
 
 from collections.abc import Iterable
 
-from master.leader.agents.missing_tasks import report_task_gone
-from master.leader.effects import LeaderEffect, SendOrder
-from master.leader.jobs.queue_updates import update_jobs
-from master.leader.periodic import PeriodicTask
-from master.leader.presence import AgentLink
-from master.leader.state import LeaderState
-from master.registry.backups import ReleaseHold
-from master.registry.records import TaskRecord
+from trimast.master.leader.agents.missing_tasks import report_task_gone
+from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentLink
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.backups import ReleaseHold
+from trimast.master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.info import JOBS

@@ -6,14 +6,14 @@ from itertools import chain
 from math import log
 from typing import Final
 
-from master.leader.effects import LeaderEffect
-from master.leader.frameworks.offers import rescind
-from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
-from master.leader.jobs.ready_agents import update_usage_outside
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.roles import SetRoles
-from master.registry.usage import DAY_MS
+from trimast.master.leader.effects import LeaderEffect
+from trimast.master.leader.frameworks.offers import rescind
+from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
+from trimast.master.leader.jobs.ready_agents import update_usage_outside
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.roles import SetRoles
+from trimast.master.registry.usage import DAY_MS
 from trimast.model.framework import Offer, is_within_role
 from trimast.model.resources import Resources, milli_text
 

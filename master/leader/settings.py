@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Final
 
-from master.leader.jobs.queue import QueuePolicy
+from trimast.master.leader.jobs.queue import QueuePolicy
 
 MS_PER_AGENT: Final = 5
 """Pings are at least this far apart, and deadlines grow by this much with each agent."""

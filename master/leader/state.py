@@ -5,21 +5,21 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from master.leader.allocator.allocator import Allocator
-from master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
-from master.leader.allocator.role_tree import RoleTree
-from master.leader.frameworks.deliveries import Deliveries
-from master.leader.jobs.queue import JobQueue
-from master.leader.jobs.scheduler import JobScheduler
-from master.leader.periodic import PeriodicTask
-from master.leader.pools.memory import PoolMemory
-from master.leader.presence import AgentPresence, FrameworkPresence, StreamId
-from master.leader.settings import MS_PER_AGENT, LeaderSettings
-from master.leader.steps import Step
-from master.registry.command import Command
-from master.registry.records import AgentState, Participant
-from master.registry.state import RegistryState
-from master.registry.tasks import LaunchGroup, LaunchTask
+from trimast.master.leader.allocator.allocator import Allocator
+from trimast.master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
+from trimast.master.leader.allocator.role_tree import RoleTree
+from trimast.master.leader.frameworks.deliveries import Deliveries
+from trimast.master.leader.jobs.queue import JobQueue
+from trimast.master.leader.jobs.scheduler import JobScheduler
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.pools.memory import PoolMemory
+from trimast.master.leader.presence import AgentPresence, FrameworkPresence, StreamId
+from trimast.master.leader.settings import MS_PER_AGENT, LeaderSettings
+from trimast.master.leader.steps import Step
+from trimast.master.registry.command import Command
+from trimast.master.registry.records import AgentState, Participant
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId, TaskKey
 from trimast.model.operation import Operation
 from trimast.model.resources import NOTHING, Resources

@@ -2,15 +2,15 @@
 
 from collections import deque
 
-from master.leader.agents.loss import continue_removal
-from master.leader.allocator.ledger import Accounts, AgentAccount
-from master.leader.jobs.queue_updates import update_jobs
-from master.leader.jobs.stops import restart_instances, stop_later
-from master.leader.periodic import PeriodicTask
-from master.leader.settings import LeaderSettings
-from master.leader.state import LeaderState
-from master.registry.records import Participant
-from master.registry.state import RegistryState
+from trimast.master.leader.agents.loss import continue_removal
+from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
+from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.jobs.stops import restart_instances, stop_later
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import Participant
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING

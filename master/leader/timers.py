@@ -5,33 +5,37 @@ from itertools import islice
 from operator import itemgetter
 from typing import Final
 
-from master.leader.agents.drain import drain_agents
-from master.leader.agents.loss import drop_unresponsive_links, mark_lost_agents, remove_agents
-from master.leader.allocation import allocate
-from master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder, propose
-from master.leader.frameworks.accept_steps import resume_paused
-from master.leader.frameworks.offers import expire_filters, rescind_expired
-from master.leader.frameworks.operation_feedback import repeat_operation_updates
-from master.leader.frameworks.status_updates import retry_deliveries
-from master.leader.frameworks.subscription import retire_tasks_of_removed
-from master.leader.jobs.autoscaling import scale_services
-from master.leader.jobs.cron import run_cron_jobs
-from master.leader.jobs.offer_reclaim import reclaim_offers
-from master.leader.jobs.preemption import preempt_instances
-from master.leader.jobs.prefetch import revoke_overdue_prefetches
-from master.leader.jobs.queue_updates import requeue_jobs, retry_instances
-from master.leader.jobs.reservations import maintain_reservations
-from master.leader.jobs.rolling_updates import advance_rolling_updates
-from master.leader.jobs.stops import replace_lost_instances, stop_instances
-from master.leader.jobs.surges import advance_surges
-from master.leader.periodic import PeriodicTask
-from master.leader.pools.machines import scale_pools
-from master.leader.presence import LinkStage
-from master.leader.restore_hold import resolve_differences
-from master.leader.roles import count_past_usage
-from master.leader.state import LeaderState
-from master.registry.frameworks import RemoveFramework
-from master.registry.versions import COMMAND_VERSION, AdoptRules
+from trimast.master.leader.agents.drain import drain_agents
+from trimast.master.leader.agents.loss import (
+    drop_unresponsive_links,
+    mark_lost_agents,
+    remove_agents,
+)
+from trimast.master.leader.allocation import allocate
+from trimast.master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder, propose
+from trimast.master.leader.frameworks.accept_steps import resume_paused
+from trimast.master.leader.frameworks.offers import expire_filters, rescind_expired
+from trimast.master.leader.frameworks.operation_feedback import repeat_operation_updates
+from trimast.master.leader.frameworks.status_updates import retry_deliveries
+from trimast.master.leader.frameworks.subscription import retire_tasks_of_removed
+from trimast.master.leader.jobs.autoscaling import scale_services
+from trimast.master.leader.jobs.cron import run_cron_jobs
+from trimast.master.leader.jobs.offer_reclaim import reclaim_offers
+from trimast.master.leader.jobs.preemption import preempt_instances
+from trimast.master.leader.jobs.prefetch import revoke_overdue_prefetches
+from trimast.master.leader.jobs.queue_updates import requeue_jobs, retry_instances
+from trimast.master.leader.jobs.reservations import maintain_reservations
+from trimast.master.leader.jobs.rolling_updates import advance_rolling_updates
+from trimast.master.leader.jobs.stops import replace_lost_instances, stop_instances
+from trimast.master.leader.jobs.surges import advance_surges
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.pools.machines import scale_pools
+from trimast.master.leader.presence import LinkStage
+from trimast.master.leader.restore_hold import resolve_differences
+from trimast.master.leader.roles import count_past_usage
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.frameworks import RemoveFramework
+from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.model.agent_link import Ping
 
 PINGS_MAX: Final = 25

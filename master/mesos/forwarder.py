@@ -16,19 +16,19 @@ import structlog
 from aiohttp import web
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from master.auth.interceptor import Caller, CallLimits
-from master.mesos.live_stream import LiveStream
-from master.mesos.redirects import leader_address
-from master.server.leader_check import LeaderCheck
-from master.server.streams import SlowReader
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.auth.http_guard import on_behalf_of
 from trimast.auth.principal import current_principal, current_user
+from trimast.master.auth.interceptor import Caller, CallLimits
+from trimast.master.mesos.live_stream import LiveStream
+from trimast.master.mesos.redirects import leader_address
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.streams import SlowReader
 from trimast.mesos.calls import Refusal, parse_call, read_body
 from trimast.net.relay import whole_chunks
 from trimast.process.event_loop import Throttle, rest
 from trimast.process.fair_slots import FairSlots
 from trimast.process.fatal import start_critical_task
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 log = structlog.get_logger()
 

@@ -7,14 +7,13 @@ from typing import Final
 from aiohttp import web
 from google.protobuf.message import Message
 
-from master.mesos import operator_queries
-from master.mesos.operator_commands import OperatorCommands, log_command
-from master.mesos.operator_queries import quota_status, weight_infos
-from master.mesos.redirects import confirmed_leader, leader_or_redirect
-from master.registry.state import RegistryState
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from protos.mesos.v1.master import master_pb2
+from trimast.master.mesos import operator_queries
+from trimast.master.mesos.operator_commands import OperatorCommands, log_command
+from trimast.master.mesos.operator_queries import quota_status, weight_infos
+from trimast.master.mesos.redirects import confirmed_leader, leader_or_redirect
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
 from trimast.mesos.calls import Refusal, check_method, read_body
 from trimast.mesos.facts import MASTER
 from trimast.mesos.json_parser import message_from_json
@@ -22,6 +21,7 @@ from trimast.mesos.json_writer import message_to_json
 from trimast.mesos.legacy_routes import Handler, add_endpoint, text_response
 from trimast.net.large_input import read_input
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1.master import master_pb2
 
 _Call = master_pb2.Call
 _BODIES: Final[Mapping[str, tuple[str, type]]] = {

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
-from master.views.registry_view import Groups, RegistryView, statuses_of
-from master.views.roles import (
+from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
+from trimast.master.views.registry_view import Groups, RegistryView, statuses_of
+from trimast.master.views.roles import (
     RolePorts,
     RoleRow,
     RoleShares,

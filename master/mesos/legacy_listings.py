@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from master.mesos.legacy_json import (
+from trimast.master.mesos.legacy_json import (
     LIMIT_DEFAULT,
     TaskQuery,
     agent_documents,
@@ -20,13 +20,13 @@ from master.mesos.legacy_json import (
     selected_tasks,
     task_documents,
 )
-from master.mesos.master_info import MasterDescription
-from master.mesos.redirects import NO_LEADER, confirmed_leader
-from master.registry.records import TaskRecord
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.views.registry_view import BATCH_SIZE, RegistryView, group, take_view
-from master.views.roles import (
+from trimast.master.mesos.master_info import MasterDescription
+from trimast.master.mesos.redirects import NO_LEADER, confirmed_leader
+from trimast.master.registry.records import TaskRecord
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.views.registry_view import BATCH_SIZE, RegistryView, group, take_view
+from trimast.master.views.roles import (
     RoleRow,
     RoleShares,
     ports_by_role,

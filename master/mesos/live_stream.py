@@ -7,7 +7,7 @@ from typing import Final
 from aiohttp import web
 from google.protobuf.message import Message
 
-from master.server.streams import SlowReader
+from trimast.master.server.streams import SlowReader
 from trimast.mesos.record_stream import NotRead, RecordStream
 from trimast.process.event_loop import Throttle
 

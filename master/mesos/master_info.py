@@ -3,13 +3,13 @@
 import socket
 from typing import Any, Final
 
-from master.config import MasterConfig
-from master.server.leadership import ActiveLeader
-from master.server.peers import PeerDirectory
-from protos.mesos.v1 import mesos_pb2
+from trimast.master.config import MasterConfig
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.peers import PeerDirectory
 from trimast.mesos.facts import MASTER, MASTER_CAPABILITIES, MESOS_VERSION, version_document
 from trimast.mesos.legacy_routes import flags_of
 from trimast.model.addresses import join_host_port, split_host_port
+from trimast.protos.mesos.v1 import mesos_pb2
 
 
 def master_info(directory: PeerDirectory) -> mesos_pb2.MasterInfo:

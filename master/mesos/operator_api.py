@@ -5,15 +5,14 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from master.mesos.master_info import MasterDescription, master_info
-from master.mesos.operator_commands import COMMANDS, OperatorCommands, log_command
-from master.mesos.operator_queries import CLUSTER_QUERIES, MAINTENANCE_QUERIES, ROLE_QUERIES
-from master.mesos.operator_stream import OperatorStream
-from master.mesos.redirects import NO_LEADER, confirmed_leader, leader_or_redirect
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.views.registry_view import take_view
-from protos.mesos.v1.master import master_pb2
+from trimast.master.mesos.master_info import MasterDescription, master_info
+from trimast.master.mesos.operator_commands import COMMANDS, OperatorCommands, log_command
+from trimast.master.mesos.operator_queries import CLUSTER_QUERIES, MAINTENANCE_QUERIES, ROLE_QUERIES
+from trimast.master.mesos.operator_stream import OperatorStream
+from trimast.master.mesos.redirects import NO_LEADER, confirmed_leader, leader_or_redirect
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.views.registry_view import take_view
 from trimast.mesos.calls import Refusal, accepted_type, encoded, in_slices, read_call
 from trimast.mesos.facts import MASTER
 from trimast.mesos.legacy_routes import (
@@ -31,6 +30,7 @@ from trimast.mesos.operator_calls import (
     not_supported,
 )
 from trimast.mesos.renderer import Renderer
+from trimast.protos.mesos.v1.master import master_pb2
 
 _Call = master_pb2.Call
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Collection, Iterator
 
-from master.leader.frameworks.operation_feedback import finished_update
-from master.registry.records import (
+from trimast.master.leader.frameworks.operation_feedback import finished_update
+from trimast.master.registry.records import (
     AgentRecord,
     FrameworkRecord,
     FrameworkState,
@@ -11,11 +11,9 @@ from master.registry.records import (
     TaskRecord,
     visible_state,
 )
-from master.views.executors_of import ExecutorIds
-from master.views.registry_view import statuses_of
-from master.views.roles import RoleShares, shares_of_offers
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.master import master_pb2
+from trimast.master.views.executors_of import ExecutorIds
+from trimast.master.views.registry_view import statuses_of
+from trimast.master.views.roles import RoleShares, shares_of_offers
 from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.offers import offer_to_proto, operation_update_to_proto, resources_of
 from trimast.mesos.codecs.offers import operation_to_proto as operation_info_to_proto
@@ -33,6 +31,8 @@ from trimast.mesos.resource_formats import fit_resources
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId
 from trimast.model.resources import Resources
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.master import master_pb2
 
 _Agent = master_pb2.Response.GetAgents.Agent
 _Framework = master_pb2.Response.GetFrameworks.Framework

@@ -6,25 +6,26 @@ from typing import Final
 import structlog
 from aiohttp import web
 
-from master.auth.basic_auth import request_principal
-from master.leader.agents.drain import find_down_machines, machine_ids_of, validate_activation
-from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent
-from master.leader.state import LeaderState
-from master.registry.agents import DrainAgent, RemoveAgent
-from master.registry.command import Command
-from master.registry.frameworks import RemoveFramework
-from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
-from master.registry.records import Drain, MachineId, MachineRecord
-from master.registry.roles import RoleChange, SetRoles, check_role
-from master.registry.state import RegistryState
-from master.server.grpc_status import mesos_status_of
-from master.server.leadership import ActiveLeader
-from master.server.operator_requests import LeadershipLost, OperatorRequests
-from master.views.roles import validate_guarantees
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.maintenance import maintenance_pb2
-from protos.mesos.v1.master import master_pb2
 from trimast.auth.access_log import record_refused
+from trimast.master.auth.basic_auth import request_principal
+from trimast.master.leader.agents.drain import (
+    find_down_machines,
+    machine_ids_of,
+    validate_activation,
+)
+from trimast.master.leader.events import CommandRequested, ConversionRequested, LeaderEvent
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import DrainAgent, RemoveAgent
+from trimast.master.registry.command import Command
+from trimast.master.registry.frameworks import RemoveFramework
+from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.records import Drain, MachineId, MachineRecord
+from trimast.master.registry.roles import RoleChange, SetRoles, check_role
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.grpc_status import mesos_status_of
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
+from trimast.master.views.roles import validate_guarantees
 from trimast.mesos.calls import Refusal
 from trimast.mesos.codecs.resources import check_resource_count, resources_from_proto, scalar_milli
 from trimast.model.addresses import address_in
@@ -36,6 +37,9 @@ from trimast.model.resource_kind import is_plain, kinds_in
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
 from trimast.net.messages import BadMessage
 from trimast.process.clock import wall_ms
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.maintenance import maintenance_pb2
+from trimast.protos.mesos.v1.master import master_pb2
 
 log = structlog.get_logger()
 

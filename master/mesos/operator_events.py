@@ -8,20 +8,22 @@ from typing import Final, assert_never
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from master.leader.effects import LeaderEffect, SendOrder
-from master.leader.presence import LinkStage
-from master.leader.state import LeaderState
-from master.mesos.operator_codec import (
+from trimast.auth.call_limits import is_limited, usable_limit
+from trimast.auth.principal import current_principal
+from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.leader.presence import LinkStage
+from trimast.master.leader.state import LeaderState
+from trimast.master.mesos.operator_codec import (
     agent_to_proto,
     framework_info_of,
     framework_to_proto,
     task_to_proto,
 )
-from master.registry.agents import AdmitAgent
-from master.registry.command import Command
-from master.registry.outcome import Outcome
-from master.server.streams import Outbox
-from master.views.cluster_events import (
+from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.command import Command
+from trimast.master.registry.outcome import Outcome
+from trimast.master.server.streams import Outbox
+from trimast.master.views.cluster_events import (
     AgentAdded,
     AgentRemoved,
     ClusterEvent,
@@ -32,12 +34,9 @@ from master.views.cluster_events import (
     TaskUpdated,
     cluster_events,
 )
-from master.views.executors_of import executors_of
-from master.views.registry_view import JOBS_FRAMEWORK
-from master.views.roles import shares_of_offers, shares_of_tasks
-from protos.mesos.v1.master import master_pb2
-from trimast.auth.call_limits import is_limited, usable_limit
-from trimast.auth.principal import current_principal
+from trimast.master.views.executors_of import executors_of
+from trimast.master.views.registry_view import JOBS_FRAMEWORK
+from trimast.master.views.roles import shares_of_offers, shares_of_tasks
 from trimast.mesos.calls import encoded
 from trimast.mesos.codecs.statuses import task_state_to_proto
 from trimast.mesos.listings import listed_status
@@ -47,6 +46,7 @@ from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
 from trimast.process.clock import wall_ms
 from trimast.process.fair_slots import NoFreeSlot
+from trimast.protos.mesos.v1.master import master_pb2
 
 log = structlog.get_logger()
 

@@ -4,15 +4,15 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import groupby
 from typing import Final
 
-from master.leader.state import LeaderState
-from master.mesos.operator_codec import (
+from trimast.master.leader.state import LeaderState
+from trimast.master.mesos.operator_codec import (
     agent_to_proto,
     executor_to_proto,
     framework_to_proto,
     operation_to_proto,
     task_to_proto,
 )
-from master.registry.records import (
+from trimast.master.registry.records import (
     WEIGHT_MILLI,
     AgentExecutorKey,
     FrameworkRecord,
@@ -20,23 +20,23 @@ from master.registry.records import (
     MachineId,
     TaskRecord,
 )
-from master.registry.state import RegistryState
-from master.views.executors_of import executors_of
-from master.views.registry_view import RegistryView, group
-from master.views.roles import (
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.executors_of import executors_of
+from trimast.master.views.registry_view import RegistryView, group
+from trimast.master.views.roles import (
     offers_by_agent,
     role_rows,
     shares_of_offers,
     shares_of_tasks,
     tasks_by_agent,
 )
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.maintenance import maintenance_pb2
-from protos.mesos.v1.master import master_pb2
-from protos.mesos.v1.quota import quota_pb2
 from trimast.mesos.calls import Steps
 from trimast.model.resource_syntax import Quantities
 from trimast.model.task_lifecycle import TaskState
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.maintenance import maintenance_pb2
+from trimast.protos.mesos.v1.master import master_pb2
+from trimast.protos.mesos.v1.quota import quota_pb2
 
 _Call = master_pb2.Call
 _Response = master_pb2.Response

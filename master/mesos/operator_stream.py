@@ -6,21 +6,21 @@ from typing import Final
 import structlog
 from aiohttp import web
 
-from master.mesos.live_stream import LiveStream
-from master.mesos.operator_events import HEARTBEAT, ClusterWatch, Watcher
-from master.mesos.operator_queries import fill_state
-from master.mesos.redirects import NO_LEADER
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.server.streams import SlowReader
-from master.views.registry_view import take_view
-from protos.mesos.v1.master import master_pb2
 from trimast.auth.principal import current_user
+from trimast.master.mesos.live_stream import LiveStream
+from trimast.master.mesos.operator_events import HEARTBEAT, ClusterWatch, Watcher
+from trimast.master.mesos.operator_queries import fill_state
+from trimast.master.mesos.redirects import NO_LEADER
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.streams import SlowReader
+from trimast.master.views.registry_view import take_view
 from trimast.mesos.calls import Refusal, in_slices
 from trimast.mesos.recordio import to_record
 from trimast.mesos.renderer import Renderer
 from trimast.process.event_loop import Throttle
 from trimast.process.fair_slots import FairSlots
+from trimast.protos.mesos.v1.master import master_pb2
 
 log = structlog.get_logger()
 

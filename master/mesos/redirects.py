@@ -4,8 +4,8 @@ from typing import Final
 
 from aiohttp import web
 
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
 from trimast.mesos.calls import Refusal
 
 NO_LEADER: Final = "No leader elected"

@@ -5,24 +5,24 @@ from dataclasses import dataclass
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from master.auth.interceptor import CallLimits
-from master.mesos.forwarder import CallForwarder
-from master.mesos.legacy_commands import MaintenanceEndpoints, RoleEndpoints
-from master.mesos.legacy_listings import Listings
-from master.mesos.master_info import MasterDescription
-from master.mesos.metrics import Samples, mesos_metrics, named_metrics
-from master.mesos.operator_api import OperatorApi, add_file_routes
-from master.mesos.operator_commands import OperatorCommands
-from master.mesos.operator_events import ClusterWatch
-from master.mesos.operator_forms import OperatorForms
-from master.mesos.operator_stream import OperatorStream
-from master.mesos.redirects import add_redirect
-from master.mesos.scheduler_api import SchedulerApi
-from master.mesos.scheduler_codec import StreamEffect
-from master.metrics.counters import MasterMetrics
-from master.server.leader_check import LeaderCheck
-from master.server.operator_requests import OperatorRequests
-from master.server.streams import Streams
+from trimast.master.auth.interceptor import CallLimits
+from trimast.master.mesos.forwarder import CallForwarder
+from trimast.master.mesos.legacy_commands import MaintenanceEndpoints, RoleEndpoints
+from trimast.master.mesos.legacy_listings import Listings
+from trimast.master.mesos.master_info import MasterDescription
+from trimast.master.mesos.metrics import Samples, mesos_metrics, named_metrics
+from trimast.master.mesos.operator_api import OperatorApi, add_file_routes
+from trimast.master.mesos.operator_commands import OperatorCommands
+from trimast.master.mesos.operator_events import ClusterWatch
+from trimast.master.mesos.operator_forms import OperatorForms
+from trimast.master.mesos.operator_stream import OperatorStream
+from trimast.master.mesos.redirects import add_redirect
+from trimast.master.mesos.scheduler_api import SchedulerApi
+from trimast.master.mesos.scheduler_codec import StreamEffect
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.operator_requests import OperatorRequests
+from trimast.master.server.streams import Streams
 from trimast.mesos.facts import MASTER
 from trimast.mesos.legacy_routes import add_process_routes
 from trimast.mesos.renderer import Renderer

@@ -12,16 +12,17 @@ from typing import Final
 import structlog
 from aiohttp import web
 
-from master.auth.basic_auth import request_principal
-from master.auth.interceptor import Caller, CallLimits
-from master.auth.permissions import (
+from trimast.auth.principal import current_principal
+from trimast.master.auth.basic_auth import request_principal
+from trimast.master.auth.interceptor import Caller, CallLimits
+from trimast.master.auth.permissions import (
     attach_owner,
     check_framework,
     record_if_refused,
     record_refused_call,
 )
-from master.leader.effects import CloseFrameworkStream, ConfirmStates
-from master.leader.events import (
+from trimast.master.leader.effects import CloseFrameworkStream, ConfirmStates
+from trimast.master.leader.events import (
     FrameworkDisconnected,
     FrameworkUpdateRequested,
     KillRequested,
@@ -29,25 +30,23 @@ from master.leader.events import (
     OffersAccepted,
     TeardownRequested,
 )
-from master.leader.presence import StreamId
-from master.mesos.forwarder import STREAM_ID, CallForwarder, hang_up, refuse_if_gone
-from master.mesos.live_stream import LiveStream
-from master.mesos.master_info import master_info
-from master.mesos.redirects import Redirect, leader_or_redirect
-from master.mesos.scheduler_codec import (
+from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.forwarder import STREAM_ID, CallForwarder, hang_up, refuse_if_gone
+from trimast.master.mesos.live_stream import LiveStream
+from trimast.master.mesos.master_info import master_info
+from trimast.master.mesos.redirects import Redirect, leader_or_redirect
+from trimast.master.mesos.scheduler_codec import (
     StreamEffect,
     error_event,
     event_from_call,
     event_from_effect,
 )
-from master.server.grpc_status import mesos_status_of
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.server.operator_requests import LeadershipLost, OperatorRequests
-from master.server.streams import SlowReader, Streams
-from master.views.executors_of import executors_of
-from protos.mesos.v1.scheduler import scheduler_pb2
-from trimast.auth.principal import current_principal
+from trimast.master.server.grpc_status import mesos_status_of
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
+from trimast.master.server.streams import SlowReader, Streams
+from trimast.master.views.executors_of import executors_of
 from trimast.mesos.calls import Refusal, accepted_type, read_call
 from trimast.mesos.facts import MASTER
 from trimast.mesos.legacy_routes import add_endpoint
@@ -58,6 +57,7 @@ from trimast.model.refusal import RefusalReason, Refused
 from trimast.net.large_input import read_input, size_of
 from trimast.net.messages import BadMessage
 from trimast.process.event_loop import Throttle
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 log = structlog.get_logger()
 

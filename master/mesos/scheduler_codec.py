@@ -6,14 +6,11 @@ from typing import Final, assert_never
 
 from google.protobuf.message import Message
 
-from master.leader import effects as fx
-from master.leader import events as ev
-from master.leader.events import OperationAcknowledged, OperationStatesRequested
-from master.leader.presence import StreamId
-from master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from protos.trimast.v1 import scheduler_link_pb2
+from trimast.master.leader import effects as fx
+from trimast.master.leader import events as ev
+from trimast.master.leader.events import OperationAcknowledged, OperationStatesRequested
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
 from trimast.mesos.codecs.frameworks import framework_info_from_proto
 from trimast.mesos.codecs.offers import (
     UnsupportedOperation,
@@ -45,6 +42,9 @@ from trimast.model.operation import Operation
 from trimast.model.task import ExecutorInfo, TaskInfo, validate_task_settings
 from trimast.net.large_input import size_of
 from trimast.net.messages import BadMessage, missing_fields, reads_a_message
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.protos.trimast.v1 import scheduler_link_pb2
 
 STEPS_MAX: Final = 10_000
 """The limit for one ACCEPT. Frameworks with more tasks send several calls, so that other clients

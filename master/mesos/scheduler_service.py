@@ -7,32 +7,32 @@ from typing import Any
 
 import grpc.aio
 
-from master.auth.permissions import (
+from trimast.auth.principal import current_principal
+from trimast.master.auth.permissions import (
     attach_owner,
     check_framework,
     record_if_refused,
     record_refused_call,
 )
-from master.leader.effects import CloseFrameworkStream, ConfirmStates
-from master.leader.events import FrameworkDisconnected, FrameworkSubscribed, LeaderEvent
-from master.leader.presence import StreamId
-from master.mesos.master_info import master_info
-from master.mesos.scheduler_codec import (
+from trimast.master.leader.effects import CloseFrameworkStream, ConfirmStates
+from trimast.master.leader.events import FrameworkDisconnected, FrameworkSubscribed, LeaderEvent
+from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.master_info import master_info
+from trimast.master.mesos.scheduler_codec import (
     StreamEffect,
     error_event,
     event_from_call,
     event_from_check,
     event_from_effect,
 )
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.server.streams import IdleStreams, Streams
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from protos.trimast.v1 import scheduler_link_pb2, scheduler_link_pb2_grpc
-from trimast.auth.principal import current_principal
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.streams import IdleStreams, Streams
 from trimast.net.large_input import read_input, size_of
 from trimast.net.messages import BadMessage, check_text, in_batches
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.protos.trimast.v1 import scheduler_link_pb2, scheduler_link_pb2_grpc
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 _Request = scheduler_pb2.Call | scheduler_link_pb2.StateCheck

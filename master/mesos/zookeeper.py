@@ -10,9 +10,9 @@ from typing import Final
 
 import structlog
 
-from master.mesos.master_info import info_of
-from master.registry.state import RegistryState
-from master.server.leader_check import LeaderCheck
+from trimast.master.mesos.master_info import info_of
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.leader_check import LeaderCheck
 from trimast.mesos.json_writer import message_to_json
 from trimast.mesos.zookeeper.nodes import Nodes, nodes_for
 from trimast.mesos.zookeeper.server import ZooKeeperServer

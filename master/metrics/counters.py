@@ -5,26 +5,26 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from master.leader import effects as fx
-from master.metrics.frameworks import FrameworkCounts
-from master.metrics.latencies import FailoverMetrics, TaskStartMetrics
-from master.registry.command import Command
-from master.registry.jobs.reports import UpdateInstanceStatuses
-from master.registry.outcome import Applied, Outcome
-from master.registry.state import RegistryState
-from master.registry.tasks import MarkTaskGone, UpdateTaskStatus
-from replication.observer import REJECTIONS
-from replication.replicated_log import (
-    OutcomeUnknown,
-    ProposalOutcome,
-    ProposalRefused,
-    RefusalCause,
-)
+from trimast.master.leader import effects as fx
+from trimast.master.metrics.frameworks import FrameworkCounts
+from trimast.master.metrics.latencies import FailoverMetrics, TaskStartMetrics
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.outcome import Applied, Outcome
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import MarkTaskGone, UpdateTaskStatus
 from trimast.model.agent_link import ExecutorMessage, RunTask, Welcome
 from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
+from trimast.replication.observer import REJECTIONS
+from trimast.replication.replicated_log import (
+    OutcomeUnknown,
+    ProposalOutcome,
+    ProposalRefused,
+    RefusalCause,
+)
 
 _LATENCY_BUCKETS_S: Final = (
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
@@ -36,7 +36,7 @@ _UNKNOWN: Final = "unknown"
 
 
 class MasterMetrics:
-    """The metrics of the leader and, as a `replication.observer.LogObserver`, of the log."""
+    """The metrics of the leader and, as a `LogObserver`, of the log."""
 
     def __init__(self, registry: CollectorRegistry, state: RegistryState) -> None:
         self._failover = FailoverMetrics(registry)

@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
-from master.leader import effects as fx
-from master.leader import events as ev
-from master.leader.presence import StreamId
-from master.leader.steps import TaskGroup
+from trimast.master.leader import effects as fx
+from trimast.master.leader import events as ev
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.steps import TaskGroup
 from trimast.model.ids import FrameworkId
 from trimast.model.operation import Operation
 from trimast.model.status_update import StatusUpdate

@@ -7,22 +7,22 @@ from typing import Final, TypeVar
 
 from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
-from master.leader.agents import brake
-from master.leader.state import LeaderState
-from master.registry.pool_records import Stage
-from master.registry.records import AgentRecord, AgentState, FrameworkState
-from master.registry.state import RegistryState
-from master.views.cluster_counts import offered_resources, total_resources, used_resources
-from master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
-from master.views.pools import find_kept_results
-from master.views.roles import role_rows
-from replication.replicated_log import LogStatus, PeerStatus
+from trimast.master.leader.agents import brake
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.pool_records import Stage
+from trimast.master.registry.records import AgentRecord, AgentState, FrameworkState
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.cluster_counts import offered_resources, total_resources, used_resources
+from trimast.master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
+from trimast.master.views.pools import find_kept_results
+from trimast.master.views.roles import role_rows
 from trimast.model.impairment import Impairment
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING
 from trimast.model.status import MemberHealth, failure_tolerance
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.clock import wall_ms
+from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 _MIB: Final = 1024 * 1024
 _RESOURCES: Final = (

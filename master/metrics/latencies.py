@@ -5,14 +5,14 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, Histogram
 
-from master.leader.effects import ConfirmSubscription, LeaderEffect, SendOffers, SendOrder
-from master.registry.command import Command
-from master.registry.jobs.reports import UpdateInstanceStatuses
-from master.registry.jobs.starts import StartInstances
-from master.registry.outcome import Applied
-from master.registry.records import TaskRecord
-from master.registry.state import RegistryState
-from master.registry.tasks import LaunchTask, UpdateTaskStatus
+from trimast.master.leader.effects import ConfirmSubscription, LeaderEffect, SendOffers, SendOrder
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.jobs.starts import StartInstances
+from trimast.master.registry.outcome import Applied
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import LaunchTask, UpdateTaskStatus
 from trimast.model.agent_link import Welcome
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.task_lifecycle import TaskState

@@ -7,20 +7,20 @@ from typing import Any
 
 import click
 
-from master.recovery.archive import format_incomplete
-from master.recovery.backup import back_up_directory, open_backup
-from master.recovery.data_directories import Failed, inspect_directory
-from master.recovery.description import (
+from trimast.master.recovery.archive import format_incomplete
+from trimast.master.recovery.backup import back_up_directory, open_backup
+from trimast.master.recovery.data_directories import Failed, inspect_directory
+from trimast.master.recovery.description import (
     backup_fields,
     backup_lines,
     directory_fields,
     directory_lines,
 )
-from master.recovery.encryption import key_option
-from master.recovery.poisoned_log import find_entry_command, void_entry_command
-from master.recovery.quorum_loss import apply_command, plan_command
-from master.recovery.restore import first_master_command, restore_command
-from master.registry.summary import format_counts
+from trimast.master.recovery.encryption import key_option
+from trimast.master.recovery.poisoned_log import find_entry_command, void_entry_command
+from trimast.master.recovery.quorum_loss import apply_command, plan_command
+from trimast.master.recovery.restore import first_master_command, restore_command
+from trimast.master.registry.summary import format_counts
 
 INTERRUPTED = 130
 

@@ -11,13 +11,13 @@ from typing import Final
 
 from msgspec import msgpack
 
-from master.api.content_store import content_of
-from master.registry.jobs.records import JobRecord
-from master.registry.snapshot import RegistrySnapshot
-from master.server.registry_codec import snapshot_chunks
-from replication.recovery.backup_file import BackupHeader, BackupRefused, backup_parts
+from trimast.master.api.content_store import content_of
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.snapshot import RegistrySnapshot
+from trimast.master.server.registry_codec import snapshot_chunks
 from trimast.model.ids import JobName
 from trimast.model.value import Value
+from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused, backup_parts
 
 CONTENT_DIRECTORY: Final = "content"
 """The directory in a master's data directory that has the files of jobs."""
@@ -87,7 +87,9 @@ class ArchiveWriter:
         parts = backup_parts(self._header, self._chunks())
         if not self.recipient:
             return parts
-        from master.recovery.encryption import encrypt_parts  # Most local clusters never need it.
+        from trimast.master.recovery.encryption import (
+            encrypt_parts,  # Most local clusters never need it.
+        )
 
         return encrypt_parts(parts, self.recipient)
 

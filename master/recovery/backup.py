@@ -12,41 +12,41 @@ from typing import Final
 
 import click
 
-from master.api.content_store import is_name_of
-from master.auth.secret_cipher import SecretCipher
-from master.recovery.archive import (
+from trimast.auth.authority import Authority, NoAuthority, Seal
+from trimast.auth.identity_directory import TlsFilesRefused
+from trimast.master.api.content_store import is_name_of
+from trimast.master.auth.secret_cipher import SecretCipher
+from trimast.master.recovery.archive import (
     ArchiveWriter,
     FilePiece,
     SealKey,
     decode_attachment,
     files_needed_by,
 )
-from master.recovery.data_directories import (
+from trimast.master.recovery.data_directories import (
     Failed,
     InspectedDirectory,
     InvalidUsage,
     count_records,
     registry_after,
 )
-from master.recovery.encryption import decrypt, is_encrypted
-from master.registry.snapshot import capture
-from master.registry.state import RegistryState
-from master.server.registry_codec import SnapshotDecoder
-from replication.recovery.backup_file import (
+from trimast.master.recovery.encryption import decrypt, is_encrypted
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.registry_codec import SnapshotDecoder
+from trimast.model.access import AuthorityRecord
+from trimast.model.ids import JobName
+from trimast.net.messages import BadMessage
+from trimast.process.clock import wall_ms
+from trimast.process.system_calls import memfd_create
+from trimast.replication.recovery.backup_file import (
     BackupFile,
     BackupHeader,
     BackupInfo,
     BackupRefused,
     write_backup,
 )
-from replication.recovery.inspection import READ_ERRORS, Findings
-from trimast.auth.authority import Authority, NoAuthority, Seal
-from trimast.auth.identity_directory import TlsFilesRefused
-from trimast.model.access import AuthorityRecord
-from trimast.model.ids import JobName
-from trimast.net.messages import BadMessage
-from trimast.process.clock import wall_ms
-from trimast.process.system_calls import memfd_create
+from trimast.replication.recovery.inspection import READ_ERRORS, Findings
 
 _MIB: Final = 1024 * 1024
 

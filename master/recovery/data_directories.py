@@ -8,15 +8,15 @@ from typing import Any, Final
 
 import click
 
-from master.registry.snapshot import capture
-from master.registry.state import RegistryState
-from master.registry.summary import RegistryCounts, count
-from master.server.registry_log import RegistryLog
-from replication.recovery.inspection import Findings, inspect
-from replication.storage.data_directory import IGNORED_FILES, check_data_format, is_in_use
-from replication.storage.files import OsDirectory
-from replication.storage.identity import DataFormatUnsupported
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.summary import RegistryCounts, count
+from trimast.master.server.registry_log import RegistryLog
 from trimast.process.service_account import acting_as, find_account
+from trimast.replication.recovery.inspection import Findings, inspect
+from trimast.replication.storage.data_directory import IGNORED_FILES, check_data_format, is_in_use
+from trimast.replication.storage.files import OsDirectory
+from trimast.replication.storage.identity import DataFormatUnsupported
 
 _TRIES: Final = 5
 _PAUSE_S: Final = 0.2

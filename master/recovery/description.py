@@ -4,11 +4,15 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
-from master.recovery.backup import VerifiedBackup
-from master.recovery.data_directories import InspectedDirectory, count_records, registry_after
-from master.registry.summary import format_counts
-from replication.recovery.inspection import READ_ERRORS, Damage, Findings
-from replication.storage.configuration_codec import as_fields
+from trimast.master.recovery.backup import VerifiedBackup
+from trimast.master.recovery.data_directories import (
+    InspectedDirectory,
+    count_records,
+    registry_after,
+)
+from trimast.master.registry.summary import format_counts
+from trimast.replication.recovery.inspection import READ_ERRORS, Damage, Findings
+from trimast.replication.storage.configuration_codec import as_fields
 
 _UNREADABLE: Final = "Permission denied"
 

@@ -12,8 +12,8 @@ from typing import BinaryIO, Final
 import click
 import pyrage
 
-from replication.recovery.backup_file import BackupRefused
 from trimast.auth.recovery_key import KEY_PATTERN
+from trimast.replication.recovery.backup_file import BackupRefused
 
 STANDARD_INPUT: Final = "-"
 _MAGIC: Final = b"age-encryption.org/"

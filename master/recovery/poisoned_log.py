@@ -7,17 +7,22 @@ from pathlib import Path
 
 import click
 
-from master.recovery.data_directories import Failed, InvalidUsage, as_owner_of, inspect_directory
-from master.registry.outcome import Outcome
-from master.server.registry_codec import command_from_bytes
-from master.server.registry_log import RegistryLog
-from replication.recovery.inspection import Findings
-from replication.storage.data_directory import locked
-from replication.storage.files import OsDirectory
-from replication.storage.identity import DataDirectoryRefused
-from replication.storage.voided_entries import load_voided, void_entry
+from trimast.master.recovery.data_directories import (
+    Failed,
+    InvalidUsage,
+    as_owner_of,
+    inspect_directory,
+)
+from trimast.master.registry.outcome import Outcome
+from trimast.master.server.registry_codec import command_from_bytes
+from trimast.master.server.registry_log import RegistryLog
 from trimast.model.strings import printable
 from trimast.net.messages import BadMessage
+from trimast.replication.recovery.inspection import Findings
+from trimast.replication.storage.data_directory import locked
+from trimast.replication.storage.files import OsDirectory
+from trimast.replication.storage.identity import DataDirectoryRefused
+from trimast.replication.storage.voided_entries import load_voided, void_entry
 
 
 @click.command("find-entry")

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import click
 
-from master.recovery.data_directories import (
+from trimast.master.recovery.data_directories import (
     Failed,
     InspectedDirectory,
     InvalidUsage,
@@ -20,22 +20,31 @@ from master.recovery.data_directories import (
     inspect_directory,
     registry_after,
 )
-from master.registry.restore import begin_restored_cluster
-from master.registry.snapshot import capture
-from master.registry.summary import format_counts
-from master.server.registry_codec import command_from_bytes
-from master.server.registry_log import CapturedRegistry
-from replication.membership import Configuration, Member
-from replication.recovery.inspection import READ_ERRORS, Findings
-from replication.recovery.restored_directory import Base, base_beyond, write_base_snapshot
-from replication.recovery.survivors import Assessment, RecoveryRefused, Survivor, assess_survivors
-from replication.storage.checked_file import CheckedFileDamaged, read_checked, write_checked
-from replication.storage.configuration_codec import ConfigurationUnreadable, as_fields, from_fields
-from replication.storage.data_directory import SMALL_FILES, locked
-from replication.storage.files import OsDirectory
-from replication.storage.identity import DataDirectoryRefused
+from trimast.master.registry.restore import begin_restored_cluster
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.summary import format_counts
+from trimast.master.server.registry_codec import command_from_bytes
+from trimast.master.server.registry_log import CapturedRegistry
 from trimast.model.strings import printable
 from trimast.net.messages import BadMessage
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.recovery.inspection import READ_ERRORS, Findings
+from trimast.replication.recovery.restored_directory import Base, base_beyond, write_base_snapshot
+from trimast.replication.recovery.survivors import (
+    Assessment,
+    RecoveryRefused,
+    Survivor,
+    assess_survivors,
+)
+from trimast.replication.storage.checked_file import CheckedFileDamaged, read_checked, write_checked
+from trimast.replication.storage.configuration_codec import (
+    ConfigurationUnreadable,
+    as_fields,
+    from_fields,
+)
+from trimast.replication.storage.data_directory import SMALL_FILES, locked
+from trimast.replication.storage.files import OsDirectory
+from trimast.replication.storage.identity import DataDirectoryRefused
 
 _FORMAT: Final = 1
 _COMMANDS_SHOWN: Final = 20

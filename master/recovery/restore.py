@@ -19,26 +19,6 @@ from typing import Final
 import click
 from msgspec.structs import replace
 
-from master.recovery.archive import CONTENT_DIRECTORY, NO_SECRETS_KEY, format_incomplete
-from master.recovery.backup import VerifiedBackup, open_backup
-from master.recovery.data_directories import Failed, InvalidUsage, as_owner_of, count_records
-from master.recovery.description import format_time
-from master.recovery.encryption import key_option
-from master.registry.auth import KEYS_MAX
-from master.registry.auth_state import AccessState
-from master.registry.restore import begin_restored_cluster, hold_work
-from master.registry.snapshot import capture
-from master.registry.summary import format_counts
-from master.server.peers import MasterAddress, peers_from_text
-from master.server.registry_log import CapturedRegistry
-from replication.config import ID_PATTERN, PeerAddress
-from replication.membership import Configuration, Member
-from replication.recovery.restored_directory import base_beyond, make_directory
-from replication.storage.configuration_codec import MEMBERS_MAX, encode
-from replication.storage.data_directory import IGNORED_FILES, locked
-from replication.storage.files import OsDirectory
-from replication.storage.identity import DataDirectoryRefused
-from replication.storage.identity import Identity as DiskIdentity
 from trimast.auth.authority import (
     DAYS,
     KEY_BYTES,
@@ -57,11 +37,36 @@ from trimast.auth.identity_directory import (
     write_private,
 )
 from trimast.auth.known_clusters import clusters_directory
+from trimast.master.recovery.archive import CONTENT_DIRECTORY, NO_SECRETS_KEY, format_incomplete
+from trimast.master.recovery.backup import VerifiedBackup, open_backup
+from trimast.master.recovery.data_directories import (
+    Failed,
+    InvalidUsage,
+    as_owner_of,
+    count_records,
+)
+from trimast.master.recovery.description import format_time
+from trimast.master.recovery.encryption import key_option
+from trimast.master.registry.auth import KEYS_MAX
+from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.restore import begin_restored_cluster, hold_work
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.summary import format_counts
+from trimast.master.server.peers import MasterAddress, peers_from_text
+from trimast.master.server.registry_log import CapturedRegistry
 from trimast.model.access import Grant, IdentityRecord, Level
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.ids import MasterId
 from trimast.process.clock import wall_ms
+from trimast.replication.config import ID_PATTERN, PeerAddress
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.recovery.restored_directory import base_beyond, make_directory
+from trimast.replication.storage.configuration_codec import MEMBERS_MAX, encode
+from trimast.replication.storage.data_directory import IGNORED_FILES, locked
+from trimast.replication.storage.files import OsDirectory
+from trimast.replication.storage.identity import DataDirectoryRefused
+from trimast.replication.storage.identity import Identity as DiskIdentity
 
 _ID_DIGITS: Final = 32
 _CLOCK_SKEW_MS: Final = 60_000

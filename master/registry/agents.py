@@ -4,11 +4,11 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.pools import admit_machine
-from master.registry.records import AgentRecord, AgentState, Drain
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.pools import admit_machine
+from trimast.master.registry.records import AgentRecord, AgentState, Drain
+from trimast.master.registry.state import RegistryState
 from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
 from trimast.model.attributes import format_attributes
 from trimast.model.identity import IdentityKind

@@ -5,11 +5,11 @@ order, and must arrive at the same state. That holds for a command that raises, 
 changes remains. See docs/decisions/0026-commands-that-fail.md.
 """
 
-from master.registry.command import Commit, Entry
-from master.registry.epochs import BeginEpoch, stale_epoch
-from master.registry.outcome import Outcome, refused
-from master.registry.ownership import OWNED_COMMANDS, validate_access
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Commit, Entry
+from trimast.master.registry.epochs import BeginEpoch, stale_epoch
+from trimast.master.registry.outcome import Outcome, refused
+from trimast.master.registry.ownership import OWNED_COMMANDS, validate_access
+from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
 

@@ -4,11 +4,11 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
-from master.registry.auth_state import TOKENS_MAX, AccessState
-from master.registry.command import Command, Commit
-from master.registry.jobs.cron import format_utc_time
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.state import RegistryState
+from trimast.master.registry.auth_state import TOKENS_MAX, AccessState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.jobs.cron import format_utc_time
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.state import RegistryState
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
 from trimast.model.identity import IdentityKind, audit_name
 from trimast.model.refusal import RefusalReason, Refused

@@ -4,11 +4,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.command import Command, Commit
-from master.registry.jobs.command import JobCommand, weight_of
-from master.registry.jobs.submission import ControlJob, JobAction
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.jobs.command import JobCommand, weight_of
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName, MasterId
 from trimast.model.refusal import RefusalReason
 

@@ -2,9 +2,9 @@
 
 from typing import ClassVar, Final
 
-from master.registry.jobs.limits import JobBudget
-from master.registry.outcome import Outcome
-from master.registry.state import RegistryState
+from trimast.master.registry.jobs.limits import JobBudget
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.state import RegistryState
 from trimast.model.value import Value
 
 EXCLUSIVE_WEIGHT: Final = 1_000_000

@@ -2,7 +2,7 @@
 
 from typing import Any, Final, TypeGuard
 
-from master.registry import (
+from trimast.master.registry import (
     agents,
     auth,
     backups,
@@ -18,8 +18,8 @@ from master.registry import (
     tasks,
     versions,
 )
-from master.registry.command import Command
-from master.registry.jobs import cron, reports, starts, submission, surges
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs import cron, reports, starts, submission, surges
 
 _SUBJECTS: Final = (
     *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, pools, backups),

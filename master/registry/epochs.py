@@ -4,9 +4,9 @@ Raft alone does not do this. A deposed leader may have proposed a command that a
 commits; it was decided on a state that no longer holds.
 """
 
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import MasterId
 from trimast.model.refusal import RefusalReason
 
@@ -51,7 +51,7 @@ class RecordInternalError(Command):
     """Lets all masters refuse the same request for a while. Changes nothing in the registry.
 
     Attributes:
-        request: The digest of the request, see `master.leader.requests`.
+        request: The digest of the request, see `trimast.master.leader.requests`.
         master_id: The master whose log has the details.
     """
 

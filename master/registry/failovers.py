@@ -1,8 +1,8 @@
 """A new leader's record of the failover that elected it, and an old leader's notice of a drill."""
 
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName, MasterId
 from trimast.model.value import Value
 

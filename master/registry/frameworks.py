@@ -5,10 +5,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import FrameworkRecord, FrameworkState, KillRequest
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import FrameworkRecord, FrameworkState, KillRequest
+from trimast.master.registry.state import RegistryState
 from trimast.model.framework import FRAMEWORK_REMOVED_MESSAGE, FrameworkInfo
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason

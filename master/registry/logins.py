@@ -2,9 +2,9 @@
 
 from typing import ClassVar, Final
 
-from master.registry.auth import AccessCommand, invalid, nothing
-from master.registry.auth_state import AccessState, BrowserSession
-from master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.auth import AccessCommand, invalid, nothing
+from trimast.master.registry.auth_state import AccessState, BrowserSession
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.model.refusal import RefusalReason, Refused
 
 LINK_MS: Final = 5 * 60_000

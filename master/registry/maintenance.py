@@ -5,10 +5,10 @@ Separate commands take agents out of service; see `agents.py`.
 
 from msgspec.structs import replace
 
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import MachineId, MachineRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import MachineId, MachineRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
 

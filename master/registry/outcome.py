@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from master.registry.records import Participant, TaskRecord
+from trimast.master.registry.records import Participant, TaskRecord
 from trimast.model.ids import AgentId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import NOTHING, Resources

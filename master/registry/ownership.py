@@ -9,15 +9,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.command import Command
-from master.registry.frameworks import RemoveFramework
-from master.registry.jobs.command import validate_start
-from master.registry.jobs.records import StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
-from master.registry.secrets import DeleteSecret, SetSecret, validate_secret_access
-from master.registry.state import RegistryState
-from master.registry.tasks import RequestKill
+from trimast.master.registry.command import Command
+from trimast.master.registry.frameworks import RemoveFramework
+from trimast.master.registry.jobs.command import validate_start
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
+from trimast.master.registry.secrets import DeleteSecret, SetSecret, validate_secret_access
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Verb, validate_permission, validate_run
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo

@@ -6,10 +6,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.auth import invalid, nothing
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome
-from master.registry.pool_records import (
+from trimast.master.registry.auth import invalid, nothing
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome
+from trimast.master.registry.pool_records import (
     MACHINE_ATTRIBUTE,
     PAUSED_AFTER_FAILURES,
     POOL_ATTRIBUTE,
@@ -19,8 +19,8 @@ from master.registry.pool_records import (
     Stage,
     find_attribute,
 )
-from master.registry.records import Drain
-from master.registry.state import RegistryState
+from trimast.master.registry.records import Drain
+from trimast.master.registry.state import RegistryState
 from trimast.model.access import TokenRecord
 from trimast.model.agent import AgentInfo
 from trimast.model.attributes import format_attributes

@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import AgentState, OperationRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import AgentState, OperationRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.ids import AgentId, FrameworkId, OperationId
 from trimast.model.operation import Operation, OperationKind, validate_operation

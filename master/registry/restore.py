@@ -11,10 +11,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.backups import HELD_BY_RESTORE
-from master.registry.jobs.records import JobRecord
-from master.registry.records import BackupRecord, TaskRecord
-from master.registry.snapshot import RegistrySnapshot
+from trimast.master.registry.backups import HELD_BY_RESTORE
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import BackupRecord, TaskRecord
+from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.model.task_lifecycle import TaskState
 
 EPOCH_MS: Final = 100

@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.jobs.records import size_of_strings
-from master.registry.records import FrameworkRecord, OperationRecord, TaskRecord
+from trimast.master.registry.jobs.records import size_of_strings
+from trimast.master.registry.records import FrameworkRecord, OperationRecord, TaskRecord
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.framework import FrameworkInfo

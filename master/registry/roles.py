@@ -5,10 +5,10 @@ from typing import Annotated, Any
 
 from msgspec.structs import replace
 
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import RoleRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import RoleRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.framework import ROLE_CHARS_MAX, ancestor_roles, validate_role
 from trimast.model.refusal import RefusalReason
 from trimast.model.resource_syntax import Quantities, quantities_from_text, scalar_milli_from_text

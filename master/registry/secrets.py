@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import SecretKey, SecretRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import SecretKey, SecretRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JobInfo, SecretUse

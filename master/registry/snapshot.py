@@ -2,11 +2,11 @@
 
 from dataclasses import dataclass, field, fields
 
-from master.registry.auth_state import AccessState
-from master.registry.jobs.attempts import JobAttempts
-from master.registry.jobs.records import Instance, JobRecord
-from master.registry.pool_records import PoolMachine, PoolRecord
-from master.registry.records import (
+from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.jobs.attempts import JobAttempts
+from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.pool_records import PoolMachine, PoolRecord
+from trimast.master.registry.records import (
     AgentRecord,
     BackupRecord,
     FrameworkRecord,
@@ -17,8 +17,8 @@ from master.registry.records import (
     SecretRecord,
     TaskRecord,
 )
-from master.registry.state import RegistryState
-from master.registry.usage import UsageKey
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.usage import UsageKey
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, MasterId
 from trimast.model.resources import Resources

@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec.structs import astuple, replace
 
-from master.registry.auth_state import AccessState
-from master.registry.collections import (
+from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.collections import (
     UndoLog,
     add,
     add_key,
@@ -17,9 +17,9 @@ from master.registry.collections import (
     keep_newest,
     undoable,
 )
-from master.registry.jobs.state import JobsState
-from master.registry.pool_records import PoolMachine, PoolRecord
-from master.registry.records import (
+from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.pool_records import PoolMachine, PoolRecord
+from trimast.master.registry.records import (
     AgentExecutorKey,
     AgentRecord,
     AgentState,
@@ -36,14 +36,14 @@ from master.registry.records import (
     TaskRecord,
     visible_state,
 )
-from master.registry.retention import (
+from trimast.master.registry.retention import (
     RECORD_BYTES,
     extra_size_of,
     size_of_operation,
     truncate_framework,
     truncate_task,
 )
-from master.registry.usage import Usage, UsageKey, record_usage
+from trimast.master.registry.usage import Usage, UsageKey, record_usage
 from trimast.model.access import GlobGrant, Grant
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey

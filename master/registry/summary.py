@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
-from master.registry.snapshot import RegistrySnapshot
+from trimast.master.registry.snapshot import RegistrySnapshot
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,12 +5,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.command import EXCLUSIVE_WEIGHT, Command, Commit
-from master.registry.outcome import APPLIED, Applied, Outcome, refused
-from master.registry.records import AgentState, KillRequest, TaskRecord, executor_key
-from master.registry.reservations import validate_parts
-from master.registry.retention import truncate_update
-from master.registry.state import RegistryState
+from trimast.master.registry.command import EXCLUSIVE_WEIGHT, Command, Commit
+from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
+from trimast.master.registry.records import AgentState, KillRequest, TaskRecord, executor_key
+from trimast.master.registry.reservations import validate_parts
+from trimast.master.registry.retention import truncate_update
+from trimast.master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused

@@ -12,9 +12,9 @@ A command must have the same result on every master, also when the log is replay
 from collections.abc import Mapping
 from typing import Final
 
-from master.registry.command import Command, Commit
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
 COMMAND_VERSION: Final = 2

@@ -11,18 +11,16 @@ import structlog
 from google.protobuf.message import EncodeError
 from msgspec.structs import replace
 
-from master.auth.grpc_users import ip_address_of
-from master.leader import events as ev
-from master.leader.events import AgentDisconnected
-from master.server.admission import HELLO_WITHIN_S, WELCOME_WITHIN_S, Admission
-from master.server.grpc_status import abort
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import ActiveLeader
-from master.server.streams import IdleStreams, Streams
-from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, cluster_pb2
-from protos.trimast.v1 import agent_link_pb2 as pb
 from trimast.auth.codec import access_rules_to_proto, split_access_rules
 from trimast.auth.principal import Principal, current_principal
+from trimast.master.auth.grpc_users import ip_address_of
+from trimast.master.leader import events as ev
+from trimast.master.leader.events import AgentDisconnected
+from trimast.master.server.admission import HELLO_WITHIN_S, WELCOME_WITHIN_S, Admission
+from trimast.master.server.grpc_status import abort
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.streams import IdleStreams, Streams
 from trimast.mesos.codecs.agents import (
     KILL,
     PAUSE,
@@ -59,6 +57,8 @@ from trimast.net.grpc_server import MESSAGE_BYTES_MAX
 from trimast.net.message_map import Converter, MessageMap
 from trimast.net.messages import BATCH_BYTES_MAX, BadMessage, check_text, reads_a_message
 from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, cluster_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 log = structlog.get_logger()
 

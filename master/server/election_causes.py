@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from replication.health import ElectionCause
+from trimast.replication.health import ElectionCause
 
 _EXPLANATIONS: Final = {
     ElectionCause.STARTUP: "no master was leading at startup",

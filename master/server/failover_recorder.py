@@ -6,19 +6,19 @@ from typing import Final
 
 import structlog
 
-from master.leader.effects import LeaderEffect
-from master.leader.events import CommandRequested
-from master.registry.command import Command
-from master.registry.failovers import Reconnections, RecordFailover
-from master.registry.outcome import Outcome
-from master.registry.state import RegistryState
-from master.server.election_causes import explain_election
-from master.server.leadership import Leadership
-from master.views.takeover import Takeover
-from replication.replicated_log import LogStatus
+from trimast.master.leader.effects import LeaderEffect
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.command import Command
+from trimast.master.registry.failovers import Reconnections, RecordFailover
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.election_causes import explain_election
+from trimast.master.server.leadership import Leadership
+from trimast.master.views.takeover import Takeover
 from trimast.model.ids import MasterId
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.replication.replicated_log import LogStatus
 
 log = structlog.get_logger()
 

@@ -6,15 +6,15 @@ from typing import Final
 
 from aiohttp import web
 
-from master.server.leader_check import LeaderCheck
-from master.server.registry_log import RegistryLog
-from replication.health import HealthReport
-from replication.replicated_log import LogStatus, PeerStatus
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.registry_log import RegistryLog
 from trimast.mesos.facts import MASTER
 from trimast.mesos.legacy_routes import add_endpoint
 from trimast.model.ids import MasterId
 from trimast.model.status import CANNOT_COMMIT, MemberHealth
 from trimast.net.http_server import json_error
+from trimast.replication.health import HealthReport
+from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 ENTRIES_BEHIND_MAX: Final = 1_000
 CONTACT_AGO_MAX_MS: Final = 2_000

@@ -13,10 +13,10 @@ from typing import Final
 import structlog
 from prometheus_client import CollectorRegistry, Counter
 
-from master.leader.effects import RunHook
-from master.leader.events import HookFinished, LeaderEvent
-from master.registry.state import RegistryState
-from master.server.peers import PeerDirectory
+from trimast.master.leader.effects import RunHook
+from trimast.master.leader.events import HookFinished, LeaderEvent
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.peers import PeerDirectory
 from trimast.model.attributes import format_attributes
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken

@@ -11,13 +11,13 @@ import grpc
 import grpc.aio
 import structlog
 
-from master.server.grpc_status import abort
-from master.server.leadership import ActiveLeader, Leadership
-from master.server.peers import PeerDirectory
-from master.server.streams import IdleStreamError, SlowReader, Streams
-from replication.health import ElectionCause
-from replication.replicated_log import ReadReady, ReplicatedLog, TransferOutcome
+from trimast.master.server.grpc_status import abort
+from trimast.master.server.leadership import ActiveLeader, Leadership
+from trimast.master.server.peers import PeerDirectory
+from trimast.master.server.streams import IdleStreamError, SlowReader, Streams
 from trimast.net.messages import BadMessage
+from trimast.replication.health import ElectionCause
+from trimast.replication.replicated_log import ReadReady, ReplicatedLog, TransferOutcome
 
 log = structlog.get_logger()
 

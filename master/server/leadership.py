@@ -19,23 +19,29 @@ from typing import Final, Generic, Protocol, TypeVar
 
 import structlog
 
-from master.leader import events as ev
-from master.leader.dispatch import Leader
-from master.leader.effects import LeaderEffect, Propose, RespondToOperator
-from master.leader.events import DeadlinePassed, LeaderEvent
-from master.leader.requests import request_digest, request_number
-from master.leader.settings import LeaderSettings
-from master.leader.state import LeaderState
-from master.leader.takeover import take_over
-from master.metrics.counters import MasterMetrics
-from master.registry.command import Command, Entry
-from master.registry.epochs import BeginEpoch, RecordInternalError
-from master.registry.outcome import Applied, Outcome, refused
-from master.registry.versions import validate_supported
-from master.server.election_causes import explain_election
-from master.server.registry_codec import command_to_bytes
-from master.server.registry_log import RegistryLog
-from replication.replicated_log import (
+from trimast.master.leader import events as ev
+from trimast.master.leader.dispatch import Leader
+from trimast.master.leader.effects import LeaderEffect, Propose, RespondToOperator
+from trimast.master.leader.events import DeadlinePassed, LeaderEvent
+from trimast.master.leader.requests import request_digest, request_number
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.state import LeaderState
+from trimast.master.leader.takeover import take_over
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.epochs import BeginEpoch, RecordInternalError
+from trimast.master.registry.outcome import Applied, Outcome, refused
+from trimast.master.registry.versions import validate_supported
+from trimast.master.server.election_causes import explain_election
+from trimast.master.server.registry_codec import command_to_bytes
+from trimast.master.server.registry_log import RegistryLog
+from trimast.model.encodable import validate_storable
+from trimast.model.ids import MasterId
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.process.core_runner import CoreRunner
+from trimast.process.fatal import abort_after_failure
+from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,
     ProposalOutcome,
@@ -43,12 +49,6 @@ from replication.replicated_log import (
     RefusalCause,
     ReplicatedLog,
 )
-from trimast.model.encodable import validate_storable
-from trimast.model.ids import MasterId
-from trimast.model.refusal import RefusalReason, Refused
-from trimast.process.clock import monotonic_ms, wall_ms
-from trimast.process.core_runner import CoreRunner
-from trimast.process.fatal import abort_after_failure
 
 log = structlog.get_logger()
 

@@ -6,14 +6,19 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
-from master.auth.permissions import validate_event_access
-from master.leader.effects import RespondToOperator
-from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent, PauseRequested
-from master.registry.auth import RecordAction
-from master.server.leadership import ActiveLeader
-from master.server.refusal_counts import RefusalCounts
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import ANONYMOUS, Principal, current_principal
+from trimast.master.auth.permissions import validate_event_access
+from trimast.master.leader.effects import RespondToOperator
+from trimast.master.leader.events import (
+    CommandRequested,
+    ConversionRequested,
+    LeaderEvent,
+    PauseRequested,
+)
+from trimast.master.registry.auth import RecordAction
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.refusal_counts import RefusalCounts
 from trimast.model.refusal import RefusalReason, Refused
 
 LOST = "leadership was lost before a response, so the outcome is unknown; try again"

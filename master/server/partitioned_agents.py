@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Final
 import grpc.aio
 import structlog
 
-from master.server.admission import Admission
-from master.server.leader_check import LeaderCheck, transfer_leadership
-from master.server.leadership import ActiveLeader
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from replication.health import ElectionCause
 from trimast.auth.principal import Principal
+from trimast.master.server.admission import Admission
+from trimast.master.server.leader_check import LeaderCheck, transfer_leadership
+from trimast.master.server.leadership import ActiveLeader
 from trimast.model.identity import IdentityKind
 from trimast.net.grpc_channel import open_channel
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from trimast.replication.health import ElectionCause
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity

@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from replication.membership import Configuration, Member
 from trimast.model.addresses import host_in, join_host_port, split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
 from trimast.net.http_peer import HttpPeer
+from trimast.replication.membership import Configuration, Member
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity

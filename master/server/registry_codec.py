@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Raw, msgpack
 from msgspec.structs import astuple, force_setattr, replace
 
-from master.registry.auth_state import BrowserSession
-from master.registry.command import Command, Entry
-from master.registry.commands import COMMANDS
-from master.registry.jobs.attempts import JobAttempts
-from master.registry.jobs.records import Instance, JobRecord
-from master.registry.jobs.reports import UpdateInstanceStatuses
-from master.registry.jobs.submission import SubmitJob
-from master.registry.pool_records import PoolMachine, PoolRecord
-from master.registry.records import (
+from trimast.master.registry.auth_state import BrowserSession
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.commands import COMMANDS
+from trimast.master.registry.jobs.attempts import JobAttempts
+from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.pool_records import PoolMachine, PoolRecord
+from trimast.master.registry.records import (
     AgentRecord,
     BackupRecord,
     FrameworkRecord,
@@ -32,11 +32,11 @@ from master.registry.records import (
     SecretRecord,
     TaskRecord,
 )
-from master.registry.snapshot import RegistrySnapshot
-from master.registry.state import RegistryState
-from master.registry.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
-from master.registry.usage import UsageKey
-from master.server.compat.routes import add_routes, add_routes_to_versions
+from trimast.master.registry.snapshot import RegistrySnapshot
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
+from trimast.master.registry.usage import UsageKey
+from trimast.master.server.compat.routes import add_routes, add_routes_to_versions
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, TokenRecord
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent import VolumeRecord

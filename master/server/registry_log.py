@@ -5,27 +5,31 @@ from dataclasses import dataclass
 
 import structlog
 
-from master.registry.apply import apply
-from master.registry.command import Entry
-from master.registry.epochs import RecordInternalError
-from master.registry.jobs.command import JobCommand
-from master.registry.outcome import Outcome, refused
-from master.registry.ownership import owner_of_framework
-from master.registry.reservations import ConvertResources
-from master.registry.snapshot import RegistrySnapshot, capture, replace_all
-from master.registry.state import RegistryState
-from master.registry.tasks import LaunchGroup, LaunchTask
-from master.server.registry_codec import SnapshotDecoder, command_from_bytes, snapshot_chunks
-from master.views.events import ClusterHistory
-from replication.state_machine import SnapshotUnreadable
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Entry
+from trimast.master.registry.epochs import RecordInternalError
+from trimast.master.registry.jobs.command import JobCommand
+from trimast.master.registry.outcome import Outcome, refused
+from trimast.master.registry.ownership import owner_of_framework
+from trimast.master.registry.reservations import ConvertResources
+from trimast.master.registry.snapshot import RegistrySnapshot, capture, replace_all
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import LaunchGroup, LaunchTask
+from trimast.master.server.registry_codec import (
+    SnapshotDecoder,
+    command_from_bytes,
+    snapshot_chunks,
+)
+from trimast.master.views.events import ClusterHistory
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.net.messages import BadMessage
+from trimast.replication.state_machine import SnapshotUnreadable
 
 log = structlog.get_logger()
 
 
 class RegistryLog:
-    """The `replication.state_machine.StateMachine` of the registry.
+    """The `trimast.replication.state_machine.StateMachine` of the registry.
 
     It never raises, and refuses invalid commands instead.
     """

@@ -8,10 +8,6 @@ from typing import Final
 
 import structlog
 
-from master.config import MasterConfig
-from master.registry.versions import COMMAND_VERSION
-from master.server.peers import MasterAddress, PeerDirectory, peers_from_text
-from replication.config import PeerAddress, ReplicationConfig, TlsFiles
 from trimast.auth.identity_directory import (
     CA_FILE,
     CERTIFICATE_FILE,
@@ -22,11 +18,15 @@ from trimast.auth.identity_directory import (
     masters_in,
     write_masters,
 )
+from trimast.master.config import MasterConfig
+from trimast.master.registry.versions import COMMAND_VERSION
+from trimast.master.server.peers import MasterAddress, PeerDirectory, peers_from_text
 from trimast.model.addresses import host_in, is_wildcard, join_host_port, split_host_port
 from trimast.model.ids import MasterId
 from trimast.model.version import VERSION
 from trimast.net.listener import find_address_towards, is_foreign_address
 from trimast.process.disk_threads import DiskThreads
+from trimast.replication.config import PeerAddress, ReplicationConfig, TlsFiles
 
 log = structlog.get_logger()
 

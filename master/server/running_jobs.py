@@ -4,11 +4,11 @@ from typing import Any, Final
 
 import grpc.aio
 
-from master.server.grpc_status import abort
-from master.server.leader_check import LeaderCheck
-from protos.trimast.v1 import agent_link_pb2 as pb
-from protos.trimast.v1 import agent_link_pb2_grpc
+from trimast.master.server.grpc_status import abort
+from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.ids import JobName
+from trimast.protos.trimast.v1 import agent_link_pb2 as pb
+from trimast.protos.trimast.v1 import agent_link_pb2_grpc
 
 LAUNCHES_MAX: Final = 1_000
 

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
-from master.registry.jobs.records import JobRecord
-from master.registry.records import AgentState
-from master.registry.state import RegistryState
-from master.views.failure_groups import hostname_of
+from trimast.master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import AgentState
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.failure_groups import hostname_of
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.info import task_id_of
 

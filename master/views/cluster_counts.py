@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from master.leader.state import LeaderState
-from master.registry.records import AgentRecord, AgentState
-from master.registry.state import RegistryState
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import AgentRecord, AgentState
+from trimast.master.registry.state import RegistryState
 from trimast.model.resources import Resources, total_scalars
 
 SHORT_OF_SPACE: Final = "short_of_space"

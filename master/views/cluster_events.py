@@ -2,16 +2,20 @@
 
 from dataclasses import dataclass
 
-from master.registry.agents import AdmitAgent, MarkAgentUnreachable
-from master.registry.command import Command
-from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
-from master.registry.jobs.reports import UpdateInstanceStatuses
-from master.registry.jobs.starts import PrefetchInstances, StartInstances
-from master.registry.outcome import Outcome
-from master.registry.records import TaskRecord
-from master.registry.state import RegistryState
-from master.registry.tasks import LaunchGroup, LaunchTask, MarkTaskGone, UpdateTaskStatus
-from master.views.registry_view import reachability_status
+from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.command import Command
+from trimast.master.registry.frameworks import (
+    AdmitFramework,
+    MarkFrameworkDisconnected,
+    RemoveFramework,
+)
+from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import LaunchGroup, LaunchTask, MarkTaskGone, UpdateTaskStatus
+from trimast.master.views.registry_view import reachability_status
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import Refused

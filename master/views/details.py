@@ -3,11 +3,11 @@
 from dataclasses import dataclass
 from typing import Final
 
-from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
-from master.leader.state import LeaderState
-from master.registry.records import FrameworkRecord, Participant
-from master.registry.state import RegistryState
-from master.views.rows import FrameworkRow, framework_row
+from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import FrameworkRecord, Participant
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.rows import FrameworkRow, framework_row
 from trimast.model.ids import AgentId
 from trimast.model.resource_kind import kind_of, kinds_in, plain, selected, without_volumes
 from trimast.model.resources import NOTHING, Resources

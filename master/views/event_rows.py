@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import astuple
 
-from master.views.events import LAUNCHED, LogEvent, Subject
+from trimast.master.views.events import LAUNCHED, LogEvent, Subject
 from trimast.model.jobs.info import JOBS
 
 EVENTS_PER_STEP: Final = 200

@@ -12,7 +12,7 @@ from typing import Final, assert_never
 
 from msgspec.structs import replace
 
-from master.registry.agents import (
+from trimast.master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
@@ -21,21 +21,25 @@ from master.registry.agents import (
     RemoveAgent,
     TrustAgent,
 )
-from master.registry.command import Entry
-from master.registry.epochs import BeginEpoch, RecordInternalError
-from master.registry.failovers import RecordFailover
-from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
-from master.registry.jobs.cron import RunCronJob, format_utc_time
-from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
-from master.registry.jobs.starts import PrefetchInstances, StartInstances
-from master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
-from master.registry.jobs.surges import SurgeInstances
-from master.registry.outcome import Applied, Outcome
-from master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
-from master.registry.records import AgentRecord, TaskRecord
-from master.registry.reservations import ConvertResources
-from master.registry.state import RegistryState
-from master.registry.tasks import (
+from trimast.master.registry.command import Entry
+from trimast.master.registry.epochs import BeginEpoch, RecordInternalError
+from trimast.master.registry.failovers import RecordFailover
+from trimast.master.registry.frameworks import (
+    AdmitFramework,
+    MarkFrameworkDisconnected,
+    RemoveFramework,
+)
+from trimast.master.registry.jobs.cron import RunCronJob, format_utc_time
+from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
+from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
+from trimast.master.registry.jobs.surges import SurgeInstances
+from trimast.master.registry.outcome import Applied, Outcome
+from trimast.master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
+from trimast.master.registry.records import AgentRecord, TaskRecord
+from trimast.master.registry.reservations import ConvertResources
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import (
     LaunchGroup,
     LaunchTask,
     MarkTaskGone,

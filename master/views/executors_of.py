@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from master.registry.records import AgentExecutorKey
+from trimast.master.registry.records import AgentExecutorKey
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId
 
 ExecutorIds = Mapping[AgentId, list[ExecutorId]]

@@ -6,9 +6,9 @@ from collections.abc import Generator, Hashable
 from dataclasses import dataclass, field
 from typing import Final
 
-from master.registry.jobs.attempts import Attempt, EndReason, JobAttempts
-from master.registry.jobs.records import JobRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.jobs.attempts import Attempt, EndReason, JobAttempts
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 
 GROUPS_MAX: Final = 20

@@ -5,11 +5,11 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final, NamedTuple
 
-from master.registry.jobs.attempts import Attempt
-from master.registry.jobs.records import JobRecord
-from master.registry.state import RegistryState
-from master.views.attempts import InstanceStates
-from master.views.rows import TaskRow
+from trimast.master.registry.jobs.attempts import Attempt
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.attempts import InstanceStates
+from trimast.master.views.rows import TaskRow
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.task_lifecycle import TaskState

@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.info import JobInfo
 from trimast.model.units import duration_text

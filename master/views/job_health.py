@@ -4,9 +4,9 @@ from collections import Counter
 from itertools import takewhile
 from typing import Final
 
-from master.registry.jobs.lifecycle import HEALTHY_MS
-from master.registry.jobs.records import CronState, Instance, JobRecord, JobState
-from master.registry.state import RegistryState
+from trimast.master.registry.jobs.lifecycle import HEALTHY_MS
+from trimast.master.registry.jobs.records import CronState, Instance, JobRecord, JobState
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.status import FailingJob, FailureKind, JobSummary, WaitingJob

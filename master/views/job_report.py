@@ -12,12 +12,12 @@ from heapq import heappush, heappushpop, nlargest
 from itertools import pairwise
 from typing import Final
 
-from master.registry.jobs.attempts import EndReason, Span, span_of
-from master.registry.jobs.records import JobRecord
-from master.registry.records import TaskRecord
-from master.registry.state import RegistryState
-from master.views.attempts import InstanceStates
-from master.views.failure_groups import FailureCounter, FailureGroup, hostname_of
+from trimast.master.registry.jobs.attempts import EndReason, Span, span_of
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.attempts import InstanceStates
+from trimast.master.views.failure_groups import FailureCounter, FailureGroup, hostname_of
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.status_update import CallCounts

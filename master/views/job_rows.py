@@ -9,8 +9,8 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from master.leader.agents import brake
-from master.leader.jobs.explanations import (
+from trimast.master.leader.agents import brake
+from trimast.master.leader.jobs.explanations import (
     Queue,
     explain,
     explain_cron_job,
@@ -18,27 +18,27 @@ from master.leader.jobs.explanations import (
     explain_unschedulable,
     format_clock,
 )
-from master.leader.jobs.feasibility import (
+from trimast.master.leader.jobs.feasibility import (
     Obstacle,
     Room,
     Snapshot,
     assess_limits,
     find_lasting_obstacle,
 )
-from master.leader.jobs.samples import samples_of
-from master.leader.jobs.scheduler import WAITING_CHECKED
-from master.leader.jobs.starts import avoids_until_ms
-from master.leader.jobs.stops import number_to_restart
-from master.leader.roles import limits_against
-from master.leader.state import LeaderState
-from master.registry.jobs.attempts import Attempt
-from master.registry.jobs.dependencies import pending_dependencies
-from master.registry.jobs.records import Instance, JobRecord
-from master.registry.jobs.reports import is_awaited
-from master.registry.ownership import owner_of_framework, owner_of_job
-from master.registry.records import TaskRecord
-from master.registry.state import RegistryState
-from master.views.attempts import (
+from trimast.master.leader.jobs.samples import samples_of
+from trimast.master.leader.jobs.scheduler import WAITING_CHECKED
+from trimast.master.leader.jobs.starts import avoids_until_ms
+from trimast.master.leader.jobs.stops import number_to_restart
+from trimast.master.leader.roles import limits_against
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.attempts import Attempt
+from trimast.master.registry.jobs.dependencies import pending_dependencies
+from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.reports import is_awaited
+from trimast.master.registry.ownership import owner_of_framework, owner_of_job
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.attempts import (
     INSTANCES_SHOWN,
     AttemptRow,
     InstanceStates,
@@ -46,12 +46,12 @@ from master.views.attempts import (
     deciding_attempt,
     first_successes,
 )
-from master.views.failure_groups import hostname_of, item_of
-from master.views.job_health import find_failure
-from master.views.job_report import started_at_ms
-from master.views.pools import can_pools_run, explain_pools
-from master.views.rollouts import Rollout, describe_rollout
-from master.views.service_addresses import InstanceAddress, address_of, serving_task
+from trimast.master.views.failure_groups import hostname_of, item_of
+from trimast.master.views.job_health import find_failure
+from trimast.master.views.job_report import started_at_ms
+from trimast.master.views.pools import can_pools_run, explain_pools
+from trimast.master.views.rollouts import Rollout, describe_rollout
+from trimast.master.views.service_addresses import InstanceAddress, address_of, serving_task
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, ports_of, task_id_of
 from trimast.model.resources import Resources, milli_text

@@ -4,13 +4,17 @@ from collections.abc import Iterator, Mapping
 from enum import Enum
 from typing import Final
 
-from master.leader.agents.usable_resources import offerable, usable_free
-from master.leader.allocator.allocator import CPUS_MILLI_MIN, MEM_MILLI_MIN, is_worth_offering
-from master.leader.allocator.shares import within
-from master.leader.jobs.explanations import pluralize
-from master.leader.roles import limits_against
-from master.leader.state import LeaderState
-from master.registry.records import Participant
+from trimast.master.leader.agents.usable_resources import offerable, usable_free
+from trimast.master.leader.allocator.allocator import (
+    CPUS_MILLI_MIN,
+    MEM_MILLI_MIN,
+    is_worth_offering,
+)
+from trimast.master.leader.allocator.shares import within
+from trimast.master.leader.jobs.explanations import pluralize
+from trimast.master.leader.roles import limits_against
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resource_kind import visible_to
 from trimast.model.resources import Resources

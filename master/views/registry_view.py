@@ -5,9 +5,9 @@ from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from master.leader.presence import LinkStage
-from master.leader.state import LeaderState
-from master.registry.records import (
+from trimast.master.leader.presence import LinkStage
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import (
     AgentRecord,
     AgentState,
     FrameworkRecord,
@@ -17,7 +17,7 @@ from master.registry.records import (
     unreachable_since_ms,
     visible_state,
 )
-from master.registry.state import RegistryState
+from trimast.master.registry.state import RegistryState
 from trimast.model.framework import FrameworkInfo, Offer
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS

@@ -5,10 +5,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from master.leader.jobs.explanations import pluralize
-from master.leader.state import LeaderState
-from master.registry.backups import HELD_BY_RESTORE
-from master.registry.jobs.records import JobRecord
+from trimast.master.leader.jobs.explanations import pluralize
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.backups import HELD_BY_RESTORE
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.ids import TaskKey
 from trimast.model.jobs.info import JOBS
 

@@ -5,18 +5,18 @@ from collections.abc import Generator, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from master.leader.state import LeaderState
-from master.registry.jobs.state import JobsState
-from master.registry.records import (
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.records import (
     AgentExecutorKey,
     AgentState,
     Participant,
     RoleRecord,
     TaskRecord,
 )
-from master.registry.roles import SetRoles
-from master.registry.state import RegistryState
-from master.views.registry_view import BATCH_SIZE, RegistryView
+from trimast.master.registry.roles import SetRoles
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.registry_view import BATCH_SIZE, RegistryView
 from trimast.model.framework import Offer, ancestor_roles
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resource_kind import kind_of, reserved_amounts

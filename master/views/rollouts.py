@@ -3,10 +3,10 @@
 from dataclasses import dataclass
 from typing import Literal
 
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.submission import UPDATE_STOPPED
-from master.registry.state import RegistryState
-from master.views.service_addresses import serving_task
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import UPDATE_STOPPED
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.service_addresses import serving_task
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,9 +3,9 @@
 from collections.abc import Container
 from dataclasses import dataclass
 
-from master.leader.state import LeaderState
-from master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
-from master.registry.state import RegistryState
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.attributes import format_attributes
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId

@@ -2,10 +2,10 @@
 
 from typing import NamedTuple
 
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.surges import outgoing_task
-from master.registry.records import AgentState, TaskRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.surges import outgoing_task
+from trimast.master.registry.records import AgentState, TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.addresses import join_host_port
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, ports_of, task_id_of

@@ -7,15 +7,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.leader.effects import ConfirmSubscription, LeaderEffect, SendOffers, SendOrder
-from master.registry.command import Command
-from master.registry.failovers import Reconnection, Reconnections, RecordFailover
-from master.registry.jobs.records import StopReason
-from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
-from master.registry.outcome import Outcome
-from master.registry.records import AgentState, FrameworkState
-from master.registry.state import RegistryState
-from master.registry.tasks import MarkTaskGone
+from trimast.master.leader.effects import ConfirmSubscription, LeaderEffect, SendOffers, SendOrder
+from trimast.master.registry.command import Command
+from trimast.master.registry.failovers import Reconnection, Reconnections, RecordFailover
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import AgentState, FrameworkState
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import MarkTaskGone
 from trimast.model.agent_link import KillTask, Welcome
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusSource

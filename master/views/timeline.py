@@ -7,13 +7,13 @@ from heapq import heappop, heappush
 from itertools import accumulate, chain
 from typing import Final, Literal
 
-from master.registry.jobs.attempts import Attempt, JobAttempts, Span, span_of
-from master.registry.jobs.records import JobRecord
-from master.registry.records import TaskRecord
-from master.registry.state import RegistryState
-from master.views.events import ClusterHistory
-from master.views.failure_groups import hostname_of
-from master.views.job_report import started_at_ms
+from trimast.master.registry.jobs.attempts import Attempt, JobAttempts, Span, span_of
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.events import ClusterHistory
+from trimast.master.views.failure_groups import hostname_of
+from trimast.master.views.job_report import started_at_ms
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.jobs.info import JOBS, task_id_of
 

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from master.registry.state import RegistryState
-from master.registry.usage import DAY_MS, UsageKey
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.usage import DAY_MS, UsageKey
 from trimast.model.resources import NOTHING, Resources
 
 HOUR_S: Final = 3600

@@ -7,8 +7,8 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
-from protos.mesos.v1 import mesos_pb2 as _mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2 as _scheduler_pb2
+from trimast.protos.mesos.v1 import mesos_pb2 as _mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2 as _scheduler_pb2
 import builtins as _builtins
 import sys
 import typing as _typing

@@ -10,20 +10,20 @@ from dataclasses import replace
 from functools import partial
 from random import Random
 
-from replication.config import ReplicationConfig
-from replication.health import ElectionCause, HealthReport
-from replication.membership import ChangeListener, MembershipChange, MembershipStatus
-from replication.node.fail_stop import FailStop
-from replication.observer import LogObserver
-from replication.raft.applier import Applier
-from replication.raft.compaction import Compactor
-from replication.raft.health_monitor import HealthMonitor, ProcessSample
-from replication.raft.proposals import Proposals
-from replication.raft.timeouts import ElectionTimeouts
-from replication.reconfiguration.participation import Participation
-from replication.reconfiguration.raft_instance import RaftInstance, ReplicaParts
-from replication.reconfiguration.store import MembershipStore
-from replication.replicated_log import (
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.health import ElectionCause, HealthReport
+from trimast.replication.membership import ChangeListener, MembershipChange, MembershipStatus
+from trimast.replication.node.fail_stop import FailStop
+from trimast.replication.observer import LogObserver
+from trimast.replication.raft.applier import Applier
+from trimast.replication.raft.compaction import Compactor
+from trimast.replication.raft.health_monitor import HealthMonitor, ProcessSample
+from trimast.replication.raft.proposals import Proposals
+from trimast.replication.raft.timeouts import ElectionTimeouts
+from trimast.replication.reconfiguration.participation import Participation
+from trimast.replication.reconfiguration.raft_instance import RaftInstance, ReplicaParts
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.replicated_log import (
     LeadershipListener,
     LogStatus,
     OutcomeListener,
@@ -31,18 +31,18 @@ from replication.replicated_log import (
     ReadListener,
     TransferListener,
 )
-from replication.state_machine import Restoration, StateMachine
-from replication.storage import entry
-from replication.storage.data_directory import probe_disk
-from replication.storage.files import Directory
-from replication.storage.job_queue import Job, JobQueue
-from replication.storage.snapshot_file import SnapshotInfo
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.wal import Wal
-from replication.storage.wal_segments import Flush
-from replication.transport import wire
-from replication.transport.messages import NewerConfiguration, ReplicaInfo, StaleDisk
-from replication.transport.outbox import Links
+from trimast.replication.state_machine import Restoration, StateMachine
+from trimast.replication.storage import entry
+from trimast.replication.storage.data_directory import probe_disk
+from trimast.replication.storage.files import Directory
+from trimast.replication.storage.job_queue import Job, JobQueue
+from trimast.replication.storage.snapshot_file import SnapshotInfo
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.wal import Wal
+from trimast.replication.storage.wal_segments import Flush
+from trimast.replication.transport import wire
+from trimast.replication.transport.messages import NewerConfiguration, ReplicaInfo, StaleDisk
+from trimast.replication.transport.outbox import Links
 
 
 class Engine:

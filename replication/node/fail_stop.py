@@ -13,9 +13,9 @@ from enum import StrEnum
 from types import TracebackType
 from typing import Final
 
-from replication.raft.applier import StateMachineRaised
-from replication.raft.digests import StateDiverged
-from replication.storage.wal_format import WalDamaged
+from trimast.replication.raft.applier import StateMachineRaised
+from trimast.replication.raft.digests import StateDiverged
+from trimast.replication.storage.wal_format import WalDamaged
 
 
 class FatalCause(StrEnum):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from replication.raft.health_monitor import ProcessSample
+from trimast.replication.raft.health_monitor import ProcessSample
 
 INTERVAL_S: Final = (0.05, 0.2)
 """The range of the random interval. A fixed one would fall into step with a cgroup's CPU period."""

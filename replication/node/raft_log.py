@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from replication.config import ReplicationConfig
-from replication.health import ElectionCause
-from replication.membership import ChangeListener, MembershipChange, MembershipStatus
-from replication.node.engine import Engine
-from replication.node.fail_stop import FailStop, Fatal
-from replication.node.listening_clock import ListeningClock
-from replication.node.process_sampler import ProcessSampler
-from replication.node.workers import Flusher, JobThread
-from replication.observer import LogObserver, NullObserver
-from replication.reconfiguration.repair import open_log
-from replication.reconfiguration.store import MembershipStore
-from replication.replicated_log import (
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.health import ElectionCause
+from trimast.replication.membership import ChangeListener, MembershipChange, MembershipStatus
+from trimast.replication.node.engine import Engine
+from trimast.replication.node.fail_stop import FailStop, Fatal
+from trimast.replication.node.listening_clock import ListeningClock
+from trimast.replication.node.process_sampler import ProcessSampler
+from trimast.replication.node.workers import Flusher, JobThread
+from trimast.replication.observer import LogObserver, NullObserver
+from trimast.replication.reconfiguration.repair import open_log
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.replicated_log import (
     LeadershipListener,
     LogStatus,
     OutcomeListener,
@@ -28,17 +28,17 @@ from replication.replicated_log import (
     ReadListener,
     TransferListener,
 )
-from replication.state_machine import Restoration, StateMachine
-from replication.storage.data_directory import DataDirectory
-from replication.storage.disk_space import DiskSpaceMonitor
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.wal import Wal
-from replication.transport.messages import ReplicaInfo
-from replication.transport.network import Network
-from replication.transport.send_queue import SendQueue
+from trimast.replication.state_machine import Restoration, StateMachine
+from trimast.replication.storage.data_directory import DataDirectory
+from trimast.replication.storage.disk_space import DiskSpaceMonitor
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport.messages import ReplicaInfo
+from trimast.replication.transport.network import Network
+from trimast.replication.transport.send_queue import SendQueue
 
 if TYPE_CHECKING:
-    from replication.transport.tls import LinkTls
+    from trimast.replication.transport.tls import LinkTls
 
 log = structlog.get_logger(__name__)
 
@@ -376,6 +376,6 @@ def _link_tls(config: ReplicationConfig) -> "LinkTls | None":
     if config.tls is None:
         return None
     # The import takes 50 ms, and only TLS needs it.
-    from replication.transport.tls import LinkTls
+    from trimast.replication.transport.tls import LinkTls
 
     return LinkTls(config.tls, cluster_id=config.cluster_id, replica_id=config.replica_id)

@@ -9,10 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from typing import Final
 
-from replication.node.engine import Engine
-from replication.storage.job_queue import Job
-from replication.storage.wal_segments import Flush
-from replication.transport.send_queue import SendQueue
+from trimast.replication.node.engine import Engine
+from trimast.replication.storage.job_queue import Job
+from trimast.replication.storage.wal_segments import Flush
+from trimast.replication.transport.send_queue import SendQueue
 
 _MARKER_AFTER_S: Final = 0.02
 """The delay between a flush and its sync marker, which lets recovery tell corruption from a torn

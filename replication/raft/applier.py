@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from typing import Final
 
-from replication.config import ReplicationConfig
-from replication.membership import Configuration
-from replication.observer import LogObserver
-from replication.raft.proposals import Proposals
-from replication.state_machine import StateMachine
-from replication.storage import entry
-from replication.storage.wal import Wal
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.membership import Configuration
+from trimast.replication.observer import LogObserver
+from trimast.replication.raft.proposals import Proposals
+from trimast.replication.state_machine import StateMachine
+from trimast.replication.storage import entry
+from trimast.replication.storage.wal import Wal
 
 _TIME_BUDGET_S: Final = 0.01
 """The time budget of one step, after which no further entry is applied, so heartbeats can run."""

@@ -4,14 +4,14 @@ from collections.abc import Callable, Iterator
 
 import structlog
 
-from replication.config import ReplicationConfig
-from replication.observer import LogObserver
-from replication.state_machine import Capture, StateMachine
-from replication.storage.files import Directory
-from replication.storage.job_queue import Job, JobQueue
-from replication.storage.snapshot_file import SnapshotInfo
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.wal import Wal
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.observer import LogObserver
+from trimast.replication.state_machine import Capture, StateMachine
+from trimast.replication.storage.files import Directory
+from trimast.replication.storage.job_queue import Job, JobQueue
+from trimast.replication.storage.snapshot_file import SnapshotInfo
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.wal import Wal
 
 log = structlog.get_logger(__name__)
 

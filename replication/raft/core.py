@@ -16,8 +16,8 @@ import zlib
 from collections.abc import Sequence
 from typing import Any, Final, Protocol
 
-from replication import pinned
-from replication.storage.wal import Wal
+from trimast.replication import pinned
+from trimast.replication.storage.wal import Wal
 
 _NEVER_S: Final = 1e9
 """Disables pysyncobj's election timer: `elections.py` decides when to start an election (S6)."""

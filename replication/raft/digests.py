@@ -7,15 +7,15 @@ from typing import Final
 
 import structlog
 
-from replication.config import MIB, ReplicationConfig
-from replication.membership import is_majority
-from replication.observer import LogObserver
-from replication.raft.core import RaftCore
-from replication.state_machine import Capture, StateMachine
-from replication.storage.job_queue import Job, JobQueue
-from replication.storage.snapshot_store import SnapshotStore
-from replication.transport.messages import StateDigest
-from replication.transport.outbox import Outbox
+from trimast.replication.config import MIB, ReplicationConfig
+from trimast.replication.membership import is_majority
+from trimast.replication.observer import LogObserver
+from trimast.replication.raft.core import RaftCore
+from trimast.replication.state_machine import Capture, StateMachine
+from trimast.replication.storage.job_queue import Job, JobQueue
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.transport.messages import StateDigest
+from trimast.replication.transport.outbox import Outbox
 
 log = structlog.get_logger(__name__)
 

@@ -14,16 +14,16 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
-from replication.config import ReplicationConfig
-from replication.health import ElectionCause
-from replication.membership import is_majority
-from replication.raft.core import RaftCore
-from replication.raft.health_monitor import HealthMonitor
-from replication.raft.timeouts import ElectionTimeouts
-from replication.replicated_log import ElectionTimes
-from replication.storage.wal import Wal
-from replication.transport import messages as msg
-from replication.transport.outbox import Outbox
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.health import ElectionCause
+from trimast.replication.membership import is_majority
+from trimast.replication.raft.core import RaftCore
+from trimast.replication.raft.health_monitor import HealthMonitor
+from trimast.replication.raft.timeouts import ElectionTimeouts
+from trimast.replication.replicated_log import ElectionTimes
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport import messages as msg
+from trimast.replication.transport.outbox import Outbox
 
 BALLOT_SYNCS: Final = 4
 """The syncs before a vote is sent: one in progress, two copies of the vote, and the log."""

@@ -11,11 +11,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from replication.raft.core import RaftCore
-from replication.raft.elections import Elections
-from replication.storage.wal import Wal
-from replication.transport import messages as msg
-from replication.transport.outbox import Outbox
+from trimast.replication.raft.core import RaftCore
+from trimast.replication.raft.elections import Elections
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport import messages as msg
+from trimast.replication.transport.outbox import Outbox
 
 _LOW_SPACE_BYTES_MAX: Final = 8192
 _LONG_AGO_S: Final = float("-inf")

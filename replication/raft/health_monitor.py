@@ -14,9 +14,9 @@ from typing import Final
 
 import structlog
 
-from replication.health import HealthReport
-from replication.membership import majority_of
 from trimast.model.impairment import Impairment
+from trimast.replication.health import HealthReport
+from trimast.replication.membership import majority_of
 
 log = structlog.get_logger(__name__)
 

@@ -12,15 +12,15 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from replication.config import MIB, ReplicationConfig
-from replication.membership import is_majority, majority_of
-from replication.raft.core import LogEntry, RaftCore
-from replication.raft.snapshot_sender import SnapshotSender
-from replication.raft.timeouts import ElectionTimeouts
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.wal import Wal
-from replication.transport.messages import Append, Heartbeat, SnapshotProgress
-from replication.transport.outbox import Outbox
+from trimast.replication.config import MIB, ReplicationConfig
+from trimast.replication.membership import is_majority, majority_of
+from trimast.replication.raft.core import LogEntry, RaftCore
+from trimast.replication.raft.snapshot_sender import SnapshotSender
+from trimast.replication.raft.timeouts import ElectionTimeouts
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport.messages import Append, Heartbeat, SnapshotProgress
+from trimast.replication.transport.outbox import Outbox
 
 _SMOOTHING: Final = 8
 

@@ -9,19 +9,19 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from replication.config import ReplicationConfig
-from replication.health import ElectionCause
-from replication.membership import is_majority
-from replication.raft.core import RaftCore
-from replication.raft.elections import BALLOT_SYNCS, Elections
-from replication.raft.health_monitor import HealthMonitor
-from replication.raft.leader import Replicator
-from replication.raft.timeouts import ElectionTimeouts
-from replication.replicated_log import TransferListener, TransferOutcome
-from replication.storage.wal import Wal
-from replication.transport.messages import TimeoutNow
-from replication.transport.outbox import Outbox
 from trimast.model.impairment import Impairment
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.health import ElectionCause
+from trimast.replication.membership import is_majority
+from trimast.replication.raft.core import RaftCore
+from trimast.replication.raft.elections import BALLOT_SYNCS, Elections
+from trimast.replication.raft.health_monitor import HealthMonitor
+from trimast.replication.raft.leader import Replicator
+from trimast.replication.raft.timeouts import ElectionTimeouts
+from trimast.replication.replicated_log import TransferListener, TransferOutcome
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport.messages import TimeoutNow
+from trimast.replication.transport.outbox import Outbox
 
 
 @dataclass(slots=True)

@@ -5,9 +5,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from replication.config import MIB, ReplicationConfig
-from replication.observer import LogObserver
-from replication.replicated_log import (
+from trimast.replication.config import MIB, ReplicationConfig
+from trimast.replication.observer import LogObserver
+from trimast.replication.replicated_log import (
     Committed,
     OutcomeListener,
     OutcomeUnknown,
@@ -15,7 +15,7 @@ from replication.replicated_log import (
     ProposalRefused,
     RefusalCause,
 )
-from replication.storage import entry
+from trimast.replication.storage import entry
 
 _LOW_SPACE_BYTES_MAX: Final = 4096
 _ENTRY_BYTES_MAX: Final = MIB + entry.COMMAND_OVERHEAD_BYTES

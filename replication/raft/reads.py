@@ -11,10 +11,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from replication.config import ReplicationConfig
-from replication.raft.core import RaftCore
-from replication.raft.leader import Replicator
-from replication.replicated_log import (
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.raft.core import RaftCore
+from trimast.replication.raft.leader import Replicator
+from trimast.replication.replicated_log import (
     ReadListener,
     ReadOutcome,
     ReadReady,

@@ -9,11 +9,11 @@ from typing import Final
 
 import structlog
 
-from replication.health import ElectionCause
-from replication.raft.core import RaftCore
-from replication.raft.elections import Elections
-from replication.raft.health_monitor import HealthMonitor
-from replication.raft.leadership_transfer import LeadershipTransfer
+from trimast.replication.health import ElectionCause
+from trimast.replication.raft.core import RaftCore
+from trimast.replication.raft.elections import Elections
+from trimast.replication.raft.health_monitor import HealthMonitor
+from trimast.replication.raft.leadership_transfer import LeadershipTransfer
 
 log = structlog.get_logger(__name__)
 

@@ -11,18 +11,18 @@ from typing import Final
 
 import structlog
 
-from replication.config import MIB
-from replication.observer import LogObserver
-from replication.raft.core import RaftCore
-from replication.raft.follower import Follower
-from replication.state_machine import Restoration, SnapshotUnreadable, StateMachine
-from replication.storage.files import AppendOnlyFile
-from replication.storage.job_queue import Job, JobQueue
-from replication.storage.snapshot_file import SnapshotDamaged, SnapshotInfo
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.wal import Wal
-from replication.transport.messages import SnapshotPart, SnapshotProgress
-from replication.transport.outbox import Outbox
+from trimast.replication.config import MIB
+from trimast.replication.observer import LogObserver
+from trimast.replication.raft.core import RaftCore
+from trimast.replication.raft.follower import Follower
+from trimast.replication.state_machine import Restoration, SnapshotUnreadable, StateMachine
+from trimast.replication.storage.files import AppendOnlyFile
+from trimast.replication.storage.job_queue import Job, JobQueue
+from trimast.replication.storage.snapshot_file import SnapshotDamaged, SnapshotInfo
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport.messages import SnapshotPart, SnapshotProgress
+from trimast.replication.transport.outbox import Outbox
 
 log = structlog.get_logger(__name__)
 

@@ -11,11 +11,11 @@ from typing import Final
 
 import structlog
 
-from replication.config import ReplicationConfig
-from replication.storage.snapshot_file import SnapshotInfo
-from replication.storage.snapshot_store import SnapshotStore
-from replication.transport.messages import SnapshotPart, SnapshotProgress
-from replication.transport.outbox import Outbox
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.storage.snapshot_file import SnapshotInfo
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.transport.messages import SnapshotPart, SnapshotProgress
+from trimast.replication.transport.outbox import Outbox
 
 log = structlog.get_logger(__name__)
 

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from replication.config import ReplicationConfig
+from trimast.replication.config import ReplicationConfig
 
 _MARGIN: Final = 3
 """The minimum election timeout is at least this multiple of a recent delay."""

@@ -9,10 +9,10 @@ from typing import Final
 
 import structlog
 
-from replication.config import PeerAddress, ReplicationConfig
-from replication.membership import Configuration, Member
-from replication.reconfiguration.store import MembershipStore
-from replication.transport.messages import (
+from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.transport.messages import (
     Envelope,
     Matched,
     NewerConfiguration,

@@ -16,8 +16,9 @@ from typing import Final
 
 import structlog
 
-from replication.config import ReplicationConfig
-from replication.membership import (
+from trimast.model.addresses import join_host_port
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.membership import (
     ChangeListener,
     ChangeOutcome,
     ChangeRefusalCause,
@@ -30,13 +31,12 @@ from replication.membership import (
     intersects_every_majority,
     is_majority,
 )
-from replication.raft.core import RaftCore
-from replication.raft.leader import Replicator
-from replication.reconfiguration.store import MembershipStore
-from replication.storage.configuration_codec import MEMBERS_MAX
-from replication.storage.wal import Wal
-from replication.transport.messages import ReplicaInfo
-from trimast.model.addresses import join_host_port
+from trimast.replication.raft.core import RaftCore
+from trimast.replication.raft.leader import Replicator
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.storage.configuration_codec import MEMBERS_MAX
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport.messages import ReplicaInfo
 
 log = structlog.get_logger(__name__)
 

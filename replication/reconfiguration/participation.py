@@ -6,14 +6,14 @@ from typing import Final
 
 import structlog
 
-from replication.health import ElectionCause
-from replication.membership import Configuration, MembershipStatus, NewMember
-from replication.reconfiguration.handshake import Handshake
-from replication.reconfiguration.raft_instance import RaftInstance, ReplicaParts
-from replication.reconfiguration.store import MembershipStore
-from replication.storage.wal import Wal
-from replication.transport import wire
-from replication.transport.messages import Envelope, ReplicaInfo, StaleDisk
+from trimast.replication.health import ElectionCause
+from trimast.replication.membership import Configuration, MembershipStatus, NewMember
+from trimast.replication.reconfiguration.handshake import Handshake
+from trimast.replication.reconfiguration.raft_instance import RaftInstance, ReplicaParts
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport import wire
+from trimast.replication.transport.messages import Envelope, ReplicaInfo, StaleDisk
 
 log = structlog.get_logger(__name__)
 

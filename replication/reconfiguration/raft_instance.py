@@ -9,28 +9,28 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final, assert_never
 
-from replication.config import MIB, ReplicationConfig
-from replication.membership import Configuration, is_majority
-from replication.observer import LogObserver
-from replication.raft.core import RaftCore
-from replication.raft.digests import Digester
-from replication.raft.elections import Elections
-from replication.raft.follower import Follower
-from replication.raft.health_monitor import HealthMonitor
-from replication.raft.leader import Replicator
-from replication.raft.leadership_transfer import LeadershipTransfer
-from replication.raft.reads import Reads
-from replication.raft.resignation import Resignation
-from replication.raft.snapshot_receiver import Install, SnapshotReceiver
-from replication.raft.timeouts import ElectionTimeouts
-from replication.reconfiguration.member_changes import MembershipChanger
-from replication.reconfiguration.store import MembershipStore
-from replication.state_machine import StateMachine
-from replication.storage.job_queue import JobQueue
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.wal import Wal
-from replication.transport import messages as msg
-from replication.transport.outbox import Links, Outbox
+from trimast.replication.config import MIB, ReplicationConfig
+from trimast.replication.membership import Configuration, is_majority
+from trimast.replication.observer import LogObserver
+from trimast.replication.raft.core import RaftCore
+from trimast.replication.raft.digests import Digester
+from trimast.replication.raft.elections import Elections
+from trimast.replication.raft.follower import Follower
+from trimast.replication.raft.health_monitor import HealthMonitor
+from trimast.replication.raft.leader import Replicator
+from trimast.replication.raft.leadership_transfer import LeadershipTransfer
+from trimast.replication.raft.reads import Reads
+from trimast.replication.raft.resignation import Resignation
+from trimast.replication.raft.snapshot_receiver import Install, SnapshotReceiver
+from trimast.replication.raft.timeouts import ElectionTimeouts
+from trimast.replication.reconfiguration.member_changes import MembershipChanger
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.state_machine import StateMachine
+from trimast.replication.storage.job_queue import JobQueue
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport import messages as msg
+from trimast.replication.transport.outbox import Links, Outbox
 
 MESSAGE_BYTES: Final = 2 * MIB
 """The size at which an append takes no more entries. It exceeds the largest entry (S5)."""

@@ -9,14 +9,14 @@ from typing import Final
 
 import structlog
 
-from replication.reconfiguration.store import MembershipStore
-from replication.storage.files import Directory
-from replication.storage.snapshot_file import SnapshotDamaged
-from replication.storage.snapshot_store import SNAPSHOT_SUFFIX, SnapshotStore
-from replication.storage.term_file import COPIES, TermFile, TermFileDamaged
-from replication.storage.wal import Wal
-from replication.storage.wal_format import WalDamaged
-from replication.storage.wal_segments import SUFFIX as LOG_SUFFIX
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.storage.files import Directory
+from trimast.replication.storage.snapshot_file import SnapshotDamaged
+from trimast.replication.storage.snapshot_store import SNAPSHOT_SUFFIX, SnapshotStore
+from trimast.replication.storage.term_file import COPIES, TermFile, TermFileDamaged
+from trimast.replication.storage.wal import Wal
+from trimast.replication.storage.wal_format import WalDamaged
+from trimast.replication.storage.wal_segments import SUFFIX as LOG_SUFFIX
 
 log = structlog.get_logger(__name__)
 

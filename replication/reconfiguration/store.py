@@ -6,12 +6,12 @@ from functools import partial
 import structlog
 from msgspec import convert
 
-from replication.membership import Configuration
-from replication.storage.checked_file import CheckedFileDamaged, read_checked, write_checked
-from replication.storage.configuration_codec import load_configuration, store_configuration
-from replication.storage.files import Directory
-from replication.storage.identity import STARTS_FILE, IdentityFile
-from replication.transport.messages import ReplicaInfo
+from trimast.replication.membership import Configuration
+from trimast.replication.storage.checked_file import CheckedFileDamaged, read_checked, write_checked
+from trimast.replication.storage.configuration_codec import load_configuration, store_configuration
+from trimast.replication.storage.files import Directory
+from trimast.replication.storage.identity import STARTS_FILE, IdentityFile
+from trimast.replication.transport.messages import ReplicaInfo
 
 log = structlog.get_logger(__name__)
 

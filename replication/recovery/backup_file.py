@@ -18,11 +18,15 @@ from typing import Any, Final
 
 from msgspec import Struct, convert, json, structs
 
-from replication.config import ID_PATTERN
-from replication.membership import Configuration
-from replication.storage.configuration_codec import ConfigurationUnreadable, as_fields, from_fields
-from replication.storage.files import OsDirectory
-from replication.storage.snapshot_file import (
+from trimast.replication.config import ID_PATTERN
+from trimast.replication.membership import Configuration
+from trimast.replication.storage.configuration_codec import (
+    ConfigurationUnreadable,
+    as_fields,
+    from_fields,
+)
+from trimast.replication.storage.files import OsDirectory
+from trimast.replication.storage.snapshot_file import (
     SnapshotDamaged,
     SnapshotInfo,
     SnapshotReader,

@@ -5,34 +5,34 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
-from replication.membership import BLANK, Configuration
-from replication.state_machine import SnapshotUnreadable, StateMachine
-from replication.storage.checked_file import CheckedFileDamaged
-from replication.storage.configuration_codec import (
+from trimast.replication.membership import BLANK, Configuration
+from trimast.replication.state_machine import SnapshotUnreadable, StateMachine
+from trimast.replication.storage.checked_file import CheckedFileDamaged
+from trimast.replication.storage.configuration_codec import (
     CONFIGURATION_FILE,
     ConfigurationUnreadable,
     load_configuration,
 )
-from replication.storage.entry import EntryUnreadable, commands_of
-from replication.storage.files import Directory
-from replication.storage.identity import (
+from trimast.replication.storage.entry import EntryUnreadable, commands_of
+from trimast.replication.storage.files import Directory
+from trimast.replication.storage.identity import (
     IDENTITY_FILE,
     DataDirectoryRefused,
     Identity,
     read_identity,
 )
-from replication.storage.snapshot_file import SnapshotDamaged, SnapshotInfo, SnapshotReader
-from replication.storage.snapshot_store import SNAPSHOT_SUFFIX, SnapshotStore
-from replication.storage.term_file import COPIES, Ballot, TermFile, TermFileDamaged
-from replication.storage.wal import Wal
-from replication.storage.wal_format import (
+from trimast.replication.storage.snapshot_file import SnapshotDamaged, SnapshotInfo, SnapshotReader
+from trimast.replication.storage.snapshot_store import SNAPSHOT_SUFFIX, SnapshotStore
+from trimast.replication.storage.term_file import COPIES, Ballot, TermFile, TermFileDamaged
+from trimast.replication.storage.wal import Wal
+from trimast.replication.storage.wal_format import (
     RecordKind,
     WalDamaged,
     decode,
     is_blank,
     synced_positions_after,
 )
-from replication.storage.wal_segments import SUFFIX
+from trimast.replication.storage.wal_segments import SUFFIX
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,16 +8,16 @@ configuration number continue from the wall clock, at rates that no running clus
 from dataclasses import dataclass
 from typing import Final
 
-from replication.membership import Configuration
-from replication.state_machine import Capture
-from replication.storage.configuration_codec import store_configuration
-from replication.storage.data_directory import IGNORED_FILES
-from replication.storage.files import Directory
-from replication.storage.identity import DataDirectoryRefused, Identity, store_identity
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.term_file import Ballot, TermFile
-from replication.storage.wal import Wal
-from replication.storage.wal_segments import SUFFIX, flush_now
+from trimast.replication.membership import Configuration
+from trimast.replication.state_machine import Capture
+from trimast.replication.storage.configuration_codec import store_configuration
+from trimast.replication.storage.data_directory import IGNORED_FILES
+from trimast.replication.storage.files import Directory
+from trimast.replication.storage.identity import DataDirectoryRefused, Identity, store_identity
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.term_file import Ballot, TermFile
+from trimast.replication.storage.wal import Wal
+from trimast.replication.storage.wal_segments import SUFFIX, flush_now
 
 INDEXES_PER_MS: Final = 10
 """A cluster commits at most about 300 entries per second."""

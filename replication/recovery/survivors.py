@@ -10,7 +10,7 @@ form a majority, they may have committed further entries that no survivor knows.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from replication.membership import Configuration, majority_of
+from trimast.replication.membership import Configuration, majority_of
 
 
 class RecoveryRefused(Exception):

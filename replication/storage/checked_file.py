@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from msgspec import json
 
-from replication.storage.files import Directory
+from trimast.replication.storage.files import Directory
 
 _NEW_SUFFIX: Final = ".new"
 

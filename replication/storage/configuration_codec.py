@@ -5,10 +5,10 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, convert, json, to_builtins
 
-from replication.config import ID_PATTERN, PeerAddress
-from replication.membership import BLANK, Configuration, Member
-from replication.storage.checked_file import read_checked, write_checked
-from replication.storage.files import Directory
+from trimast.replication.config import ID_PATTERN, PeerAddress
+from trimast.replication.membership import BLANK, Configuration, Member
+from trimast.replication.storage.checked_file import read_checked, write_checked
+from trimast.replication.storage.files import Directory
 
 CONFIGURATION_FILE: Final = "configuration"
 MEMBERS_MAX: Final = 9

@@ -8,9 +8,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from replication.storage.configuration_codec import CONFIGURATION_FILE
-from replication.storage.files import Directory, OsDirectory, SpaceReserve
-from replication.storage.identity import (
+from trimast.replication.storage.configuration_codec import CONFIGURATION_FILE
+from trimast.replication.storage.files import Directory, OsDirectory, SpaceReserve
+from trimast.replication.storage.identity import (
     IDENTITY_FILE,
     LOCK_FILE,
     STARTS_FILE,
@@ -19,7 +19,7 @@ from replication.storage.identity import (
     IdentityFile,
     check_format,
 )
-from replication.storage.term_file import COPIES
+from trimast.replication.storage.term_file import COPIES
 
 SMALL_FILES: Final = (IDENTITY_FILE, CONFIGURATION_FILE, STARTS_FILE, *COPIES)
 """The files in a data directory other than the log and its snapshots."""

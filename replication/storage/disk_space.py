@@ -8,9 +8,9 @@ from typing import Final
 
 import structlog
 
-from replication.observer import LogObserver
 from trimast.process.disk_threads import DiskThreads
 from trimast.process.fatal import start_critical_task
+from trimast.replication.observer import LogObserver
 
 log = structlog.get_logger(__name__)
 

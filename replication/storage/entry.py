@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from replication.membership import Configuration
-from replication.storage import configuration_codec
+from trimast.replication.membership import Configuration
+from trimast.replication.storage import configuration_codec
 
 _FORMAT: Final = 1
 _SEAL_FORMAT: Final = 2

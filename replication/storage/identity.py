@@ -14,9 +14,9 @@ from typing import Any, Final
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import asdict, replace
 
-from replication.storage.checked_file import CheckedFileDamaged, read_checked, write_checked
-from replication.storage.files import Directory
-from replication.storage.term_file import COPIES, TermFile
+from trimast.replication.storage.checked_file import CheckedFileDamaged, read_checked, write_checked
+from trimast.replication.storage.files import Directory
+from trimast.replication.storage.term_file import COPIES, TermFile
 
 IDENTITY_FILE: Final = "identity"
 LOCK_FILE: Final = "lock"

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from replication.storage.files import AppendOnlyFile, ChunkReader
+from trimast.replication.storage.files import AppendOnlyFile, ChunkReader
 
 _HEADER: Final = struct.Struct("<4sIIQQ")
 _MAGIC: Final = b"TmS1"

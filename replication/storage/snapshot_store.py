@@ -9,9 +9,9 @@ called from the job thread.
 from collections.abc import Iterator
 from typing import Final
 
-from replication.state_machine import Capture
-from replication.storage.files import AppendOnlyFile, Directory
-from replication.storage.snapshot_file import (
+from trimast.replication.state_machine import Capture
+from trimast.replication.storage.files import AppendOnlyFile, Directory
+from trimast.replication.storage.snapshot_file import (
     SnapshotDamaged,
     SnapshotInfo,
     SnapshotReader,

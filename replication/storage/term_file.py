@@ -12,7 +12,7 @@ import zlib
 from dataclasses import dataclass
 from typing import Final
 
-from replication.storage.files import Directory
+from trimast.replication.storage.files import Directory
 
 COPIES: Final = ("term.a", "term.b")
 _HEADER: Final = struct.Struct("<4sIQQB")

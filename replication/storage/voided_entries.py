@@ -7,8 +7,8 @@ rewritten, so an interruption loses nothing, and the entry remains for a bug rep
 
 from typing import Final
 
-from replication.storage.checked_file import read_checked, write_checked
-from replication.storage.files import Directory
+from trimast.replication.storage.checked_file import read_checked, write_checked
+from trimast.replication.storage.files import Directory
 
 VOIDED_FILE: Final = "voided"
 

@@ -10,13 +10,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from replication import pinned
-from replication.storage.entry import holds_commands
-from replication.storage.files import Directory
-from replication.storage.snapshot_file import SnapshotInfo
-from replication.storage.term_file import Ballot, TermFile
-from replication.storage.voided_entries import load_voided
-from replication.storage.wal_format import (
+from trimast.replication import pinned
+from trimast.replication.storage.entry import holds_commands
+from trimast.replication.storage.files import Directory
+from trimast.replication.storage.snapshot_file import SnapshotInfo
+from trimast.replication.storage.term_file import Ballot, TermFile
+from trimast.replication.storage.voided_entries import load_voided
+from trimast.replication.storage.wal_format import (
     Record,
     RecordKind,
     WalDamaged,
@@ -26,7 +26,14 @@ from replication.storage.wal_format import (
     encode,
     encode_predecessor,
 )
-from replication.storage.wal_segments import SUFFIX, Chunk, Flush, Segments, WalFile, chunks_of
+from trimast.replication.storage.wal_segments import (
+    SUFFIX,
+    Chunk,
+    Flush,
+    Segments,
+    WalFile,
+    chunks_of,
+)
 
 _FORMAT_VERSION: Final = 1
 _TRIM_BATCH_ENTRIES: Final = 5_000

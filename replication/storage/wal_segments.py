@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from replication.storage.files import AppendOnlyFile, Directory
+from trimast.replication.storage.files import AppendOnlyFile, Directory
 
 SUFFIX: Final = ".wal"
 

@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass
 
-from replication.config import PeerAddress
-from replication.health import ElectionCause
-from replication.membership import Configuration
-from replication.storage.snapshot_file import SnapshotInfo
+from trimast.replication.config import PeerAddress
+from trimast.replication.health import ElectionCause
+from trimast.replication.membership import Configuration
+from trimast.replication.storage.snapshot_file import SnapshotInfo
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,20 +14,25 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import structlog
 
-from protos.trimast.v1 import raft_link_pb2 as pb
-from replication.config import PeerAddress, ReplicationConfig
-from replication.observer import LogObserver
-from replication.transport.messages import ReplicaInfo
-from replication.transport.session import Session
-from replication.transport.tls_channel import TlsFailure
-from replication.transport.wire import MalformedFrame, info_from_proto, info_to_proto, parse_frame
 from trimast.auth.local_users import LocalUsers
 from trimast.model.addresses import host_in
 from trimast.model.identity import IdentityKind
 from trimast.net.listener import open_listener
+from trimast.protos.trimast.v1 import raft_link_pb2 as pb
+from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.observer import LogObserver
+from trimast.replication.transport.messages import ReplicaInfo
+from trimast.replication.transport.session import Session
+from trimast.replication.transport.tls_channel import TlsFailure
+from trimast.replication.transport.wire import (
+    MalformedFrame,
+    info_from_proto,
+    info_to_proto,
+    parse_frame,
+)
 
 if TYPE_CHECKING:
-    from replication.transport.tls import LinkTls
+    from trimast.replication.transport.tls import LinkTls
 
 log = structlog.get_logger(__name__)
 

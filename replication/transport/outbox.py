@@ -7,10 +7,10 @@ could have two leaders (Ongaro, "Consensus: Bridging Theory and Practice", 2014,
 from collections.abc import Mapping
 from typing import Final, Protocol
 
-from replication.config import PeerAddress
-from replication.storage.wal import Wal
-from replication.transport import wire
-from replication.transport.messages import Body, Envelope, Stale
+from trimast.replication.config import PeerAddress
+from trimast.replication.storage.wal import Wal
+from trimast.replication.transport import wire
+from trimast.replication.transport.messages import Body, Envelope, Stale
 
 
 class Links(Protocol):

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from operator import itemgetter
 from typing import Final
 
-from replication.config import PeerAddress
-from replication.transport.network import Network
+from trimast.replication.config import PeerAddress
+from trimast.replication.transport.network import Network
 
 _PEER: Final = itemgetter(0)
 

@@ -5,10 +5,15 @@ import errno
 import socket
 from typing import Final, Protocol, cast
 
-from replication.transport.tls_channel import TlsChannel, TlsFailed, TlsFailure, looks_like_tls
-from replication.transport.wire import FRAME_BYTES_MAX
 from trimast.model.addresses import join_host_port
 from trimast.model.identity import Identity
+from trimast.replication.transport.tls_channel import (
+    TlsChannel,
+    TlsFailed,
+    TlsFailure,
+    looks_like_tls,
+)
+from trimast.replication.transport.wire import FRAME_BYTES_MAX
 
 _LENGTH_BYTES: Final = 4
 HANDSHAKE_FRAME_BYTES_MAX: Final = 1024

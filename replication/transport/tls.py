@@ -7,12 +7,12 @@ from pathlib import Path
 
 import structlog
 
-from replication.config import TlsFiles
-from replication.transport.tls_channel import TlsChannel
 from trimast.auth.certificates import CertificateFacts, check_files
 from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.identity import Identity, IdentityKind
+from trimast.replication.config import TlsFiles
+from trimast.replication.transport.tls_channel import TlsChannel
 
 log = structlog.get_logger(__name__)
 

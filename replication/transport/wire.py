@@ -4,15 +4,15 @@ from typing import Final, assert_never
 
 from google.protobuf.message import DecodeError
 
-from protos.trimast.v1 import raft_link_pb2 as pb
-from replication import pinned
-from replication.config import STATE_FORMAT_CHARS_MAX, PeerAddress
-from replication.health import ElectionCause, HealthReport
-from replication.storage import configuration_codec
-from replication.storage.snapshot_file import SnapshotInfo
-from replication.transport import messages as msg
 from trimast.model.addresses import join_host_port, split_host_port
 from trimast.model.impairment import Impairment
+from trimast.protos.trimast.v1 import raft_link_pb2 as pb
+from trimast.replication import pinned
+from trimast.replication.config import STATE_FORMAT_CHARS_MAX, PeerAddress
+from trimast.replication.health import ElectionCause, HealthReport
+from trimast.replication.storage import configuration_codec
+from trimast.replication.storage.snapshot_file import SnapshotInfo
+from trimast.replication.transport import messages as msg
 
 FRAME_BYTES_MAX: Final = 4 * 1024 * 1024
 NUMBER_MAX: Final = 2**62

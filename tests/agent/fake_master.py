@@ -6,14 +6,19 @@ from typing import Any, Self
 
 import grpc.aio
 
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, cluster_pb2, cluster_pb2_grpc
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.mesos.codecs.statuses import status_report_from_proto
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import new_grpc_server, start_grpc_server
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.trimast.v1 import (
+    agent_link_pb2,
+    agent_link_pb2_grpc,
+    cluster_pb2,
+    cluster_pb2_grpc,
+)
 
 AGENT_ID = "agent-1"
 WAIT_MAX_S = 60.0

@@ -3,14 +3,14 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from agent.core import events as ev
-from agent.core.container_ids import container_id
-from agent.core.dispatch import Agent
-from agent.core.effects import AgentEffect, WriteRecords
-from agent.core.records import Record, TaskAccepted
-from agent.core.recovery import recover
-from agent.core.state import AgentRules
-from agent.core.tasks.task import TaskMetadata
+from trimast.agent.core import events as ev
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import AgentEffect, WriteRecords
+from trimast.agent.core.records import Record, TaskAccepted
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.state import AgentRules
+from trimast.agent.core.tasks.task import TaskMetadata
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import LinkId, RunTask, Welcome
 from trimast.model.command import CommandInfo

@@ -8,14 +8,14 @@ from typing import Any
 import aiohttp
 import pytest
 
-from agent.assembly import RunningAgent
-from agent.config import AgentConfig
-from agent.core.events import StopRequested
-from agent.server.work_dir import open_work_dir
-from protos.trimast.v1 import agent_link_pb2
 from tests.agent.fake_master import FakeMaster, run_task
+from trimast.agent.assembly import RunningAgent
+from trimast.agent.config import AgentConfig
+from trimast.agent.core.events import StopRequested
+from trimast.agent.server.work_dir import open_work_dir
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
+from trimast.protos.trimast.v1 import agent_link_pb2
 
 Story = Callable[[FakeMaster, RunningAgent], Awaitable[None]]
 

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from agent.config import AgentConfig
+from trimast.agent.config import AgentConfig
 
 CONFIG = AgentConfig(masters=("127.0.0.1:5052",), work_dir=Path("w"))
 

@@ -4,13 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from agent.core.dispatch import Agent
-from agent.core.effects import FindProcess, WriteRecords
-from agent.core.events import LinkOpened, ProcessExited
-from agent.core.records import ProcessSpawned, Record, TaskAccepted, records_to_bytes
-from agent.core.recovery import recover
-from agent.launcher.journal_format import frame
-from agent.server.journal import JournalUnusable, read_journal
 from tests.agent.one_agent import (
     INFO,
     KEY,
@@ -26,6 +19,13 @@ from tests.agent.one_agent import (
     uuid,
     welcome,
 )
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import FindProcess, WriteRecords
+from trimast.agent.core.events import LinkOpened, ProcessExited
+from trimast.agent.core.records import ProcessSpawned, Record, TaskAccepted, records_to_bytes
+from trimast.agent.core.recovery import recover
+from trimast.agent.launcher.journal_format import frame
+from trimast.agent.server.journal import JournalUnusable, read_journal
 from trimast.model.agent_link import ReportsTaken
 
 

@@ -1,4 +1,4 @@
-"""`python -m agent` as a process: start, stop, crash and restart."""
+"""`python -m trimast.agent` as a process: start, stop, crash and restart."""
 
 import asyncio
 import contextlib
@@ -14,16 +14,15 @@ from typing import Any
 import psutil
 import pytest
 
-from agent.core.limits import Isolation
-from agent.launcher.processes import process_facts
-from agent.runtime.isolation import IsolationSettings
 from tests.agent.fake_master import FakeMaster
 from tests.agent.leftover_cgroups import remove_left_groups
 from tests.agent.server.conditions import until
+from trimast.agent.core.limits import Isolation
+from trimast.agent.launcher.processes import process_facts
+from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.local.processes import LAUNCHER_NAME
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
-from trimast.process.modules import module_name
 
 
 class AgentProcess:
@@ -34,7 +33,7 @@ class AgentProcess:
         *more: str,
         program: tuple[str, ...] = (),
     ) -> None:
-        program = program or ("-m", module_name("agent"))
+        program = program or ("-m", "trimast.agent")
         self.ready_file = directory / "ready"
         self.log = directory / "log"
         self.ready_file.unlink(missing_ok=True)
@@ -339,5 +338,5 @@ def test_a_port_or_directory_in_use_is_reported(tmp_path: Path) -> None:
 
 
 def test_the_help_names_the_command_that_users_type() -> None:
-    command = [sys.executable, "-m", module_name("agent"), "--help"]
+    command = [sys.executable, "-m", "trimast.agent", "--help"]
     assert subprocess.check_output(command, text=True).startswith("Usage: trimast agent ")

@@ -21,7 +21,6 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.bench.processes import cpu_s
 from tests.bench.scale.identities import ADMIN, AGENTS_FILE, create_identities
 from tests.bench.scale.simulators import Simulator
@@ -31,6 +30,7 @@ from trimast.local.lifecycle import HOST, free_ports
 from trimast.net.grpc_channel import open_channel
 from trimast.net.leader_finder import LeaderFinder
 from trimast.net.open_files import raise_open_files_limit
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 CLUSTER: Final = "bench"
 MASTERS: Final = ("m1", "m2", "m3")
@@ -82,7 +82,7 @@ class Quorum:
                 settings["identity"] = str(self._directory / name)
             path = self._directory / f"{name}.toml"
             path.write_text("".join(f"{key} = {json.dumps(v)}\n" for key, v in settings.items()))
-            command = [sys.executable, "-P", "-m", "master", "--config", str(path)]
+            command = [sys.executable, "-P", "-m", "trimast.master", "--config", str(path)]
             log = (self._directory / f"{name}.log").open("wb")
             self._processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
 

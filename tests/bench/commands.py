@@ -95,7 +95,7 @@ def secured_cluster(directory: Path) -> Iterator[dict[str, str]]:
     settings += ["--work-dir", str(directory / "work"), "--http-port", "0"]
     with (directory / "agent.log").open("wb") as log:
         agent = subprocess.Popen(
-            [sys.executable, "-P", "-m", "agent", *settings], stdout=log, stderr=log
+            [sys.executable, "-P", "-m", "trimast.agent", *settings], stdout=log, stderr=log
         )
     try:
         yield {MASTERS_VARIABLE: masters.addresses, **masters.environment}

@@ -2,14 +2,14 @@
 
 from typing import Final
 
-from master.registry.records import (
+from trimast.master.registry.records import (
     AgentRecord,
     AgentState,
     FrameworkRecord,
     FrameworkState,
     TaskRecord,
 )
-from master.registry.state import RegistryState
+from trimast.master.registry.state import RegistryState
 from trimast.model.agent import AgentInfo, HeldTask
 from trimast.model.command import CommandInfo
 from trimast.model.framework import FrameworkInfo

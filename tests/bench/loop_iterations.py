@@ -1,6 +1,6 @@
 """Runs a master that records long iterations of its event loop.
 
-Its arguments are those of `python -m master`. An iteration is the time between two polls of the
+Its arguments are those of `trimast master`. An iteration is the time between two polls of the
 selector. It consists of the loop's own work, waiting for the interpreter or a disk, and waiting for
 a core, which the kernel counts separately.
 """
@@ -16,7 +16,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from master.__main__ import main
+from trimast.master.__main__ import main
 
 DIRECTORY_VARIABLE: Final = "BENCH_ITERATIONS"
 """Directory for the records, one file for each process."""

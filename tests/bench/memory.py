@@ -26,7 +26,11 @@ from tests.bench.processes import rss_mib
 from trimast.local.cluster_file import load
 from trimast.local.processes import keepers_under, launchers_under, servers_under
 
-PROGRAMS: Final = ("master.__main__", "agent.__main__", "agent.launcher.keeper")
+PROGRAMS: Final = (
+    "trimast.master.__main__",
+    "trimast.agent.__main__",
+    "trimast.agent.launcher.keeper",
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,15 +20,15 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from agent.launcher.wire import SOCKET_NAME
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import agent_link_pb2
 from tests.agent.fake_master import AGENT_ID, FakeMaster
 from tests.bench.other_build import AGAINST, checkouts, figures_in
 from tests.bench.processes import cpu_s
 from tests.bench.spread import Median
+from trimast.agent.launcher.wire import SOCKET_NAME
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.model.resources import Resources
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2
 
 AT_ONCE: Final = 50
 """Tasks in one order of the master."""
@@ -108,7 +108,9 @@ async def bench(count: int, rounds: int) -> list[Round]:
             listener.listen()
             stack.enter_context(_process("tests.bench.simulated_launcher", stdin=listener))
             settings = ("--masters", master.address, "--work-dir", work, "--http-port", "0")
-            agent = stack.enter_context(_process("agent", *settings, stderr=subprocess.DEVNULL))
+            agent = stack.enter_context(
+                _process("trimast.agent", *settings, stderr=subprocess.DEVNULL)
+            )
             await master.until_welcomed()
             await master.run_all(WARM_COUNT)
             return [await one_round(master, agent.pid, count) for _ in range(rounds)]

@@ -25,7 +25,7 @@ def checkouts(other: str | None) -> Iterator[list[str]]:
         subprocess.run([*git, "add", "--quiet", "--detach", directory, other], check=True)
         try:
             # The Python that it has generated may be for a newer protobuf than ours.
-            subprocess.run([sys.executable, "-m", "protos.generate"], cwd=directory, check=True)
+            subprocess.run([sys.executable, "protos/generate.py"], cwd=directory, check=True)
             yield [IMPORT_ROOT, directory]
         finally:
             subprocess.run([*git, "remove", "--force", directory], check=True)

@@ -26,13 +26,6 @@ from pathlib import Path
 from typing import Final
 from unittest.mock import patch
 
-from master.registry.snapshot import capture
-from master.registry.state import RegistryState
-from master.registry.summary import count
-from master.server.registry_log import CapturedRegistry
-from replication.config import PeerAddress
-from replication.membership import Configuration, Member
-from replication.recovery.backup_file import BackupHeader, backup_parts, write_backup
 from tests.bench.crowded import FRAMEWORKS, TASKS_AN_AGENT, crowded_registry
 from tests.bench.loop_iterations import DIRECTORY_VARIABLE, iterations_of
 from tests.bench.tasks import AsFastAsOffered
@@ -41,6 +34,13 @@ from trimast.local import startup
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member
 from trimast.local.processes import ProcessIdentity, start_detached
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.summary import count
+from trimast.master.server.registry_log import CapturedRegistry
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.recovery.backup_file import BackupHeader, backup_parts, write_backup
 
 RESOURCES: Final = "cpus:2;mem:4096;disk:1024"
 SNAPSHOT_AFTER_BYTES: Final = 100_000
@@ -246,7 +246,7 @@ def _time_iterations(directory: Path) -> None:
 
     def start(module: str, arguments: Sequence[str], log: Path) -> ProcessIdentity:
         return start_detached(
-            "tests.bench.loop_iterations" if module == "master" else module, arguments, log
+            "tests.bench.loop_iterations" if module == "trimast.master" else module, arguments, log
         )
 
     patch.object(startup, "start_detached", start).start()

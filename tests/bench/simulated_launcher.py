@@ -5,11 +5,11 @@ It accepts one agent at the listening socket that it has as stdin.
 
 import socket
 
-from agent.launcher import messages as msg
-from agent.launcher.cgroups.interface import CGROUP_2
-from agent.launcher.launch import Launch, report_of
-from agent.launcher.proc_stat import boot_id
-from agent.launcher.server import AgentConnection
+from trimast.agent.launcher import messages as msg
+from trimast.agent.launcher.cgroups.interface import CGROUP_2
+from trimast.agent.launcher.launch import Launch, report_of
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.launcher.server import AgentConnection
 
 
 def serve(listener: socket.socket) -> None:

@@ -15,6 +15,8 @@ from typing import Any, Final
 
 TASKS_PER_AGENT: Final = 100
 SNAPSHOT: Final = "snapshot"
+PREFIX: Final = "trimast." if Path("trimast/master").exists() else ""
+"""In a checkout of 1.0.0, `master` is a top-level package."""
 
 
 def find(package: str, *names: str) -> Any:
@@ -22,7 +24,8 @@ def find(package: str, *names: str) -> Any:
     pattern = re.compile(rf"^(?:class|def) ({'|'.join(names)})\b", re.MULTILINE)
     for path in sorted(Path(package).rglob("*.py")):
         if found := pattern.search(path.read_text(encoding="utf-8")):
-            return getattr(importlib.import_module(".".join(path.with_suffix("").parts)), found[1])
+            module = importlib.import_module(PREFIX + ".".join(path.with_suffix("").parts))
+            return getattr(module, found[1])
     raise LookupError(f"{package} defines none of {names}")
 
 
@@ -106,8 +109,8 @@ def write(directory: Path, tasks: int, kind: str) -> dict[str, float]:
 
 def restart(directory: Path, tasks: int) -> dict[str, float]:
     gc.disable()
-    importlib.import_module("master.__main__")
-    importlib.import_module("master.assembly")
+    importlib.import_module(f"{PREFIX}master.__main__")
+    importlib.import_module(f"{PREFIX}master.assembly")
     imports_s = time.process_time()
     registry = find("master", "RegistryLog")()
     reader = find("replication", "SnapshotReader")(

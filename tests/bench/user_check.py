@@ -20,15 +20,15 @@ from typing import Final
 
 import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.bench.http.calls import Caller
 from tests.bench.processes import cpu_s
 from tests.integration.lone_processes import LoneProcess, running_master
 from trimast.net.grpc_channel import CHANNEL_OPTIONS, open_channel
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 CALLERS: Final = 8
 _WITHOUT_CHECK: Final = """
-from master.__main__ import main
+from trimast.master.__main__ import main
 from trimast.auth.local_users import LocalUsers
 LocalUsers.refusal = lambda *arguments: None
 main()

@@ -9,8 +9,8 @@ from typing import Any, Self
 
 from google.protobuf.message import Message
 
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.exact_json import find_errors
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 RESPONSE_TIMEOUT_S = 60.0
 JSON = "application/json"

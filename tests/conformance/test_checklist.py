@@ -11,8 +11,6 @@ from typing import Any
 
 import pytest
 
-from protos.mesos.v1.master import master_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.scenarios import (
     FRAMEWORK,
     OPERATOR,
@@ -26,6 +24,8 @@ from tests.conformance.scenarios import (
 from tests.conformance.strict_client import JSON, Client, StreamClosed, as_json
 from tests.integration.conftest import StartCluster
 from trimast.local.lifecycle import kill_member
+from trimast.protos.mesos.v1.master import master_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 PARTITION_AWARE = {"capabilities": [{"type": "PARTITION_AWARE"}]}
 

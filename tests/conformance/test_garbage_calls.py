@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.hostile import unharmed
 from tests.conformance.scenarios import (
     FRAMEWORK,
@@ -22,6 +21,7 @@ from tests.conformance.scenarios import (
 )
 from tests.conformance.strict_client import JSON, Client, StreamClosed, as_json
 from tests.integration.task_ports import TASK_PORTS
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 AWARE = {"capabilities": [{"type": "PARTITION_AWARE"}]}
 

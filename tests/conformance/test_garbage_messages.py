@@ -5,11 +5,11 @@ The numbers are those of the common list of bad inputs.
 
 import pytest
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.hostile import ask, post, unharmed
 from tests.conformance.scenarios import FRAMEWORK, OPERATOR, PROTOBUF, SCHEDULER, Served
 from tests.conformance.strict_client import as_json
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 SUBSCRIBE = as_json({"type": "SUBSCRIBE", "subscribe": {"framework_info": FRAMEWORK}})
 DEEP = 100_000

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.scenarios import Served
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 READ_WITHIN_S = 20.0
 ENDS_OF_LINES = b"\r\n"

@@ -8,7 +8,6 @@ from urllib.parse import urlencode
 
 import pytest
 
-from master.mesos.operator_api import NO_FILES, WITHOUT_FILES
 from tests.conformance import legacy_shapes
 from tests.conformance.scenarios import (
     FRAMEWORK,
@@ -22,6 +21,7 @@ from tests.conformance.strict_client import JSON, Client, Response, as_json
 from tests.integration.conftest import StartCluster
 from tests.integration.task_ports import TASK_PORTS
 from trimast.local.lifecycle import kill_member
+from trimast.master.mesos.operator_api import NO_FILES, WITHOUT_FILES
 
 SHAPES = {
     "state": legacy_shapes.STATE,

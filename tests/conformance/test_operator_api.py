@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from protos.mesos.v1.master import master_pb2
 from tests.conformance.exact_json import find_errors
 from tests.conformance.scenarios import (
     OPERATOR,
@@ -16,6 +15,7 @@ from tests.conformance.scenarios import (
     with_running_task,
 )
 from tests.conformance.strict_client import JSON, Client, Connection, Response, as_json
+from trimast.protos.mesos.v1.master import master_pb2
 
 ANSWERED = (
     "GET_HEALTH",

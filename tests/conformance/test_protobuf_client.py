@@ -6,10 +6,10 @@ from collections.abc import Callable
 from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.scenarios import Served
 from tests.conformance.strict_client import Client, Connection, Response
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 PATH = "/api/v1/scheduler"
 PROTOBUF = "application/x-protobuf"

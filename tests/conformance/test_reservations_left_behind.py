@@ -1,12 +1,12 @@
 """`trimast revoke --cancel` releases the reservations of a user, over the operator API."""
 
-from protos.mesos.v1.master import master_pb2
 from tests.conformance.scenarios import OPERATOR, PROTOBUF, Served
 from tests.conformance.strict_client import Client
 from trimast.cli.auth.revoke import release_reservations, reservations_of
 from trimast.framework.operations import create_volume, reserve
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.net.http_peer import HttpPeer
+from trimast.protos.mesos.v1.master import master_pb2
 
 _Call = master_pb2.Call
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.scenarios import Served, a_task, leader_and_follower, subscribe
 from tests.conformance.strict_client import (
     JSON,
@@ -23,6 +22,7 @@ from tests.integration.conftest import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import kill_member
 from trimast.local.startup import SETTINGS_NAME
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 PATH = "/api/v1/scheduler"
 PROTOBUF = "application/x-protobuf"

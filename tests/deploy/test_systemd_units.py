@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.config import AgentConfig
-from master.config import MasterConfig
+from trimast.agent.config import AgentConfig
+from trimast.master.config import MasterConfig
 
 DIRECTORY = Path(__file__).parent.parent.parent / "deploy" / "systemd"
 UNITS = ("trimast-master.service", "trimast-agent.service")

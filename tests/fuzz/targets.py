@@ -10,29 +10,22 @@ from typing import Final
 from dns.message import from_wire
 from google.protobuf.message import DecodeError, Message
 
-from agent.core.records import records_from_bytes
-from agent.launcher.journal_format import JournalDamagedError, read_frames
-from agent.launcher.json_codec import DecodeError as AgentDecodeError
-from master.api.job_parser import parse_job
-from master.api.log_routes import select_lines
-from master.discovery.catalog import AddressReader
-from master.discovery.dns_resolver import HostAddresses, QueryHandler
-from master.leader.presence import StreamId
-from master.mesos.scheduler_codec import event_from_call
-from master.registry.apply import apply
-from master.registry.command import Entry
-from master.registry.jobs.submission import SubmitJob
-from master.registry.state import RegistryState
-from master.server.registry_codec import command_from_bytes, command_to_bytes
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.agent import agent_pb2
-from protos.mesos.v1.executor import executor_pb2
-from protos.mesos.v1.master import master_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from replication.storage import configuration_codec, entry, wal_format
-from replication.transport import wire
 from tests.fuzz.cpu_budget import cpu_budget
 from tests.master.discovery.applied_log import FakeAppliedLog
+from trimast.agent.core.records import records_from_bytes
+from trimast.agent.launcher.journal_format import JournalDamagedError, read_frames
+from trimast.agent.launcher.json_codec import DecodeError as AgentDecodeError
+from trimast.master.api.job_parser import parse_job
+from trimast.master.api.log_routes import select_lines
+from trimast.master.discovery.catalog import AddressReader
+from trimast.master.discovery.dns_resolver import HostAddresses, QueryHandler
+from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.scheduler_codec import event_from_call
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Entry
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
 from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.json_writer import message_to_json
@@ -45,6 +38,13 @@ from trimast.model.jobs.routes import parse_routes
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING
 from trimast.net.messages import BadMessage, check_text
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.agent import agent_pb2
+from trimast.protos.mesos.v1.executor import executor_pb2
+from trimast.protos.mesos.v1.master import master_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.replication.storage import configuration_codec, entry, wal_format
+from trimast.replication.transport import wire
 
 Target = Callable[[bytes], None]
 _STREAM: Final = StreamId(1)

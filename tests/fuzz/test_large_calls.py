@@ -2,20 +2,20 @@
 
 import pytest
 
-from master.leader import events as ev
-from master.leader.frameworks.accept_steps import STEPS_MAX
-from master.leader.steps import InvalidGroup, InvalidOperation, TaskGroup
-from master.mesos.scheduler_codec import decode_operation, event_from_call, group_from_proto
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from tests.fuzz.cpu_budget import cpu_budget
 from tests.master.led_cluster import STREAM, LedCluster, a_task, updates_in
+from trimast.master.leader import events as ev
+from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
+from trimast.master.leader.steps import InvalidGroup, InvalidOperation, TaskGroup
+from trimast.master.mesos.scheduler_codec import decode_operation, event_from_call, group_from_proto
 from trimast.mesos.codecs.containers import container_from_proto
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.mesos.codecs.tasks import task_info_to_proto
 from trimast.model.ids import TaskId
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 Operation = mesos_pb2.Offer.Operation
 

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from master.api.job_parser import parse_job
 from tests.fuzz.cpu_budget import cpu_budget
+from trimast.master.api.job_parser import parse_job
 from trimast.model.ports import as_resources
 
 NAMES = [f"n{number}" for number in range(30_000)]

@@ -52,7 +52,8 @@ def _patterns_of(call: ast.Call, file: str) -> Iterator[str]:
 def _evaluate(pattern: ast.expr, file: str) -> str:
     if isinstance(pattern, ast.Constant):
         return ascii(pattern.value)
-    module = import_module(file.removesuffix(".py").replace("/", "."))
+    path = file.removeprefix("trimast/").removesuffix(".py")
+    module = import_module(f"trimast.{path}".replace("/", "."))
     try:
         return ascii(eval(ast.unparse(pattern), vars(module)))
     except NameError:

@@ -9,23 +9,23 @@ from dns.message import make_query
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agent.core.records import EpochSeen, records_to_bytes
-from agent.launcher.journal_format import frame
-from master.registry.command import Entry
-from master.registry.epochs import ConfirmQuorum
-from master.server.registry_codec import command_to_bytes
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from replication.config import PeerAddress
-from replication.membership import Configuration, Member
-from replication.storage import configuration_codec, entry, wal_format
-from replication.transport import wire
-from replication.transport.messages import Append, Envelope
 from tests.fuzz.targets import TARGETS
 from tests.trimast.mesos.zookeeper.requests import set_watches
+from trimast.agent.core.records import EpochSeen, records_to_bytes
+from trimast.agent.launcher.journal_format import frame
+from trimast.master.registry.command import Entry
+from trimast.master.registry.epochs import ConfirmQuorum
+from trimast.master.server.registry_codec import command_to_bytes
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.mesos.recordio import to_record
 from trimast.model.resource_syntax import resources_from_text
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.storage import configuration_codec, entry, wal_format
+from trimast.replication.transport import wire
+from trimast.replication.transport.messages import Append, Envelope
 
 RESOURCES: Final = "cpus:2.5;mem:1024;ports:[31000-32000,33000-33005];disks:{a,b}"
 

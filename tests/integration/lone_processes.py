@@ -12,8 +12,6 @@ from pathlib import Path
 
 import psutil
 
-from trimast.process.modules import module_name
-
 READY_WITHIN_S = 30.0
 
 
@@ -43,7 +41,7 @@ def running_master(
     program: tuple[str, ...] = (),
     log: Path | None = None,
 ) -> Iterator[LoneProcess]:
-    program = program or ("-m", module_name("master"))
+    program = program or ("-m", "trimast.master")
     ports = ("--http-port", "0", "--grpc-port", "0", "--raft-port", "0")
     own = ("--data-dir", str(directory / "m1"), *ports)
     ready_file = directory / "master.json"
@@ -57,7 +55,7 @@ def running_master(
 def running_agent(directory: Path, *settings: str, grpc: str) -> Iterator[LoneProcess]:
     connected = ("--masters", grpc, "--http-port", "0")
     own = (*connected, "--work-dir", str(directory / "a1"), "--resources", "cpus:1;mem:64")
-    with _running(("-m", module_name("agent")), directory / "agent.json", *own, *settings) as agent:
+    with _running(("-m", "trimast.agent"), directory / "agent.json", *own, *settings) as agent:
         yield agent
 
 

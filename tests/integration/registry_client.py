@@ -5,11 +5,11 @@ from random import Random
 
 import grpc.aio
 
-from protos.mesos.v1.scheduler import scheduler_pb2
-from protos.trimast.v1 import scheduler_link_pb2_grpc
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.net.api_client import ApiClient
 from trimast.net.leader_finder import LeaderFinder, NoLeader
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.protos.trimast.v1 import scheduler_link_pb2_grpc
 
 
 def subscription(framework_id: str) -> scheduler_pb2.Call:

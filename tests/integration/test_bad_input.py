@@ -11,15 +11,15 @@ import grpc
 import grpc.aio
 import pytest
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, scheduler_link_pb2_grpc
 from tests.integration.conftest import StartCluster
 from tests.integration.joined_cluster import until
 from tests.integration.registry_client import subscription
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
 from trimast.net.grpc_channel import open_channel
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, scheduler_link_pb2_grpc
 
 
 def trimast(*arguments: str) -> "subprocess.CompletedProcess[str]":

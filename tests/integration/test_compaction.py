@@ -16,7 +16,6 @@ import pytest
 from tests.integration.registry_client import RegistryClient
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import free_ports
-from trimast.process.modules import module_name
 
 pytestmark = pytest.mark.long
 
@@ -32,7 +31,7 @@ def a_master(directory: Path, ports: list[int]) -> Iterator["tuple[ClusterFile, 
     ready.unlink(missing_ok=True)
     flags = ["--data-dir", str(directory / "m1"), "--snapshot-after-bytes", "65536"]
     flags += ["--http-port", str(http), "--grpc-port", str(grpc), "--raft-port", str(raft)]
-    command = [sys.executable, "-m", module_name("master"), *flags, "--ready-file", str(ready)]
+    command = [sys.executable, "-m", "trimast.master", *flags, "--ready-file", str(ready)]
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
     try:
         end_s = time.monotonic() + 20

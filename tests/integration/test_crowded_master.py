@@ -11,17 +11,17 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from agent.core.events import LinkClosed, LinkOpened
-from agent.server.link_codec import message_to_protos
-from agent.server.master_link import LinkEvent, MasterLink
-from protos.trimast.v1 import agent_link_pb2_grpc
 from tests.bench.crowded import agent_id_of, agent_info
 from tests.integration.lone_processes import running_master
+from trimast.agent.core.events import LinkClosed, LinkOpened
+from trimast.agent.server.link_codec import message_to_protos
+from trimast.agent.server.master_link import LinkEvent, MasterLink
 from trimast.model import agent_link
 from trimast.model.agent import inventory_digest
 from trimast.net import grpc_channel
 from trimast.net.grpc_channel import open_channel
 from trimast.net.leader_finder import LeaderFinder
+from trimast.protos.trimast.v1 import agent_link_pb2_grpc
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

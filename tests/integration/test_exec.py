@@ -9,11 +9,11 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from agent.launcher.terminal import set_size
 from tests.agent.server import conditions
 from tests.integration.conftest import StartCluster
 from tests.integration.launches import Launches
 from tests.trimast.cli.command import trimast
+from trimast.agent.launcher.terminal import set_size
 from trimast.framework import SchedulerDriver, TaskState
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member, revive

@@ -14,12 +14,12 @@ import grpc
 import grpc.aio
 import pytest
 
-from protos.trimast.v1 import agent_link_pb2_grpc, cluster_pb2, cluster_pb2_grpc
-from protos.trimast.v1.scheduler_link_pb2_grpc import SchedulerLinkStub
 from tests.integration.lone_processes import LoneProcess, running_agent, running_master
 from trimast.net.api_client import ApiClient
 from trimast.net.grpc_channel import open_channel
 from trimast.net.leader_finder import LeaderFinder
+from trimast.protos.trimast.v1 import agent_link_pb2_grpc, cluster_pb2, cluster_pb2_grpc
+from trimast.protos.trimast.v1.scheduler_link_pb2_grpc import SchedulerLinkStub
 
 MIB = 1024 * 1024
 CONNECTS_WITHIN_S = 2.0

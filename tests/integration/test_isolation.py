@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from typing import Any
 from urllib.request import urlopen
 
-from agent.core.limits import Isolation
-from agent.runtime.isolation import IsolationSettings
 from tests.agent.leftover_cgroups import leftover_cgroups
 from tests.integration.conftest import StartCluster
+from trimast.agent.core.limits import Isolation
+from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.framework import Offer, Scheduler, SchedulerDriver, StatusUpdate, command_task
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down

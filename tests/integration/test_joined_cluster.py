@@ -435,7 +435,7 @@ def test_a_revoked_agent_does_not_return(cluster: JoinedCluster) -> None:
     machine = cluster.machines[3]
     cluster.kill(machine, "agent")
     log = machine / "agent" / "log"
-    start_detached("agent", ["--config", str(machine / "agent" / "settings.toml")], log)
+    start_detached("trimast.agent", ["--config", str(machine / "agent" / "settings.toml")], log)
     assert until(lambda: "was revoked" in log.read_text())
     assert json.loads(cluster.run("agents", "--json"))[0]["state"] != "active"
 

@@ -30,7 +30,7 @@ INSTANCES = 24
 @contextmanager
 def running_agent(masters: list[str], directory: Path) -> Iterator[None]:
     command = [
-        *module_command("agent"),
+        *module_command("trimast.agent"),
         *("--masters", ",".join(masters), "--http-port", "0"),
         *("--work-dir", str(directory / "agent"), "--resources", "cpus:8;mem:8192"),
     ]

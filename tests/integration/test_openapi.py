@@ -12,15 +12,14 @@ from urllib.request import Request, urlopen
 import pytest
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
-from setup import moved
 from trimast.local.cluster_file import ClusterFile
 from trimast.model.status import RECENT_LOG_PATH
 
 LIST_PATHS: Final = """
 import asyncio, os, sys
 from pathlib import Path
-from master import assembly
-from master.config import MasterConfig
+from trimast.master import assembly
+from trimast.master.config import MasterConfig
 
 class Listing:
     def __init__(self, app, **_):
@@ -111,7 +110,7 @@ def test_responses_have_the_described_form(ask: Ask) -> None:
 
 
 def test_every_path_of_a_master_is_described_and_no_other(ask: Ask, tmp_path: Path) -> None:
-    command = [sys.executable, "-c", moved(LIST_PATHS), str(tmp_path)]
+    command = [sys.executable, "-c", LIST_PATHS, str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True)
     paths = set(done.stderr.split())
     # docs/mesos-compatibility.md describes the Mesos API, which is also served below `/master`. It

@@ -10,7 +10,6 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.integration.conftest import StartCluster
 from tests.other_user import run_as_nobody, start_as_nobody
 from tests.replication.real_cluster import until
@@ -20,7 +19,7 @@ from trimast.local.failover import leader_of
 from trimast.local.lifecycle import bring_down, bring_up, kill_member
 from trimast.local.startup import log_of, master_arguments
 from trimast.net.grpc_channel import open_channel
-from trimast.process.modules import module_name
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 PAGES = ("state", "health", "metrics", "version", "api/v1/executor")
 REFUSAL = "this cluster belongs to root; ask for --allow-users, or run as root"
@@ -96,7 +95,7 @@ def _master_of_nobody(cluster: ClusterFile, dead: Master) -> Iterator[None]:
         Path(directory).chmod(0o777)
         own = ("--data-dir", f"{directory}/data", "--ready-file", f"{directory}/ready")
         arguments = [*master_arguments(cluster, dead), *own, "--local-dir", directory]
-        with start_as_nobody("-m", module_name("master"), *arguments) as impostor:
+        with start_as_nobody("-m", "trimast.master", *arguments) as impostor:
             try:
                 yield
             finally:

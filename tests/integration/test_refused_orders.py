@@ -7,9 +7,6 @@ import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import agent_link_pb2
-from setup import moved
 from tests.agent.fake_master import FakeMaster, run_task
 from tests.agent.test_main import AgentProcess
 from tests.integration.lone_processes import running_master
@@ -17,15 +14,17 @@ from trimast.model.ids import ID_CHARS_MAX
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2
 
 AGENT_WITH_A_BUG = """
-import agent.core.tasks.launch as launching
+import trimast.agent.core.tasks.launch as launching
 metadata = launching._metadata
 def broken_metadata(state, run, *more):
     assert "poison" not in run.task.name, "a bug"
     return metadata(state, run, *more)
 launching._metadata = broken_metadata
-from agent.__main__ import main
+from trimast.agent.__main__ import main
 main()
 """
 
@@ -38,7 +37,7 @@ def strict(message, *args, **more):
             raise codec.BadMessage("this version knows nothing new")
     return read(message, *args, **more)
 codec.command_from_proto = strict
-from agent.__main__ import main
+from trimast.agent.__main__ import main
 main()
 """
 
@@ -143,7 +142,7 @@ def test_an_agent_with_a_bug_gives_up_one_task_and_starts_again(tmp_path: Path) 
         assert master.links == 3
         assert agent.process.poll() is None
 
-    tell(tmp_path, story, program=("-c", moved(AGENT_WITH_A_BUG)))
+    tell(tmp_path, story, program=("-c", AGENT_WITH_A_BUG))
 
 
 def test_a_job_shows_why_an_agent_has_refused_an_instance(tmp_path: Path) -> None:
@@ -164,7 +163,7 @@ def test_a_job_shows_why_an_agent_has_refused_an_instance(tmp_path: Path) -> Non
             )
             return done.stdout
 
-        agent = AgentProcess(tmp_path, address, program=("-c", moved(AGENT_OF_AN_EARLIER_VERSION)))
+        agent = AgentProcess(tmp_path, address, program=("-c", AGENT_OF_AN_EARLIER_VERSION))
         try:
             command = ("--", "sh", "-c", "echo $TRIMAST_ITEM")
             trimast("submit", "--name", "odd", "--each-line", str(items), *command)

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from agent.launcher.terminal import set_size
 from tests.integration.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
+from trimast.agent.launcher.terminal import set_size
 from trimast.jobs import JobFailed, submit
 from trimast.local.cluster_file import ClusterFile
 

@@ -26,7 +26,7 @@ def start_short_of_space(cluster: ClusterFile) -> None:
     master = cluster.member(SHORT)
     assert isinstance(master, Master)
     arguments = [*master_arguments(cluster, master), f"--disk-reserve-bytes={MORE_THAN_ANY_DISK}"]
-    process = start_detached("master", arguments, log_of(cluster, master))
+    process = start_detached("trimast.master", arguments, log_of(cluster, master))
     save(cluster.replaced(dataclasses.replace(master, process=process)))
 
 

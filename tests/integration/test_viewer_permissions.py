@@ -10,8 +10,6 @@ import aiohttp
 import pytest
 from msgspec.structs import replace
 
-from protos.mesos.v1.agent import agent_pb2
-from protos.mesos.v1.master import master_pb2
 from tests.integration.joined_cluster import TOKEN, JoinedCluster
 from tests.integration.test_joined_cluster import response_to
 from tests.integration.test_watched_tasks import Recorder
@@ -35,6 +33,8 @@ from trimast.framework import (
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
 from trimast.net.http_peer import HttpPeer
+from trimast.protos.mesos.v1.agent import agent_pb2
+from trimast.protos.mesos.v1.master import master_pb2
 
 SECRET = {"hidden-variable": "hidden-value"}
 HIDDEN_COMMAND = CommandInfo("sleep 600 # hidden-line", environment=tuple(SECRET.items()))

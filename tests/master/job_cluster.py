@@ -6,13 +6,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from master.leader import events as ev
-from master.leader.effects import LeaderEffect, SendOrder
-from master.registry.command import Command
-from master.registry.jobs.records import JobRecord, JobState
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.records import TaskRecord
 from tests.master.led_cluster import AGENT_INFO, LedCluster, a_report
+from trimast.master.leader import events as ev
+from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.records import JobRecord, JobState
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.records import TaskRecord
 from trimast.model import agent_link
 from trimast.model.agent import AgentInfo, HeldTask
 from trimast.model.agent_link import KillTask, LinkId, ReportsTaken, RunTask

@@ -6,19 +6,19 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from master.leader import effects as fx
-from master.leader import events as ev
-from master.leader.dispatch import Leader
-from master.leader.presence import StreamId
-from master.leader.settings import LeaderSettings
-from master.leader.takeover import take_over
-from master.registry.apply import apply
-from master.registry.command import Entry
-from master.registry.epochs import BeginEpoch
-from master.registry.outcome import Outcome
-from master.registry.roles import change_from_fields
-from master.registry.state import RegistryState
-from master.registry.versions import COMMAND_VERSION
+from trimast.master.leader import effects as fx
+from trimast.master.leader import events as ev
+from trimast.master.leader.dispatch import Leader
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.takeover import take_over
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Entry
+from trimast.master.registry.epochs import BeginEpoch
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.roles import change_from_fields
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model import agent_link
 from trimast.model.agent import AgentInfo, HeldTask, inventory_digest
 from trimast.model.agent_link import LinkId, Ping, Pong, Welcome

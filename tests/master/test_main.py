@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from replication.storage.data_directory import DataDirectory
 from tests.trimast.cli.command import CommandResult, trimast
 from trimast.auth.bootstrap import bootstrap_identities
 from trimast.model.access import Level
+from trimast.replication.storage.data_directory import DataDirectory
 
 NEAR = "m1=127.0.0.1:5053/127.0.0.1:5052/127.0.0.1:5050,m2=127.0.0.1:6053/h:1/h:2"
 FAR = "m1=10.0.0.1:5053/10.0.0.1:5052/10.0.0.1:5050,m2=10.0.0.2:5053/10.0.0.2:1/10.0.0.2:2"

@@ -15,7 +15,7 @@ from google.protobuf.descriptor_pb2 import (
     FileDescriptorProto,
 )
 
-from protos.generate import REPOSITORY
+from trimast.protos.generate import REPOSITORY
 
 TABLE: Final = Path(__file__).parent / "data" / "mesos-v1-fields.tsv"
 
@@ -72,7 +72,7 @@ def rows_of_the_descriptors() -> list[Row]:
 @cache
 def files() -> list[FileDescriptorProto]:
     found = []
-    for path in sorted((REPOSITORY / "protos" / "mesos" / "v1").rglob("*.proto")):
+    for path in sorted((REPOSITORY / "trimast" / "protos" / "mesos" / "v1").rglob("*.proto")):
         parts = path.relative_to(REPOSITORY).with_suffix("").parts
         file = FileDescriptorProto()
         import_module(".".join(parts) + "_pb2").DESCRIPTOR.CopyToProto(file)

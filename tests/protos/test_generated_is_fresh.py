@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from protos.generate import compiled, generated, stale_files
+from trimast.protos.generate import compiled, generated, stale_files
 
 
 def test_every_generated_file_is_up_to_date() -> None:

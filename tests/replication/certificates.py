@@ -6,10 +6,10 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from replication.config import TlsFiles
-from replication.transport.tls import LinkTls
 from trimast.auth.authority import Authority, Issued
 from trimast.model.identity import Identity, IdentityKind
+from trimast.replication.config import TlsFiles
+from trimast.replication.transport.tls import LinkTls
 
 NOW = datetime.now(UTC)
 BLUE = Authority.create("blue", now=NOW, days=10)

@@ -3,9 +3,9 @@
 from collections import deque
 from collections.abc import Callable
 
-from replication.config import PeerAddress
-from replication.health import ElectionCause
-from replication.membership import (
+from trimast.replication.config import PeerAddress
+from trimast.replication.health import ElectionCause
+from trimast.replication.membership import (
     ChangeListener,
     ChangeRefusalCause,
     ChangeRefused,
@@ -14,7 +14,7 @@ from replication.membership import (
     MembershipChange,
     MembershipStatus,
 )
-from replication.replicated_log import (
+from trimast.replication.replicated_log import (
     Committed,
     LeadershipListener,
     LogStatus,
@@ -29,7 +29,7 @@ from replication.replicated_log import (
     TransferListener,
     TransferOutcome,
 )
-from replication.state_machine import StateMachine
+from trimast.replication.state_machine import StateMachine
 
 _Proposal = tuple[bytes, OutcomeListener]
 

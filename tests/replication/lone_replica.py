@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from replication.transport import wire
-from replication.transport.messages import Append, Body, Envelope, ReplicaInfo
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.transport import wire
+from trimast.replication.transport.messages import Append, Body, Envelope, ReplicaInfo
 
 Entry = tuple[bytes, int, int]
 

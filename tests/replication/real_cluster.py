@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from replication.config import PeerAddress, ReplicationConfig, TlsFiles
-from replication.node.fail_stop import Fatal
-from replication.node.raft_log import RaftLog
-from replication.replicated_log import Committed, ProposalOutcome, ReplicatedLog
 from tests.simulation.raft.commands import CapturedCommands, RestoredCommands
+from trimast.replication.config import PeerAddress, ReplicationConfig, TlsFiles
+from trimast.replication.node.fail_stop import Fatal
+from trimast.replication.node.raft_log import RaftLog
+from trimast.replication.replicated_log import Committed, ProposalOutcome, ReplicatedLog
 
 
 class Recorder:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from replication.config import PeerAddress, ReplicationConfig, TlsFiles
+from trimast.replication.config import PeerAddress, ReplicationConfig, TlsFiles
 
 
 def config(**settings: Any) -> ReplicationConfig:

@@ -2,9 +2,14 @@
 
 from collections.abc import Callable
 
-from replication.replicated_log import Committed, OutcomeUnknown, ProposalRefused, RefusalCause
 from tests.replication.in_memory import InMemoryLog
 from tests.replication.real_cluster import Recorder
+from trimast.replication.replicated_log import (
+    Committed,
+    OutcomeUnknown,
+    ProposalRefused,
+    RefusalCause,
+)
 
 
 class Fixture:

@@ -2,7 +2,7 @@ from itertools import combinations
 
 import pytest
 
-from replication.membership import intersects_every_majority, is_majority, majority_of
+from trimast.replication.membership import intersects_every_majority, is_majority, majority_of
 
 
 @pytest.mark.parametrize("members", range(1, 10))

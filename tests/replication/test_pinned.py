@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from replication import pinned
+from trimast.replication import pinned
 
 
 def test_the_installed_release_is_the_audited_one() -> None:

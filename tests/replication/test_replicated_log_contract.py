@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from replication.replicated_log import (
+from tests.replication.in_memory import InMemoryLog
+from tests.replication.real_cluster import Recorder, commit, real_cluster, until
+from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,
     ProposalOutcome,
@@ -21,8 +23,6 @@ from replication.replicated_log import (
     ReplicatedLog,
     TransferOutcome,
 )
-from tests.replication.in_memory import InMemoryLog
-from tests.replication.real_cluster import Recorder, commit, real_cluster, until
 
 COMMAND_BYTES_MAX = 1000
 PROPOSALS_MAX = 50

@@ -23,15 +23,15 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 from urllib.request import urlopen
 
-from master.recovery.data_directories import inspect_directory, registry_after
-from master.registry.snapshot import capture
-from master.server.registry_codec import snapshot_chunks
 from tests.integration.joined_cluster import until
 from tests.integration.long_task import TASK_SCRIPT, read_ledger
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
 from trimast.local.processes import ProcessIdentity, is_alive, stop
+from trimast.master.recovery.data_directories import inspect_directory, registry_after
+from trimast.master.registry.snapshot import capture
+from trimast.master.server.registry_codec import snapshot_chunks
 
 MASTERS: Final = ("m1", "m2", "m3")
 AGENTS: Final = ("a1", "a2", "a3")

@@ -68,7 +68,7 @@ def this_build(directory: Path, earlier: Build) -> Build:
     """Return a copy of the working tree, with a higher command version than `earlier`."""
     for package in PACKAGES:
         ignored = shutil.ignore_patterns("__pycache__")
-        shutil.copytree(ROOT / package, directory / package, ignore=ignored)
+        shutil.copytree(ROOT / package, directory / package, symlinks=True, ignore=ignored)
     version = max(_command_version(directory), _command_version(earlier.directory) + 1)
     text = (directory / _VERSIONS).read_text(encoding="utf-8")
     (directory / _VERSIONS).write_text(_VERSION.sub(rf"\g<1>{version}", text), encoding="utf-8")

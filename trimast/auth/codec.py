@@ -3,12 +3,12 @@
 from functools import partial
 from typing import Final
 
-from protos.trimast.v1 import access_pb2, agent_link_pb2
 from trimast.model.access import AccessRules, Grant, KnownIdentity
 from trimast.model.accounts import UnixAccount
 from trimast.model.identity import IdentityKind
 from trimast.net.message_map import MessageMap
 from trimast.net.messages import BATCH_BYTES_MAX, in_batches
+from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
 
 _GRANT: Final = MessageMap(Grant, access_pb2.Grant)
 

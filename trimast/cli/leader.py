@@ -5,10 +5,10 @@ from contextlib import asynccontextmanager
 from random import Random
 from typing import Final
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.cli.connection import Masters
 from trimast.cli.unreachable_leader import LeaderUnreachable, find_hidden_leader
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 POLL_TIMEOUT_S: Final = 2.0
 

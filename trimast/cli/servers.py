@@ -63,35 +63,35 @@ agent: Final = ServerGroup(
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def run_master(arguments: tuple[str, ...]) -> None:
     """Run a master in the foreground."""
-    exec_module("master", arguments)
+    exec_module("trimast.master", arguments)
 
 
 @click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def run_agent(arguments: tuple[str, ...]) -> None:
     """Run an agent in the foreground."""
-    exec_module("agent", arguments)
+    exec_module("trimast.agent", arguments)
 
 
 @click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def inspect(arguments: tuple[str, ...]) -> None:
     """Show the contents of a data directory or a backup."""
-    exec_module("master.recovery", ("inspect", *arguments))
+    exec_module("trimast.master.recovery", ("inspect", *arguments))
 
 
 @click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def restore(arguments: tuple[str, ...]) -> None:
     """Restore a cluster that has no certificates."""
-    exec_module("master.recovery", ("restore", *arguments))
+    exec_module("trimast.master.recovery", ("restore", *arguments))
 
 
 @click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def recover(arguments: tuple[str, ...]) -> None:
     """Recover from one master after losing quorum."""
-    exec_module("master.recovery", ("recover", *arguments))
+    exec_module("trimast.master.recovery", ("recover", *arguments))
 
 
 def exec_module(module: str, arguments: tuple[str, ...]) -> NoReturn:

@@ -3,9 +3,6 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
-from protos.trimast.v1.scheduler_link_pb2 import StateCheck
 from trimast.framework.launch import Launch
 from trimast.mesos.codecs.frameworks import framework_info_to_proto
 from trimast.mesos.codecs.offers import operation_to_proto
@@ -16,6 +13,9 @@ from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, Operati
 from trimast.model.operation import OperationUpdate
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
+from trimast.protos.trimast.v1.scheduler_link_pb2 import StateCheck
 
 RECONCILE_TASKS_MAX: Final = 1_000
 """The maximum number of tasks per call, which keeps it far below the message size limit."""

@@ -5,7 +5,6 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Generic, TypeVar, assert_never
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Event
 from trimast.framework import calls
 from trimast.framework.callbacks import Callbacks, maybe_await
 from trimast.framework.errors import FrameworkRefused
@@ -19,6 +18,7 @@ from trimast.mesos.codecs.statuses import status_from_proto
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId
 from trimast.model.operation import OperationUpdate
 from trimast.model.status_update import StatusUpdate
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Event
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,8 +11,6 @@ from typing import Final, Self
 
 import aiohttp
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.executor.executor_pb2 import Call, Event
 from trimast.framework.callbacks import Done, maybe_await
 from trimast.mesos.codecs.statuses import task_state_to_proto
 from trimast.mesos.codecs.tasks import task_info_from_proto
@@ -23,6 +21,8 @@ from trimast.model.ids import ExecutorId, FrameworkId, TaskId
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.executor.executor_pb2 import Call, Event
 
 PATH: Final = "/api/v1/executor"
 RETRY_S: Final = 0.25

@@ -7,7 +7,6 @@ from typing import Final
 import grpc
 import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.framework.errors import FrameworkRefused
 from trimast.framework.settings import DriverSettings
 from trimast.framework.subscription import StreamEnd, Subscription
@@ -15,6 +14,7 @@ from trimast.model.ids import FrameworkId
 from trimast.net.failover import submit_to_leader
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder
 from trimast.process.clock import monotonic_ms
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 
 async def search_leader(

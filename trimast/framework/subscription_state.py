@@ -5,7 +5,6 @@ from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Final
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.framework import calls
 from trimast.framework.known_tasks import KnownTasks
 from trimast.framework.settings import DriverSettings
@@ -14,6 +13,7 @@ from trimast.model.backoff import retry_delay_ms
 from trimast.model.framework import Offer
 from trimast.model.ids import FrameworkId, OfferId, TaskId
 from trimast.model.task_lifecycle import TaskState
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 CHECKED_TASKS_MAX: Final = 5_000
 CHECK_ATTEMPTS: Final = 3

@@ -15,9 +15,9 @@ from typing import Final
 
 from trimast.process.modules import LOG_FILE_VARIABLE, child_environment, module_command
 
-SERVER_MODULES: Final = ("master", "agent")
-LAUNCHER_MODULE: Final = "agent.launcher"
-KEEPER_MODULE: Final = "agent.launcher.keeper"
+SERVER_MODULES: Final = ("trimast.master", "trimast.agent")
+LAUNCHER_MODULE: Final = "trimast.agent.launcher"
+KEEPER_MODULE: Final = "trimast.agent.launcher.keeper"
 """The keeper forks the launcher, which therefore has the same arguments but another name."""
 LAUNCHER_NAME: Final = "launcher"
 KILL_WAIT_S: Final = 5.0
@@ -182,7 +182,8 @@ def _is_launcher(pid: int) -> bool:
 
 def _running(module: str, directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the `python -m module` processes with an argument inside this directory."""
-    names = {module.encode(), f"trimast.{module}".encode()}
+    # A checkout of 1.0.0 starts its servers without the prefix.
+    names = {module.encode(), module.removeprefix("trimast.").encode()}
     wanted = f"{directory}/".encode()
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():

@@ -9,7 +9,6 @@ from typing import Any, Final
 
 import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.local.cluster_file import Agent, ClusterFile, Master, Member, save
 from trimast.local.processes import ProcessIdentity, is_alive, start_detached
 from trimast.net.api_client import ApiClient
@@ -17,6 +16,7 @@ from trimast.net.errors import ClusterError, Denied
 from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.gpus import detect_gpus
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 SERVING_STATES: Final = {"active", "draining", "short_of_space"}
 LOG_LINES_SHOWN: Final = 8
@@ -42,9 +42,9 @@ def start_member(cluster: ClusterFile, member: Member, *more: str) -> ClusterFil
     log.parent.mkdir(parents=True, exist_ok=True)
     _ready_file(cluster, member).unlink(missing_ok=True)
     if isinstance(member, Master):
-        module, arguments = "master", master_arguments(cluster, member)
+        module, arguments = "trimast.master", master_arguments(cluster, member)
     else:
-        module, arguments = "agent", agent_arguments(cluster, member)
+        module, arguments = "trimast.agent", agent_arguments(cluster, member)
     process = start_detached(module, [*arguments, *more], log)
     cluster = cluster.replaced(dataclasses.replace(member, process=process))
     save(cluster)

@@ -10,7 +10,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.checks import health_check_to_proto
 from trimast.mesos.codecs.containers import container_to_proto
 from trimast.mesos.codecs.frameworks import framework_info_to_proto
@@ -24,6 +23,7 @@ from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
 from trimast.model.ids import FrameworkId
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import ExecutorInfo, TaskInfo
+from trimast.protos.mesos.v1 import mesos_pb2
 
 _NS_IN_MS: Final = 1_000_000
 _MAY_BE_EMPTY: Final = ("principal", "hostname", "webui_url", "labels")

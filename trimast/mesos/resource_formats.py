@@ -7,7 +7,7 @@ others read `role` and `reservation`. Trimast's own messages have both.
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1 import mesos_pb2
 
 NEWEST: Final = frozenset({"MULTI_ROLE", "RESERVATION_REFINEMENT"})
 """The capabilities that clients of the operator API are assumed to have."""

@@ -7,8 +7,8 @@ from typing import Final
 import grpc
 import grpc.aio
 
-from protos.trimast.v1 import content_pb2, content_pb2_grpc
 from trimast.net.leader_finder import LeaderFinder
+from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 
 PIECE_BYTES: Final = 1024 * 1024
 CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024

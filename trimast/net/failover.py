@@ -11,10 +11,10 @@ from typing import Final, TypeVar
 import grpc
 import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2
 from trimast.model.backoff import retry_delay_ms
 from trimast.net.errors import UNKNOWN_EFFECT
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
+from trimast.protos.trimast.v1 import cluster_pb2
 
 OVERDUE_INTERVALS: Final = 1.2
 """After this many intervals without a heartbeat, the client looks for another leader."""

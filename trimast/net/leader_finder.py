@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final
 import grpc
 import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.auth.allowed_users import PortOwners
 from trimast.auth.identity_directory import masters_in
 from trimast.auth.known_clusters import identity_for, save_masters
@@ -21,6 +20,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
 from trimast.net.grpc_channel import AGENT_OPTIONS, open_channel
 from trimast.process.clock import monotonic_ms
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 if TYPE_CHECKING:  # See `http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity

@@ -1,17 +1,12 @@
 """Identifies the build that this process runs."""
 
+import os
 from functools import cache
 from hashlib import sha256
 from pathlib import Path
-from typing import Final
 
 from trimast.model.version import VERSION
-from trimast.process.modules import IMPORT_ROOT, IS_INSTALLED
-
-_PACKAGES: Final = (
-    "trimast",
-    *(() if IS_INSTALLED else ("agent", "master", "protos", "replication")),
-)
+from trimast.process.modules import IMPORT_ROOT
 
 
 @cache
@@ -19,12 +14,12 @@ def build_version() -> str:
     """Return the release with a digest of the source code, such as 1.0.0+3f2a9c1e.
 
     Servers call this when they start, since an upgrade may replace the files while they run. A
-    checkout and its wheel have the same digest: their sources differ only in the prefix `trimast.`
-    of imports.
+    checkout and its wheel have the same digest.
     """
-    digests = sorted(
-        sha256(path.read_bytes().replace(b"trimast.", b"")).digest()
-        for package in _PACKAGES
-        for path in Path(IMPORT_ROOT, package).rglob("*.py")
-    )
-    return f"{VERSION}+{sha256(b''.join(digests)).hexdigest()[:8]}"
+    digests = []
+    for directory, subdirectories, names in os.walk(Path(IMPORT_ROOT, "trimast"), followlinks=True):
+        if "plugins" in subdirectories:
+            subdirectories.remove("plugins")  # The wheel has them elsewhere.
+        sources = (Path(directory, name) for name in names if name.endswith(".py"))
+        digests += [sha256(source.read_bytes()).digest() for source in sources]
+    return f"{VERSION}+{sha256(b''.join(sorted(digests))).hexdigest()[:8]}"

@@ -1,8 +1,5 @@
 """Builds the command lines and environments of child processes that run Trimast's own modules.
 
-In a checkout, `master` and `agent` are top-level packages. Once installed, they are inside
-`trimast`: see docs/decisions/0020-packages-with-common-names.md.
-
 Neither `site-packages` nor the current directory may precede the standard library in a child's
 `sys.path`, since either can contain a module with a standard name.
 """
@@ -17,7 +14,8 @@ IMPORT_ROOT: Final = str(Path(__file__).parents[2])
 """The directory that contains the package `trimast`: a checkout, or `site-packages`."""
 LOG_FILE_VARIABLE: Final = "LOG_FILE_OF_TRIMAST"
 """The variable with the path of a detached process's stdout and stderr, which it then rotates."""
-IS_INSTALLED: Final = Path(IMPORT_ROOT, "trimast", "master").exists()
+IS_INSTALLED: Final = not Path(IMPORT_ROOT, "trimast", "master").is_symlink()
+"""False in a checkout: see docs/decisions/0020-packages-with-common-names.md."""
 
 _BOOTSTRAP: Final = (
     "import runpy, sys; sys.path += sys.argv.pop(1).split(':');"
@@ -25,15 +23,9 @@ _BOOTSTRAP: Final = (
 )
 
 
-def module_name(name: str) -> str:
-    """Return the importable name of the module that is called `name` in a checkout."""
-    is_moved = IS_INSTALLED and name.partition(".")[0] in {"agent", "master"}
-    return f"trimast.{name}" if is_moved else name
-
-
 def module_command(name: str) -> list[str]:
     """Return the command that runs a module. Use it with `child_environment`."""
-    return [sys.executable, "-P", "-m", module_name(name)]
+    return [sys.executable, "-P", "-m", name]
 
 
 def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
@@ -52,4 +44,4 @@ def isolated_module_command(name: str) -> list[str]:
     import msgspec  # Short commands import this module, and must not pay for msgspec.
 
     paths = dict.fromkeys([IMPORT_ROOT, str(Path(msgspec.__file__).parents[1])])
-    return [sys.executable, "-I", "-S", "-c", _BOOTSTRAP, ":".join(paths), module_name(name)]
+    return [sys.executable, "-I", "-S", "-c", _BOOTSTRAP, ":".join(paths), name]

@@ -2,14 +2,14 @@
 
 from msgspec.structs import replace
 
-from agent.core.effects import AgentEffect, CloseExecutorStream, SendToExecutor
-from agent.core.events import (
+from trimast.agent.core.effects import AgentEffect, CloseExecutorStream, SendToExecutor
+from trimast.agent.core.events import (
     ExecutorMessageReceived,
     ExecutorReported,
     ExecutorSubscribed,
     ExecutorUnsubscribed,
 )
-from agent.core.executor_messages import (
+from trimast.agent.core.executor_messages import (
     Acknowledged,
     EndTask,
     ExecutorStatus,
@@ -17,16 +17,21 @@ from agent.core.executor_messages import (
     Shutdown,
     Subscribed,
 )
-from agent.core.executors.executor import Executor
-from agent.core.executors.launch import deliver_waiting
-from agent.core.executors.shutdown import shut_down
-from agent.core.gpus import gpu_labels
-from agent.core.log_effects import LogExecutorEvent
-from agent.core.records import StatusReported
-from agent.core.state import AgentState, Stamps
-from agent.core.tasks.reports import finish_task, report_terminal, status_of_executor, write_report
-from agent.core.tasks.task import Phase, Task
-from agent.core.timers import Timer, TimerKind
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.executors.launch import deliver_waiting
+from trimast.agent.core.executors.shutdown import shut_down
+from trimast.agent.core.gpus import gpu_labels
+from trimast.agent.core.log_effects import LogExecutorEvent
+from trimast.agent.core.records import StatusReported
+from trimast.agent.core.state import AgentState, Stamps
+from trimast.agent.core.tasks.reports import (
+    finish_task,
+    report_terminal,
+    status_of_executor,
+    write_report,
+)
+from trimast.agent.core.tasks.task import Phase, Task
+from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model.agent_link import ExecutorMessage, MessageFromExecutor, ShutDownExecutor
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.status_update import GPUS_LABEL, StatusReason, StatusSource, StatusUpdate

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from agent.core.tasks.task import Kill, Phase
+from trimast.agent.core.tasks.task import Kill, Phase
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
 from trimast.model.status_update import StatusReason

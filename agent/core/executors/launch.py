@@ -4,25 +4,31 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from agent.core.effects import AgentEffect, LinkVolumes, ResizeProcess, SendToExecutor, StartProcess
-from agent.core.events import ProcessStarted, StopReason, VolumesLinked
-from agent.core.executor_messages import Launch, LaunchGroup
-from agent.core.executors.executor import Executor, ExecutorMetadata
-from agent.core.executors.shutdown import (
+from trimast.agent.core.effects import (
+    AgentEffect,
+    LinkVolumes,
+    ResizeProcess,
+    SendToExecutor,
+    StartProcess,
+)
+from trimast.agent.core.events import ProcessStarted, StopReason, VolumesLinked
+from trimast.agent.core.executor_messages import Launch, LaunchGroup
+from trimast.agent.core.executors.executor import Executor, ExecutorMetadata
+from trimast.agent.core.executors.shutdown import (
     executor_environment,
     force_when_due,
     shut_down,
     shutdown_grace_ms,
     terminate,
 )
-from agent.core.gpus import TooFewGpus, choose_gpus, gpu_labels, gpu_variables
-from agent.core.log_effects import LogExecutorEvent
-from agent.core.records import ExecutorAccepted, ProcessSpawned, Record
-from agent.core.state import AgentState, Stamps
-from agent.core.tasks.reports import finish_task
-from agent.core.tasks.task import Kill, Phase, Task
-from agent.core.timers import Timer, TimerKind
-from agent.core.write_ahead import write
+from trimast.agent.core.gpus import TooFewGpus, choose_gpus, gpu_labels, gpu_variables
+from trimast.agent.core.log_effects import LogExecutorEvent
+from trimast.agent.core.records import ExecutorAccepted, ProcessSpawned, Record
+from trimast.agent.core.state import AgentState, Stamps
+from trimast.agent.core.tasks.reports import finish_task
+from trimast.agent.core.tasks.task import Kill, Phase, Task
+from trimast.agent.core.timers import Timer, TimerKind
+from trimast.agent.core.write_ahead import write
 from trimast.model.agent_link import RunTask
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorKey, TaskId

@@ -3,24 +3,24 @@
 from signal import strsignal
 from typing import Final
 
-from agent.core import events as ev
-from agent.core.effects import (
+from trimast.agent.core import events as ev
+from trimast.agent.core.effects import (
     AgentEffect,
     CloseExecutorStream,
     KillProcess,
     SendToExecutor,
     TerminateProcess,
 )
-from agent.core.executor_messages import Shutdown
-from agent.core.executors.executor import Executor
-from agent.core.log_effects import LogExecutorEvent
-from agent.core.records import ExecutorEnded
-from agent.core.state import AgentState, ExecutorEndWritten, Stamps
-from agent.core.tasks.exceeded_limits import memory_limitation, memory_message
-from agent.core.tasks.reports import finish_task, write_everything
-from agent.core.tasks.task import Kill, Phase, Task
-from agent.core.timers import Timer, TimerKind
-from agent.core.write_ahead import write
+from trimast.agent.core.executor_messages import Shutdown
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.log_effects import LogExecutorEvent
+from trimast.agent.core.records import ExecutorEnded
+from trimast.agent.core.state import AgentState, ExecutorEndWritten, Stamps
+from trimast.agent.core.tasks.exceeded_limits import memory_limitation, memory_message
+from trimast.agent.core.tasks.reports import finish_task, write_everything
+from trimast.agent.core.tasks.task import Kill, Phase, Task
+from trimast.agent.core.timers import Timer, TimerKind
+from trimast.agent.core.write_ahead import write
 from trimast.model import agent_link
 from trimast.model.addresses import host_in
 from trimast.model.resources import Resources

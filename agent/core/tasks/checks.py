@@ -1,12 +1,12 @@
 """Schedules the checks of running tasks, reports their results, and kills unhealthy tasks."""
 
-from agent.core.effects import AgentEffect, RunProbe
-from agent.core.events import ProbeCompleted
-from agent.core.state import AgentState, Stamps
-from agent.core.tasks.kill import grace_of, kill_task
-from agent.core.tasks.reports import make_report, write_report
-from agent.core.tasks.task import Phase, ProbePurpose, ProbeState, Task, TaskMonitoring
-from agent.core.timers import Timer, TimerKind
+from trimast.agent.core.effects import AgentEffect, RunProbe
+from trimast.agent.core.events import ProbeCompleted
+from trimast.agent.core.state import AgentState, Stamps
+from trimast.agent.core.tasks.kill import grace_of, kill_task
+from trimast.agent.core.tasks.reports import make_report, write_report
+from trimast.agent.core.tasks.task import Phase, ProbePurpose, ProbeState, Task, TaskMonitoring
+from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.status_update import StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState

@@ -9,8 +9,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from agent.core.executors.executor import Executor
-from agent.core.tasks.task import Phase, Task, UpdateStream
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.tasks.task import Phase, Task, UpdateStream
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.ids import ExecutorKey, FrameworkId, TaskKey

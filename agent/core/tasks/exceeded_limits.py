@@ -3,10 +3,10 @@
 Frameworks get the messages of Mesos. The messages for jobs also name the option to change.
 """
 
-from agent.core.effects import AgentEffect, KillProcess
-from agent.core.events import DiskExceeded, MemoryExceeded
-from agent.core.state import AgentState
-from agent.core.tasks.task import OverDisk, Phase, TaskMonitoring
+from trimast.agent.core.effects import AgentEffect, KillProcess
+from trimast.agent.core.events import DiskExceeded, MemoryExceeded
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import OverDisk, Phase, TaskMonitoring
 from trimast.model.resources import Resources
 from trimast.model.task import Limits
 from trimast.model.units import duration_text

@@ -5,10 +5,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from agent.core.effects import AgentEffect
-from agent.core.events import ProcessExited, ProcessMissing, ProcessVanished, VanishReason
-from agent.core.state import AgentState, Stamps
-from agent.core.tasks.exceeded_limits import (
+from trimast.agent.core.effects import AgentEffect
+from trimast.agent.core.events import ProcessExited, ProcessMissing, ProcessVanished, VanishReason
+from trimast.agent.core.state import AgentState, Stamps
+from trimast.agent.core.tasks.exceeded_limits import (
     disk_limitation,
     disk_message,
     disk_remedy,
@@ -17,9 +17,9 @@ from agent.core.tasks.exceeded_limits import (
     memory_message,
     time_remedy,
 )
-from agent.core.tasks.reports import finish_task
-from agent.core.tasks.task import Exit, Kill, Phase
-from agent.core.tasks.uploads import conclude
+from trimast.agent.core.tasks.reports import finish_task
+from trimast.agent.core.tasks.task import Exit, Kill, Phase
+from trimast.agent.core.tasks.uploads import conclude
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState

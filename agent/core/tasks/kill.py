@@ -2,15 +2,15 @@
 
 from typing import Final
 
-from agent.core import effects as fx
-from agent.core.effects import AgentEffect, PauseProcess, SendToExecutor
-from agent.core.events import KillTasks, PauseTasks, ProcessPaused
-from agent.core.executor_messages import EndTask
-from agent.core.log_effects import OrderRefusal, RefuseOrder
-from agent.core.state import AgentState, Stamps
-from agent.core.tasks.reports import finish_task, make_report, write_report
-from agent.core.tasks.task import Kill, Phase, Task
-from agent.core.timers import Timer, TimerKind
+from trimast.agent.core import effects as fx
+from trimast.agent.core.effects import AgentEffect, PauseProcess, SendToExecutor
+from trimast.agent.core.events import KillTasks, PauseTasks, ProcessPaused
+from trimast.agent.core.executor_messages import EndTask
+from trimast.agent.core.log_effects import OrderRefusal, RefuseOrder
+from trimast.agent.core.state import AgentState, Stamps
+from trimast.agent.core.tasks.reports import finish_task, make_report, write_report
+from trimast.agent.core.tasks.task import Kill, Phase, Task
+from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model.ids import ExecutorKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState

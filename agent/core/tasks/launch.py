@@ -8,18 +8,18 @@ from signal import Signals
 
 from msgspec.structs import replace
 
-from agent.core import effects as fx
-from agent.core.events import ProcessStarted, RunTasks, StartFailed, StopReason
-from agent.core.executors.launch import assign_executor, dispatch_to_executor
-from agent.core.gpus import TooFewGpus, choose_gpus, gpu_variables, hiding_variables
-from agent.core.log_effects import LogTaskRecovered, OrderRefusal, RefuseOrder
-from agent.core.records import ProcessSpawned, Record, TaskAccepted
-from agent.core.state import AgentState, Consequence, ReportsWritten, Stamps, StartAllowed
-from agent.core.tasks.checks import begin_watching, is_time_up
-from agent.core.tasks.kill import force_when_due, grace_of, terminate_started
-from agent.core.tasks.reports import finish_task, forget, make_report, write_report
-from agent.core.tasks.task import Kill, Phase, Task, TaskMetadata, TaskMonitoring
-from agent.core.write_ahead import write
+from trimast.agent.core import effects as fx
+from trimast.agent.core.events import ProcessStarted, RunTasks, StartFailed, StopReason
+from trimast.agent.core.executors.launch import assign_executor, dispatch_to_executor
+from trimast.agent.core.gpus import TooFewGpus, choose_gpus, gpu_variables, hiding_variables
+from trimast.agent.core.log_effects import LogTaskRecovered, OrderRefusal, RefuseOrder
+from trimast.agent.core.records import ProcessSpawned, Record, TaskAccepted
+from trimast.agent.core.state import AgentState, Consequence, ReportsWritten, Stamps, StartAllowed
+from trimast.agent.core.tasks.checks import begin_watching, is_time_up
+from trimast.agent.core.tasks.kill import force_when_due, grace_of, terminate_started
+from trimast.agent.core.tasks.reports import finish_task, forget, make_report, write_report
+from trimast.agent.core.tasks.task import Kill, Phase, Task, TaskMetadata, TaskMonitoring
+from trimast.agent.core.write_ahead import write
 from trimast.model.agent_link import RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.container import Network

@@ -3,18 +3,18 @@
 from collections.abc import Iterable
 from typing import Final
 
-from agent.core import effects as fx
-from agent.core.container_ids import container_id
-from agent.core.effects import AgentEffect, SendToExecutor
-from agent.core.executor_messages import Acknowledged
-from agent.core.executors.executor import Executor
-from agent.core.gpus import gpu_labels
-from agent.core.log_effects import LogReportsAcknowledged, LogTaskFinished
-from agent.core.records import Record, ReportsAcknowledged, StatusReported
-from agent.core.state import AgentState, Consequence, HeldReports, ReportsWritten, Stamps
-from agent.core.tasks.task import Phase, Task
-from agent.core.timers import Timer, TimerKind
-from agent.core.write_ahead import write
+from trimast.agent.core import effects as fx
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.effects import AgentEffect, SendToExecutor
+from trimast.agent.core.executor_messages import Acknowledged
+from trimast.agent.core.executors.executor import Executor
+from trimast.agent.core.gpus import gpu_labels
+from trimast.agent.core.log_effects import LogReportsAcknowledged, LogTaskFinished
+from trimast.agent.core.records import Record, ReportsAcknowledged, StatusReported
+from trimast.agent.core.state import AgentState, Consequence, HeldReports, ReportsWritten, Stamps
+from trimast.agent.core.tasks.task import Phase, Task
+from trimast.agent.core.timers import Timer, TimerKind
+from trimast.agent.core.write_ahead import write
 from trimast.model import agent_link
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.container import ContainerStatus

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable, Iterator
 
-from agent.core.state import AgentState
-from agent.core.tasks.task import Task
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Task
 from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskKey
 
 Launch = tuple[TaskKey, int]

@@ -8,11 +8,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from agent.core.effects import AgentEffect, LimitUpload, UploadResults
-from agent.core.events import UploadEnded
-from agent.core.state import AgentState, Stamps
-from agent.core.tasks.reports import cancel_timers, make_report, report_terminal
-from agent.core.tasks.task import Exit, Phase, Task
+from trimast.agent.core.effects import AgentEffect, LimitUpload, UploadResults
+from trimast.agent.core.events import UploadEnded
+from trimast.agent.core.state import AgentState, Stamps
+from trimast.agent.core.tasks.reports import cancel_timers, make_report, report_terminal
+from trimast.agent.core.tasks.task import Exit, Phase, Task
 from trimast.model.status_update import StatusReason, Upload
 from trimast.model.task_lifecycle import TaskState
 

@@ -7,18 +7,25 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import Final, NoReturn
 
-from agent.launcher.cgroups import v1, v2
-from agent.launcher.cgroups.files import (
+from trimast.agent.launcher.cgroups import v1, v2
+from trimast.agent.launcher.cgroups.files import (
     directories_below,
     directories_in,
     open_directory,
     read_numbers,
     remove_directory,
 )
-from agent.launcher.cgroups.interface import LAUNCHER, PROCESS, Bounds, Groups, Memory, Usage
-from agent.launcher.cgroups.v1 import V1Groups
-from agent.launcher.cgroups.v2 import V2Groups
-from agent.launcher.log import log
+from trimast.agent.launcher.cgroups.interface import (
+    LAUNCHER,
+    PROCESS,
+    Bounds,
+    Groups,
+    Memory,
+    Usage,
+)
+from trimast.agent.launcher.cgroups.v1 import V1Groups
+from trimast.agent.launcher.cgroups.v2 import V2Groups
+from trimast.agent.launcher.log import log
 from trimast.process.mounts import Mount, read_mounts
 
 _SYSTEMD = "name=systemd"

@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
-from agent.launcher.cgroups.files import (
+from trimast.agent.launcher.cgroups.files import (
     directories_below,
     directories_in,
     kill_listed,
@@ -26,8 +26,15 @@ from agent.launcher.cgroups.files import (
     remove_directory,
     write,
 )
-from agent.launcher.cgroups.interface import CGROUP_1, LAUNCHER, PERIOD_US, Bounds, Memory, Usage
-from agent.launcher.processes import cpu_ticks
+from trimast.agent.launcher.cgroups.interface import (
+    CGROUP_1,
+    LAUNCHER,
+    PERIOD_US,
+    Bounds,
+    Memory,
+    Usage,
+)
+from trimast.agent.launcher.processes import cpu_ticks
 
 NEEDED: Final = ("memory", "cpu", "pids")
 UNLIMITED_BYTES: Final = 1 << 60

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable
 from typing import Final
 
-from agent.launcher.cgroups.files import (
+from trimast.agent.launcher.cgroups.files import (
     directories_below,
     directories_in,
     kill_listed,
@@ -21,7 +21,7 @@ from agent.launcher.cgroups.files import (
     remove_directory,
     write,
 )
-from agent.launcher.cgroups.interface import (
+from trimast.agent.launcher.cgroups.interface import (
     CGROUP_2,
     LAUNCHER,
     PERIOD_US,

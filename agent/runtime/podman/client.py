@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from agent.runtime.command_line import PATH
-from agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
-from agent.runtime.podman.settings import PodmanRules
+from trimast.agent.runtime.command_line import PATH
+from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
+from trimast.agent.runtime.podman.settings import PodmanRules
 
 COMMAND_TIMEOUT_S: Final = 60.0
 PING_TIMEOUT_S: Final = 330.0

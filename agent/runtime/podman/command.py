@@ -8,16 +8,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from agent.core.effects import StartProcess
-from agent.launcher.cgroups.interface import PERIOD_US, Bounds
-from agent.launcher.json_codec import encode
-from agent.runtime.command_line import CannotStart, User, user_of
-from agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
-from agent.runtime.podman.mounts import ContainerVolumes, VolumeSource
-from agent.runtime.podman.settings import PodmanRules
-from agent.runtime.uids import IMAGE_UIDS
-from agent.sandbox.fetcher.sandbox_tree import SandboxTree
-from agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
+from trimast.agent.launcher.json_codec import encode
+from trimast.agent.runtime.command_line import CannotStart, User, user_of
+from trimast.agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
+from trimast.agent.runtime.podman.mounts import ContainerVolumes, VolumeSource
+from trimast.agent.runtime.podman.settings import PodmanRules
+from trimast.agent.runtime.uids import IMAGE_UIDS
+from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Rlimit, Volume
 from trimast.model.ids import LaunchId

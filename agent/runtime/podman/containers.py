@@ -16,24 +16,24 @@ from typing import Any, Final
 import structlog
 from msgspec.structs import replace
 
-from agent.core import events as ev
-from agent.core.events import ProcessExited, ProcessPaused, ProcessStarted
-from agent.launcher.launch import is_killed
-from agent.launcher.processes import signal_group
-from agent.runtime.command_line import CannotStart
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.errors import report_internal_error
-from agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
-from agent.runtime.podman.images import Images
-from agent.runtime.podman.mounts import pin_volumes, unpin_volumes
-from agent.runtime.podman.records import (
+from trimast.agent.core import events as ev
+from trimast.agent.core.events import ProcessExited, ProcessPaused, ProcessStarted
+from trimast.agent.launcher.launch import is_killed
+from trimast.agent.launcher.processes import signal_group
+from trimast.agent.runtime.command_line import CannotStart
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.errors import report_internal_error
+from trimast.agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
+from trimast.agent.runtime.podman.images import Images
+from trimast.agent.runtime.podman.mounts import pin_volumes, unpin_volumes
+from trimast.agent.runtime.podman.records import (
     ContainerRecord,
     ContainerRecords,
     owner_of,
     read_last_error,
     remove_empty_cgroups,
 )
-from agent.runtime.preparation import ContainerSpec
+from trimast.agent.runtime.preparation import ContainerSpec
 from trimast.auth.principal import working_for
 from trimast.model.ids import LaunchId
 from trimast.process.fatal import start_critical_task

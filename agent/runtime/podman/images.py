@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Final
 from weakref import WeakValueDictionary
 
-from agent.core.limits import ImagePull
-from agent.runtime.podman.client import Podman, PodmanFailed
-from agent.runtime.podman.settings import PodmanRules
+from trimast.agent.core.limits import ImagePull
+from trimast.agent.runtime.podman.client import Podman, PodmanFailed
+from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.identity import is_name
 from trimast.model.jobs.image_reference import LOCAL_REGISTRY, parse_image_reference
 from trimast.process.fair_slots import FairSlots

@@ -12,8 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from agent.launcher.messages import User
-from agent.runtime.command_line import CannotStart
+from trimast.agent.launcher.messages import User
+from trimast.agent.runtime.command_line import CannotStart
 from trimast.model.value import Value
 from trimast.process.system_calls import bind_descriptor, detach_mount
 from trimast.process.user_paths import open_below_root

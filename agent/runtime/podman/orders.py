@@ -5,16 +5,26 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from agent.core.effects import StartProcess
-from agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, Bounds
-from agent.launcher.messages import UNRESTRICTED, StartTask
-from agent.runtime.command_line import CannotStart
-from agent.runtime.podman.client import Podman, PodmanFailed, environment
-from agent.runtime.podman.command import ContainerLayout, env_file_of, locate_volumes, run_arguments
-from agent.runtime.podman.records import ContainerRecord, ContainerRecords, container_name, owner_of
-from agent.runtime.podman.settings import PodmanRules
-from agent.runtime.preparation import ContainerSpec, Prepared
-from agent.sandbox import sandboxes
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, Bounds
+from trimast.agent.launcher.messages import UNRESTRICTED, StartTask
+from trimast.agent.runtime.command_line import CannotStart
+from trimast.agent.runtime.podman.client import Podman, PodmanFailed, environment
+from trimast.agent.runtime.podman.command import (
+    ContainerLayout,
+    env_file_of,
+    locate_volumes,
+    run_arguments,
+)
+from trimast.agent.runtime.podman.records import (
+    ContainerRecord,
+    ContainerRecords,
+    container_name,
+    owner_of,
+)
+from trimast.agent.runtime.podman.settings import PodmanRules
+from trimast.agent.runtime.preparation import ContainerSpec, Prepared
+from trimast.agent.sandbox import sandboxes
 from trimast.model.container import Network
 
 

@@ -10,10 +10,10 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
-from agent.launcher.json_codec import DecodeError, Decoder, encode
-from agent.runtime.podman.mounts import unpin_volumes
-from agent.sandbox.last_line import read_last_line
+from trimast.agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
+from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
+from trimast.agent.runtime.podman.mounts import unpin_volumes
+from trimast.agent.sandbox.last_line import read_last_line
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 from trimast.process.mounts import read_mounts

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from agent.config import AgentConfig
-from agent.core.limits import ImagePull
+from trimast.agent.config import AgentConfig
+from trimast.agent.core.limits import ImagePull
 
 
 @dataclass(frozen=True, slots=True)

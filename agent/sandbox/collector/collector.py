@@ -15,9 +15,9 @@ from typing import Final, TypeVar
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from agent.sandbox import contents
-from agent.sandbox.collector.deletions import DeletionRecord
-from agent.sandbox.collector.policy import (
+from trimast.agent.sandbox import contents
+from trimast.agent.sandbox.collector.deletions import DeletionRecord
+from trimast.agent.sandbox.collector.policy import (
     BATCH_MAX,
     FinishedSandboxes,
     Group,
@@ -25,10 +25,10 @@ from agent.sandbox.collector.policy import (
     Reason,
     Victims,
 )
-from agent.sandbox.collector.trash import delete_sandboxes, empty_trash
-from agent.sandbox.contents import Note, Size
-from agent.sandbox.machine_crash import record_running, record_stopped
-from agent.sandbox.sandboxes import Sandboxes, SandboxRecord
+from trimast.agent.sandbox.collector.trash import delete_sandboxes, empty_trash
+from trimast.agent.sandbox.contents import Note, Size
+from trimast.agent.sandbox.machine_crash import record_running, record_stopped
+from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.process.clock import wall_ms

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import DecodeError, json
 
-from agent.sandbox.collector.policy import Reason
+from trimast.agent.sandbox.collector.policy import Reason
 from trimast.model.ids import JobName
 
 JOBS_MAX: Final = 5_000

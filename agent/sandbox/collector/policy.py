@@ -7,8 +7,8 @@ from enum import StrEnum
 from itertools import islice
 from typing import Final, NamedTuple
 
-from agent.sandbox.contents import Size
-from agent.sandbox.sandboxes import SandboxRecord
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.sandboxes import SandboxRecord
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JOBS, InstanceId
 

@@ -10,8 +10,8 @@ from typing import Final
 
 import structlog
 
-from agent.sandbox.contents import Note
-from agent.sandbox.sandboxes import PRIVATE, Sandboxes, SandboxRecord
+from trimast.agent.sandbox.contents import Note
+from trimast.agent.sandbox.sandboxes import PRIVATE, Sandboxes, SandboxRecord
 
 log = structlog.get_logger()
 

@@ -17,9 +17,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any, Final
 
-from agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
-from agent.sandbox.fetcher.settings import MIB, FetchFailed, FetchRules
-from agent.sandbox.fetcher.transfer import CHUNK_BYTES, StopFlag, Stopped
+from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
+from trimast.agent.sandbox.fetcher.settings import MIB, FetchFailed, FetchRules
+from trimast.agent.sandbox.fetcher.transfer import CHUNK_BYTES, StopFlag, Stopped
 from trimast.model.command import ArchiveKind
 from trimast.process.durable_files import write_all
 

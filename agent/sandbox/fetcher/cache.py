@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from agent.sandbox.fetcher.metrics import FetchMetrics
+from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 
 FILES_MAX: Final = 10_000
 Fill = Callable[[int], Awaitable[None]]

@@ -14,8 +14,8 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.resolver import ThreadedResolver
 from yarl import URL
 
-from agent.sandbox.fetcher.settings import FetchFailed, FetchRules
-from agent.sandbox.fetcher.transfer import (
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
+from trimast.agent.sandbox.fetcher.transfer import (
     CHUNK_BYTES,
     CheckedWriter,
     StopFlag,

@@ -13,15 +13,21 @@ from urllib.parse import unquote, urlsplit
 
 import structlog
 
-from agent.results.access import locate_object
-from agent.results.inputs import download_input, download_object
-from agent.sandbox.fetcher.archives import unpack
-from agent.sandbox.fetcher.cache import FetchCache
-from agent.sandbox.fetcher.download import Downloader
-from agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
-from agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
-from agent.sandbox.fetcher.settings import FetchFailed, FetchRules
-from agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag, copy, run_stoppable, try_clone
+from trimast.agent.results.access import locate_object
+from trimast.agent.results.inputs import download_input, download_object
+from trimast.agent.sandbox.fetcher.archives import unpack
+from trimast.agent.sandbox.fetcher.cache import FetchCache
+from trimast.agent.sandbox.fetcher.download import Downloader
+from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
+from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
+from trimast.agent.sandbox.fetcher.transfer import (
+    CheckedWriter,
+    StopFlag,
+    copy,
+    run_stoppable,
+    try_clone,
+)
 from trimast.model.command import Uri, redact_uri
 from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing

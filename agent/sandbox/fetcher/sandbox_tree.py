@@ -10,7 +10,7 @@ import stat
 from pathlib import Path
 from typing import Final
 
-from agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.model.command import is_link_inside, is_output_name
 from trimast.process.user_paths import open_beneath, open_directory, parts_of
 

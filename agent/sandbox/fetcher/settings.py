@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from agent.config import AgentConfig
+from trimast.agent.config import AgentConfig
 
 MIB: Final = 1024 * 1024
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import Any, Final, TypeVar
 
-from agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.process.durable_files import write_all
 
 T = TypeVar("T")

@@ -9,9 +9,9 @@ from typing import Annotated, Any, Final, get_args, get_origin
 
 import msgspec
 
-from master.api.openapi.job_description import JOB_SCHEMAS
-from master.api.pages import Listing
-from master.api.router import Call, ReadOptions, Route, route, routes_of
+from trimast.master.api.openapi.job_description import JOB_SCHEMAS
+from trimast.master.api.pages import Listing
+from trimast.master.api.router import Call, ReadOptions, Route, route, routes_of
 from trimast.model.version import VERSION
 from trimast.net.errors import INDEX_HEADER, ErrorCode
 

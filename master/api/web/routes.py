@@ -7,7 +7,7 @@ from typing import Final
 
 from aiohttp import web
 
-from master.server.peers import PeerDirectory
+from trimast.master.server.peers import PeerDirectory
 from trimast.model.addresses import host_in, is_loopback
 from trimast.net.origin_checks import allow_cross_origin
 

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 from msgspec import Struct, structs
 
-from master.server.leader_check import LeaderCheck
-from master.server.registry_log import RegistryLog
-from master.views.cluster_counts import cluster_counts
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.registry_log import RegistryLog
+from trimast.master.views.cluster_counts import cluster_counts
 from trimast.process.clock import monotonic_ms
 
 TICK_S: Final = 0.1

@@ -7,8 +7,8 @@ masters, and their tasks still run. Source: the node eviction limits of Kubernet
 
 from typing import Final
 
-from master.leader.effects import LeaderEffect, LogBrake
-from master.leader.state import LeaderState
+from trimast.master.leader.effects import LeaderEffect, LogBrake
+from trimast.master.leader.state import LeaderState
 from trimast.model.ids import AgentId
 
 MASS_LOSS_MIN: Final = 10

@@ -1,10 +1,10 @@
 """Withholds the resources of broken GPUs and of agents under disk pressure."""
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
-from master.leader.presence import AgentLink
-from master.leader.state import LeaderState
-from master.registry.agents import RecordBrokenGpus
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
+from trimast.master.leader.presence import AgentLink
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import RecordBrokenGpus
 from trimast.model.agent_link import BrokenGpus, DiskSpace
 
 

@@ -2,19 +2,19 @@
 
 from typing import Final
 
-from master.leader.effects import LeaderEffect, RespondToOperator, propose
-from master.leader.events import CommandDecided
-from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
-from master.leader.jobs.health import is_instance_up
-from master.leader.jobs.prefetch import revoke_prefetched
-from master.leader.jobs.replacements import replace_instances
-from master.leader.jobs.stops import stop_attempts
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.agents import DrainAgent
-from master.registry.jobs.records import JobRecord, StopReason
-from master.registry.records import AgentRecord, MachineId
-from master.registry.tasks import RequestKill
+from trimast.master.leader.effects import LeaderEffect, RespondToOperator, propose
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
+from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.prefetch import revoke_prefetched
+from trimast.master.leader.jobs.replacements import replace_instances
+from trimast.master.leader.jobs.stops import stop_attempts
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.jobs.records import JobRecord, StopReason
+from trimast.master.registry.records import AgentRecord, MachineId
+from trimast.master.registry.tasks import RequestKill
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused

@@ -7,10 +7,10 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
-from master.leader.agents import brake
-from master.leader.agents.capacity import record_broken_gpus
-from master.leader.agents.missing_tasks import report_task_removed
-from master.leader.effects import (
+from trimast.master.leader.agents import brake
+from trimast.master.leader.agents.capacity import record_broken_gpus
+from trimast.master.leader.agents.missing_tasks import report_task_removed
+from trimast.master.leader.effects import (
     AnnounceAgentFailure,
     CloseAgentLink,
     LeaderEffect,
@@ -19,15 +19,15 @@ from master.leader.effects import (
     SendOrder,
     propose,
 )
-from master.leader.events import AgentDisconnected, CommandDecided
-from master.leader.frameworks.offers import withdraw_offers_of_agent
-from master.leader.frameworks.status_updates import announce_tasks
-from master.leader.periodic import PeriodicTask
-from master.leader.presence import AgentLink
-from master.leader.state import LeaderState
-from master.registry.agents import MarkAgentUnreachable, RemoveAgent
-from master.registry.outcome import Outcome
-from master.registry.records import AgentState
+from trimast.master.leader.events import AgentDisconnected, CommandDecided
+from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
+from trimast.master.leader.frameworks.status_updates import announce_tasks
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import AgentLink
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import MarkAgentUnreachable, RemoveAgent
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import AgentState
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import AgentRejected, Goodbye, Pong
 from trimast.model.ids import AgentId

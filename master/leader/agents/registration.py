@@ -2,28 +2,28 @@
 
 from collections.abc import Iterable
 
-from master.leader.agents.missing_tasks import report_task_gone
-from master.leader.agents.run_orders import run_task
-from master.leader.agents.stalls import follow_stall
-from master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
-from master.leader.events import CommandDecided
-from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
-from master.leader.frameworks.status_updates import announce_tasks
-from master.leader.presence import AgentLink, LinkStage
-from master.leader.restore_hold import must_postpone_loss
-from master.leader.state import LeaderState
-from master.registry.agents import AdmitAgent, TrustAgent
-from master.registry.auth import (
+from trimast.master.leader.agents.missing_tasks import report_task_gone
+from trimast.master.leader.agents.run_orders import run_task
+from trimast.master.leader.agents.stalls import follow_stall
+from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
+from trimast.master.leader.frameworks.status_updates import announce_tasks
+from trimast.master.leader.presence import AgentLink, LinkStage
+from trimast.master.leader.restore_hold import must_postpone_loss
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import AdmitAgent, TrustAgent
+from trimast.master.registry.auth import (
     AccessCommand,
     CreateToken,
     DeleteToken,
     EnrollIdentity,
     RecordAction,
 )
-from master.registry.logins import SESSION_COMMANDS
-from master.registry.outcome import Outcome
-from master.registry.pools import claimed_id
-from master.registry.records import TaskRecord
+from trimast.master.registry.logins import SESSION_COMMANDS
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.pools import claimed_id
+from trimast.master.registry.records import TaskRecord
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
     AgentRejected,

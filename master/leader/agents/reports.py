@@ -4,14 +4,14 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
-from master.leader.events import ReportAcknowledged
-from master.leader.frameworks.status_updates import deliver
-from master.leader.jobs.reports import on_instances_reported
-from master.leader.restore_hold import forget_finished
-from master.leader.state import LeaderState
-from master.registry.outcome import Applied, Outcome
-from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
+from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
+from trimast.master.leader.events import ReportAcknowledged
+from trimast.master.leader.frameworks.status_updates import deliver
+from trimast.master.leader.jobs.reports import on_instances_reported
+from trimast.master.leader.restore_hold import forget_finished
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.outcome import Applied, Outcome
+from trimast.master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
 from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS

@@ -3,15 +3,15 @@
 from collections.abc import Callable
 from typing import Final
 
-from master.leader.effects import SendOrder
-from master.leader.state import LeaderState
-from master.registry.collections import keep_newest
-from master.registry.jobs.dependencies import locate_input
-from master.registry.jobs.records import JobRecord
-from master.registry.records import AgentRecord, TaskRecord
-from master.registry.retention import truncate_framework_info
-from master.registry.secrets import find_secret, validate_use
-from master.registry.state import RegistryState
+from trimast.master.leader.effects import SendOrder
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.collections import keep_newest
+from trimast.master.registry.jobs.dependencies import locate_input
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import AgentRecord, TaskRecord
+from trimast.master.registry.retention import truncate_framework_info
+from trimast.master.registry.secrets import find_secret, validate_use
+from trimast.master.registry.state import RegistryState
 from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.framework import DEFAULT_ROLE

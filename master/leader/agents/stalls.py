@@ -7,11 +7,11 @@ See docs/decisions/0072-stalled-agents.md.
 
 from typing import Final
 
-from master.leader.effects import CloseAgentLink, LeaderEffect, LogAgentStall, propose
-from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
-from master.leader.presence import AgentLink
-from master.leader.state import LeaderState
-from master.registry.agents import RecordAgentStall
+from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, LogAgentStall, propose
+from trimast.master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
+from trimast.master.leader.presence import AgentLink
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import RecordAgentStall
 from trimast.model.agent_link import Stall
 
 COMMON_CAUSE_MS: Final = 5_000

@@ -4,7 +4,7 @@ The ledger and the registry still count them: they belong to the agent, may be r
 recover.
 """
 
-from master.leader.state import LeaderState
+from trimast.master.leader.state import LeaderState
 from trimast.model.ids import AgentId
 from trimast.model.resource_kind import kind_of
 from trimast.model.resources import Resources

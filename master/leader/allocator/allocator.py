@@ -11,10 +11,10 @@ from heapq import heappop, heappush
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from master.leader.allocator.pacing import OfferPacer
-from master.leader.allocator.role_tree import RoleTree
-from master.leader.allocator.shares import within
-from master.registry.records import Participant
+from trimast.master.leader.allocator.pacing import OfferPacer
+from trimast.master.leader.allocator.role_tree import RoleTree
+from trimast.master.leader.allocator.shares import within
+from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import is_plain, visible_to

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Final
 
-from master.registry.collections import drop_key
-from master.registry.records import Participant
+from trimast.master.registry.collections import drop_key
+from trimast.master.registry.records import Participant
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId
 from trimast.model.jobs.info import JOBS

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-from master.registry.records import Participant
+from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId
 
 OFFERS_PER_SECOND: Final = 250

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Final
 
-from master.registry.records import WEIGHT_MILLI, Participant, RoleRecord
+from trimast.master.registry.records import WEIGHT_MILLI, Participant, RoleRecord
 from trimast.model.framework import ancestor_roles, is_within_role
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS

@@ -5,23 +5,23 @@ A launch does not fail because its offer is no longer open: see `run_on_free_res
 
 from collections import deque
 
-from master.leader.agents.usable_resources import usable_free
-from master.leader.allocator.shares import within
-from master.leader.effects import CountOffers, LeaderEffect
-from master.leader.events import OffersAccepted
-from master.leader.frameworks.accept_steps import can_launch_on, run_steps
-from master.leader.frameworks.decline import add_filter
-from master.leader.frameworks.launch_proposals import ids_of, reject_task, tasks_of
-from master.leader.frameworks.offers import withdraw_own_offers
-from master.leader.frameworks.operation_feedback import report_failed_operation
-from master.leader.frameworks.paced_responses import respond_in_batches
-from master.leader.presence import FrameworkStream
-from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
-from master.leader.state import Accept, LeaderState
-from master.leader.steps import InvalidOperation, Step, TaskGroup
-from master.registry.ownership import owner_of_framework
-from master.registry.records import Participant
-from master.registry.retention import RECORD_BYTES
+from trimast.master.leader.agents.usable_resources import usable_free
+from trimast.master.leader.allocator.shares import within
+from trimast.master.leader.effects import CountOffers, LeaderEffect
+from trimast.master.leader.events import OffersAccepted
+from trimast.master.leader.frameworks.accept_steps import can_launch_on, run_steps
+from trimast.master.leader.frameworks.decline import add_filter
+from trimast.master.leader.frameworks.launch_proposals import ids_of, reject_task, tasks_of
+from trimast.master.leader.frameworks.offers import withdraw_own_offers
+from trimast.master.leader.frameworks.operation_feedback import report_failed_operation
+from trimast.master.leader.frameworks.paced_responses import respond_in_batches
+from trimast.master.leader.presence import FrameworkStream
+from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
+from trimast.master.leader.state import Accept, LeaderState
+from trimast.master.leader.steps import InvalidOperation, Step, TaskGroup
+from trimast.master.registry.ownership import owner_of_framework
+from trimast.master.registry.records import Participant
+from trimast.master.registry.retention import RECORD_BYTES
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, OfferId
 from trimast.model.operation import Operation

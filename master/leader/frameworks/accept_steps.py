@@ -12,21 +12,26 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.leader.effects import LeaderEffect, LogOperation, Propose, SendOrder, propose
-from master.leader.events import CommandDecided
-from master.leader.frameworks.decline import add_filter
-from master.leader.frameworks.launch_proposals import Launch, ids_of, propose_launch, reject_task
-from master.leader.frameworks.operation_feedback import (
+from trimast.master.leader.effects import LeaderEffect, LogOperation, Propose, SendOrder, propose
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.frameworks.decline import add_filter
+from trimast.master.leader.frameworks.launch_proposals import (
+    Launch,
+    ids_of,
+    propose_launch,
+    reject_task,
+)
+from trimast.master.leader.frameworks.operation_feedback import (
     report_failed_operation,
     send_operation_update,
 )
-from master.leader.periodic import PeriodicTask
-from master.leader.presence import FrameworkStream, LinkStage
-from master.leader.requests import respond_to_request
-from master.leader.state import Accept, LeaderState
-from master.leader.steps import InvalidOperation, Step
-from master.registry.records import AgentState
-from master.registry.reservations import (
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import FrameworkStream, LinkStage
+from trimast.master.leader.requests import respond_to_request
+from trimast.master.leader.state import Accept, LeaderState
+from trimast.master.leader.steps import InvalidOperation, Step
+from trimast.master.registry.records import AgentState
+from trimast.master.registry.reservations import (
     ConvertResources,
     RemoveDestroyedVolumes,
     validate_operation_id,

@@ -2,17 +2,17 @@
 
 from collections.abc import Collection
 
-from master.leader.allocator.ledger import holder_of
-from master.leader.effects import CountOffers, LeaderEffect
-from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
-from master.leader.frameworks.unanswered_offers import (
+from trimast.master.leader.allocator.ledger import holder_of
+from trimast.master.leader.effects import CountOffers, LeaderEffect
+from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
+from trimast.master.leader.frameworks.unanswered_offers import (
     clear_filters_of,
     ignored_offers,
     reset_backoff,
 )
-from master.leader.presence import FrameworkStream
-from master.leader.state import LeaderState
-from master.registry.records import Participant
+from trimast.master.leader.presence import FrameworkStream
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId
 from trimast.model.resources import Resources
 

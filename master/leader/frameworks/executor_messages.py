@@ -1,17 +1,17 @@
 """Forwards messages between frameworks and their executors. Delivery is not guaranteed."""
 
-from master.leader.effects import (
+from trimast.master.leader.effects import (
     AnnounceExecutorExit,
     LeaderEffect,
     SendExecutorMessage,
     SendOrder,
     propose,
 )
-from master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
-from master.leader.presence import StreamId
-from master.leader.state import LeaderState
-from master.registry.records import AgentExecutorKey, TaskRecord
-from master.registry.tasks import RequestKill
+from trimast.master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import AgentExecutorKey, TaskRecord
+from trimast.master.registry.tasks import RequestKill
 from trimast.model.agent_link import (
     ExecutorExited,
     ExecutorMessage,

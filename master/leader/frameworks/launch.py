@@ -2,16 +2,16 @@
 
 from typing import Final
 
-from master.leader.agents.run_orders import run_task
-from master.leader.effects import LeaderEffect, SendUpdate
-from master.leader.events import CommandDecided
-from master.leader.frameworks.accept_steps import resume_steps
-from master.leader.frameworks.decline import add_filter
-from master.leader.frameworks.status_updates import master_update
-from master.leader.state import LeaderState
-from master.registry.outcome import Outcome
-from master.registry.records import Participant
-from master.registry.tasks import LaunchGroup, LaunchTask
+from trimast.master.leader.agents.run_orders import run_task
+from trimast.master.leader.effects import LeaderEffect, SendUpdate
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.frameworks.accept_steps import resume_steps
+from trimast.master.leader.frameworks.decline import add_filter
+from trimast.master.leader.frameworks.status_updates import master_update
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import Participant
+from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason

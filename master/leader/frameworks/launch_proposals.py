@@ -3,15 +3,15 @@
 from collections.abc import Iterator
 from typing import Final
 
-from master.leader.effects import LeaderEffect, SendUpdate, propose
-from master.leader.frameworks.status_updates import master_update
-from master.leader.frameworks.unanswered_offers import reset_backoff
-from master.leader.presence import FrameworkStream
-from master.leader.state import Accept, LeaderState
-from master.leader.steps import InvalidGroup, InvalidTask, TaskGroup
-from master.registry.records import AgentExecutorKey, Participant, executor_key
-from master.registry.reservations import validate_parts
-from master.registry.tasks import LaunchGroup, LaunchTask
+from trimast.master.leader.effects import LeaderEffect, SendUpdate, propose
+from trimast.master.leader.frameworks.status_updates import master_update
+from trimast.master.leader.frameworks.unanswered_offers import reset_backoff
+from trimast.master.leader.presence import FrameworkStream
+from trimast.master.leader.state import Accept, LeaderState
+from trimast.master.leader.steps import InvalidGroup, InvalidTask, TaskGroup
+from trimast.master.registry.records import AgentExecutorKey, Participant, executor_key
+from trimast.master.registry.reservations import validate_parts
+from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.resource_kind import volumes_in
 from trimast.model.resources import Resources, total_of

@@ -4,16 +4,16 @@ from collections.abc import Collection
 from itertools import islice
 from typing import Final
 
-from master.leader.allocator.allocator import Allocation
-from master.leader.effects import CountOffers, LeaderEffect, RescindOffer, SendOffers
-from master.leader.frameworks.unanswered_offers import (
+from trimast.master.leader.allocator.allocator import Allocation
+from trimast.master.leader.effects import CountOffers, LeaderEffect, RescindOffer, SendOffers
+from trimast.master.leader.frameworks.unanswered_offers import (
     back_off_from_offer,
     defer_to_other_users,
     offers_for_others,
 )
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.records import Participant
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import Participant
 from trimast.model.addresses import address_in
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId

@@ -1,13 +1,13 @@
 """Sends operation results to frameworks, and retries until they are acknowledged."""
 
-from master.leader.effects import LeaderEffect, SendOperationUpdate, propose
-from master.leader.events import OperationAcknowledged
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState, OperationDelivery
-from master.leader.steps import InvalidOperation
-from master.registry.outcome import Outcome
-from master.registry.records import OperationRecord
-from master.registry.reservations import AcknowledgeOperation
+from trimast.master.leader.effects import LeaderEffect, SendOperationUpdate, propose
+from trimast.master.leader.events import OperationAcknowledged
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState, OperationDelivery
+from trimast.master.leader.steps import InvalidOperation
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import OperationRecord
+from trimast.master.registry.reservations import AcknowledgeOperation
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.operation import Operation, OperationState, OperationUpdate
 from trimast.model.refusal import RefusalReason, Refused

@@ -7,10 +7,10 @@ loop iteration would take seconds, so followers would miss heartbeats and elect 
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from master.leader.effects import CloseFrameworkStream, LeaderEffect, NotifyWhenDrained
-from master.leader.events import StreamDrained
-from master.leader.presence import BatchedResponse, FrameworkStream
-from master.leader.state import LeaderState
+from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, NotifyWhenDrained
+from trimast.master.leader.events import StreamDrained
+from trimast.master.leader.presence import BatchedResponse, FrameworkStream
+from trimast.master.leader.state import LeaderState
 
 BATCH_EFFECTS_MAX: Final = 100
 BATCH_ITEMS_MAX: Final = 1_000

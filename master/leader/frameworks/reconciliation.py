@@ -4,7 +4,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from master.leader.effects import (
+from trimast.master.leader.effects import (
     ConfirmStates,
     LeaderEffect,
     SendOperationUpdate,
@@ -12,22 +12,22 @@ from master.leader.effects import (
     SendUpdate,
     propose,
 )
-from master.leader.events import (
+from trimast.master.leader.events import (
     KillRequested,
     OperationStatesRequested,
     ReconciliationRequested,
     StateCheckRequested,
 )
-from master.leader.frameworks.operation_feedback import finished_update
-from master.leader.frameworks.paced_responses import respond_in_batches
-from master.leader.frameworks.status_updates import master_update, state_known_to
-from master.leader.presence import FrameworkStream
-from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
-from master.leader.restore_hold import may_run_unknown
-from master.leader.state import LeaderState
-from master.registry.outcome import Outcome
-from master.registry.records import AgentState, OperationRecord, TaskRecord
-from master.registry.tasks import RequestKill
+from trimast.master.leader.frameworks.operation_feedback import finished_update
+from trimast.master.leader.frameworks.paced_responses import respond_in_batches
+from trimast.master.leader.frameworks.status_updates import master_update, state_known_to
+from trimast.master.leader.presence import FrameworkStream
+from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
+from trimast.master.leader.restore_hold import may_run_unknown
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import AgentState, OperationRecord, TaskRecord
+from trimast.master.registry.tasks import RequestKill
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OperationId, TaskId, TaskKey
 from trimast.model.operation import OperationState, OperationUpdate

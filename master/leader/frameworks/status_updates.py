@@ -5,13 +5,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.leader.effects import LeaderEffect, SendUpdate
-from master.leader.frameworks.deliveries import Delivery
-from master.leader.frameworks.paced_responses import respond_in_batches
-from master.leader.periodic import PeriodicTask
-from master.leader.presence import FrameworkStream
-from master.leader.state import LeaderState
-from master.registry.records import unreachable_since_ms
+from trimast.master.leader.effects import LeaderEffect, SendUpdate
+from trimast.master.leader.frameworks.deliveries import Delivery
+from trimast.master.leader.frameworks.paced_responses import respond_in_batches
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.presence import FrameworkStream
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import unreachable_since_ms
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState

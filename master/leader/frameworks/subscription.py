@@ -3,7 +3,7 @@
 from collections import deque
 from typing import Final
 
-from master.leader.effects import (
+from trimast.master.leader.effects import (
     CloseFrameworkStream,
     ConfirmSubscription,
     LeaderEffect,
@@ -11,30 +11,34 @@ from master.leader.effects import (
     SendOrder,
     propose,
 )
-from master.leader.events import (
+from trimast.master.leader.events import (
     CommandDecided,
     FrameworkDisconnected,
     FrameworkSubscribed,
     FrameworkUpdateRequested,
     TeardownRequested,
 )
-from master.leader.frameworks.offers import discard_offers_to, resume_offers_to, withdraw_lost_roles
-from master.leader.frameworks.operation_feedback import send_operation_updates
-from master.leader.frameworks.paced_responses import respond_in_batches
-from master.leader.frameworks.status_updates import deliver_all
-from master.leader.frameworks.unanswered_offers import clear_filters_of, share_backoff
-from master.leader.presence import FrameworkStream, ProposedUpdate, StreamId
-from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
-from master.leader.state import LeaderState
-from master.registry.frameworks import (
+from trimast.master.leader.frameworks.offers import (
+    discard_offers_to,
+    resume_offers_to,
+    withdraw_lost_roles,
+)
+from trimast.master.leader.frameworks.operation_feedback import send_operation_updates
+from trimast.master.leader.frameworks.paced_responses import respond_in_batches
+from trimast.master.leader.frameworks.status_updates import deliver_all
+from trimast.master.leader.frameworks.unanswered_offers import clear_filters_of, share_backoff
+from trimast.master.leader.presence import FrameworkStream, ProposedUpdate, StreamId
+from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.frameworks import (
     PRINCIPAL_CHANGED,
     AdmitFramework,
     MarkFrameworkDisconnected,
     RemoveFramework,
     RetireTasks,
 )
-from master.registry.outcome import Outcome, refused
-from master.registry.retention import truncate_framework_info
+from trimast.master.registry.outcome import Outcome, refused
+from trimast.master.registry.retention import truncate_framework_info
 from trimast.model.agent_link import FrameworkChanged, KillTask, ShutDownExecutor
 from trimast.model.framework import FRAMEWORK_REMOVED_MESSAGE, FrameworkInfo
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey

@@ -9,12 +9,12 @@ from collections.abc import Collection
 from itertools import islice
 from typing import Final
 
-from master.leader.allocator.allocator import is_worth_offering
-from master.leader.allocator.ledger import OpenOffer, holder_of
-from master.leader.allocator.shares import within
-from master.leader.presence import FrameworkStream, OfferBackoff
-from master.leader.state import LeaderState
-from master.registry.records import Participant
+from trimast.master.leader.allocator.allocator import is_worth_offering
+from trimast.master.leader.allocator.ledger import OpenOffer, holder_of
+from trimast.master.leader.allocator.shares import within
+from trimast.master.leader.presence import FrameworkStream, OfferBackoff
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.records import Participant
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId
 from trimast.model.jobs.info import JOBS

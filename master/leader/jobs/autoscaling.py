@@ -7,13 +7,13 @@ Autoscaler of Kubernetes. All measurements are in the leader's memory; see docs/
 import math
 from typing import Final
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.jobs.samples import samples_of
-from master.leader.jobs.scheduler import ScalingHistory
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.submission import ScaleJob
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.jobs.samples import samples_of
+from trimast.master.leader.jobs.scheduler import ScalingHistory
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import ScaleJob
 from trimast.model.jobs.info import Scale
 
 INTERVAL_MS: Final = 10_000

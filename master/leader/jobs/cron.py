@@ -2,14 +2,14 @@
 
 from typing import Final
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.jobs.queue_updates import update_jobs
-from master.leader.jobs.stops import stop_if_cancelled
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.jobs.cron import RunCronJob, is_past
-from master.registry.jobs.limits import JobBudget
-from master.registry.jobs.records import JobRecord
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.jobs.stops import stop_if_cancelled
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.cron import RunCronJob, is_past
+from trimast.master.registry.jobs.limits import JobBudget
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.access import OPERATOR_RESERVE_DIVISOR, Grant
 from trimast.model.jobs.cron import last_due_ms, next_due_ms
 

@@ -5,15 +5,15 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import islice
 
-from master.leader.jobs.feasibility import (
+from trimast.master.leader.jobs.feasibility import (
     Room,
     UnschedulableReason,
     count_fitting,
     count_placeable,
     unschedulable_reason,
 )
-from master.registry.jobs.cron import EARLIER_RUN, format_utc_time
-from master.registry.jobs.records import CronState, JobRecord
+from trimast.master.registry.jobs.cron import EARLIER_RUN, format_utc_time
+from trimast.master.registry.jobs.records import CronState, JobRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo, UpdatePace
 from trimast.model.ports import PORTS, number_of_ports

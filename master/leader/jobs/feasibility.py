@@ -11,14 +11,14 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from master.leader.agents.usable_resources import usable_free, usable_total
-from master.leader.allocator.shares import times_within
-from master.leader.jobs.agent_index import Capacity, EligibleAgents
-from master.leader.jobs.ready_agents import update_agent_index
-from master.leader.jobs.reserved import Purpose
-from master.leader.state import LeaderState
-from master.registry.jobs.starts import number_active
-from master.registry.records import AgentRecord, AgentState, Participant, TaskRecord
+from trimast.master.leader.agents.usable_resources import usable_free, usable_total
+from trimast.master.leader.allocator.shares import times_within
+from trimast.master.leader.jobs.agent_index import Capacity, EligibleAgents
+from trimast.master.leader.jobs.ready_agents import update_agent_index
+from trimast.master.leader.jobs.reserved import Purpose
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.starts import number_active
+from trimast.master.registry.records import AgentRecord, AgentState, Participant, TaskRecord
 from trimast.model.attributes import Attribute
 from trimast.model.container import Network
 from trimast.model.framework import Offer

@@ -1,6 +1,6 @@
 """Decides whether an instance of a service is up, for rolling updates, drains and surges."""
 
-from master.leader.state import LeaderState
+from trimast.master.leader.state import LeaderState
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.task_lifecycle import TaskState

@@ -2,17 +2,17 @@
 
 from typing import Final
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.frameworks.offers import rescind_unanswered
-from master.leader.frameworks.unanswered_offers import unanswered_offers
-from master.leader.jobs.feasibility import Snapshot, assess, candidate_agents
-from master.leader.jobs.placement import Placer
-from master.leader.jobs.queue_updates import RECLAIM_OFFERS_AFTER_MS, wake_for_changes
-from master.leader.jobs.starts import CHECKS_MAX, CHECKS_PER_JOB, STARTED_MAX, try_to_start
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.starts import StartInstances
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.frameworks.offers import rescind_unanswered
+from trimast.master.leader.frameworks.unanswered_offers import unanswered_offers
+from trimast.master.leader.jobs.feasibility import Snapshot, assess, candidate_agents
+from trimast.master.leader.jobs.placement import Placer
+from trimast.master.leader.jobs.queue_updates import RECLAIM_OFFERS_AFTER_MS, wake_for_changes
+from trimast.master.leader.jobs.starts import CHECKS_MAX, CHECKS_PER_JOB, STARTED_MAX, try_to_start
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.starts import StartInstances
 from trimast.model.framework import Offer
 from trimast.model.ports import PortPicker
 

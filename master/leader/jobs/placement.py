@@ -4,10 +4,10 @@ from collections.abc import Iterable, Sequence
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-from master.leader.jobs.feasibility import Room, count_placeable, unschedulable_reason
-from master.leader.state import LeaderState
-from master.registry.jobs.attempts import EndReason
-from master.registry.jobs.records import StopReason
+from trimast.master.leader.jobs.feasibility import Room, count_placeable, unschedulable_reason
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.attempts import EndReason
+from trimast.master.registry.jobs.records import StopReason
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo, has_writable_volume

@@ -10,8 +10,8 @@ from copy import copy
 from itertools import islice
 from typing import Final
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.jobs.feasibility import (
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.jobs.feasibility import (
     Obstacle,
     Room,
     Snapshot,
@@ -21,12 +21,12 @@ from master.leader.jobs.feasibility import (
     eligible_agents,
     jobs_of,
 )
-from master.leader.jobs.reserved import Purpose, Reservation
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord, StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.records import TaskRecord
+from trimast.master.leader.jobs.reserved import Purpose, Reservation
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import NOTHING, Resources

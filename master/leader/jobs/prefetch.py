@@ -9,17 +9,22 @@ from collections.abc import Iterable, Iterator
 from itertools import islice, takewhile
 from typing import Final
 
-from master.leader.agents.run_orders import run_task
-from master.leader.allocator.ledger import holder_of
-from master.leader.effects import LeaderEffect, SendOrder, propose
-from master.leader.events import CommandDecided
-from master.leader.jobs.feasibility import Snapshot, assess, jobs_of
-from master.leader.jobs.queue_updates import update_jobs
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.starts import PrefetchInstances, PrefetchQueue, can_prefetch, limits_on
-from master.registry.records import TaskRecord
+from trimast.master.leader.agents.run_orders import run_task
+from trimast.master.leader.allocator.ledger import holder_of
+from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.jobs.feasibility import Snapshot, assess, jobs_of
+from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.starts import (
+    PrefetchInstances,
+    PrefetchQueue,
+    can_prefetch,
+    limits_on,
+)
+from trimast.master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of

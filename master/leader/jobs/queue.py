@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from master.leader.allocator.role_tree import PAST_USAGE_SCALE
-from master.leader.allocator.shares import dominant_share
+from trimast.master.leader.allocator.role_tree import PAST_USAGE_SCALE
+from trimast.master.leader.allocator.shares import dominant_share
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 

@@ -8,15 +8,15 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.jobs.feasibility import Snapshot, find_lasting_obstacle, jobs_of
-from master.leader.jobs.ready_agents import update_agent_index, update_usage_outside
-from master.leader.jobs.reserved import Purpose
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.jobs.dependencies import is_blocked, validate_dependencies
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.jobs.feasibility import Snapshot, find_lasting_obstacle, jobs_of
+from trimast.master.leader.jobs.ready_agents import update_agent_index, update_usage_outside
+from trimast.master.leader.jobs.reserved import Purpose
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.dependencies import is_blocked, validate_dependencies
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.model.ids import JobName
 
 REQUEUED_MAX: Final = 200

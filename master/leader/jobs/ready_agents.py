@@ -1,8 +1,8 @@
 """Follows which agents are ready for tasks."""
 
-from master.leader.agents.usable_resources import usable_total
-from master.leader.jobs.agent_index import Capacity
-from master.leader.state import LeaderState
+from trimast.master.leader.agents.usable_resources import usable_total
+from trimast.master.leader.jobs.agent_index import Capacity
+from trimast.master.leader.state import LeaderState
 from trimast.model.ids import AgentId
 from trimast.model.resources import NOTHING
 

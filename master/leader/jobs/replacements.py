@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.frameworks.offers import rescind
-from master.leader.jobs.feasibility import (
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.frameworks.offers import rescind
+from trimast.master.leader.jobs.feasibility import (
     Snapshot,
     UnschedulableReason,
     assess,
@@ -19,13 +19,13 @@ from master.leader.jobs.feasibility import (
     eligible_agents,
     unschedulable_reason,
 )
-from master.leader.jobs.health import is_instance_up
-from master.leader.jobs.placement import Placer, find_home
-from master.leader.jobs.reserved import Purpose, Reservation
-from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord, StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
+from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.placement import Placer, find_home
+from trimast.master.leader.jobs.reserved import Purpose, Reservation
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
 from trimast.model.ids import AgentId, JobName
 from trimast.model.ports import PortPicker
 

@@ -5,17 +5,17 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
-from master.leader.effects import LeaderEffect, SendOrder, propose
-from master.leader.events import CommandDecided
-from master.leader.jobs.feasibility import eligible_agents
-from master.leader.jobs.prefetch import prefetch_behind
-from master.leader.jobs.queue_updates import on_services_changed, update_jobs
-from master.leader.jobs.replacements import keep_room_for_replacements
-from master.leader.jobs.stops import kill_tasks, stop_if_cancelled
-from master.leader.state import LeaderState
-from master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
-from master.registry.jobs.reports import UpdateInstanceStatuses
-from master.registry.outcome import Applied
+from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.jobs.feasibility import eligible_agents
+from trimast.master.leader.jobs.prefetch import prefetch_behind
+from trimast.master.leader.jobs.queue_updates import on_services_changed, update_jobs
+from trimast.master.leader.jobs.replacements import keep_room_for_replacements
+from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
+from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.outcome import Applied
 from trimast.model.agent_link import LinkId, ReportsTaken
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId

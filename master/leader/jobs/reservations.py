@@ -10,10 +10,10 @@ from functools import cache
 from itertools import takewhile
 from typing import Final
 
-from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
-from master.leader.effects import LeaderEffect
-from master.leader.jobs import preemption
-from master.leader.jobs.feasibility import (
+from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
+from trimast.master.leader.effects import LeaderEffect
+from trimast.master.leader.jobs import preemption
+from trimast.master.leader.jobs.feasibility import (
     Obstacle,
     Snapshot,
     assess,
@@ -21,13 +21,13 @@ from master.leader.jobs.feasibility import (
     count_placeable,
     eligible_agents,
 )
-from master.leader.jobs.placement import missing_share
-from master.leader.jobs.queue_updates import update_jobs
-from master.leader.jobs.reserved import Purpose, Reservation
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord
-from master.registry.records import Participant, TaskRecord
+from trimast.master.leader.jobs.placement import missing_share
+from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.jobs.reserved import Purpose, Reservation
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import Participant, TaskRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.resources import NOTHING, Resources, total_of

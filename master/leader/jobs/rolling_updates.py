@@ -4,17 +4,17 @@ The next instances are replaced once the new ones have been healthy for some tim
 fails, the service is rolled back. If no new instance fits, nothing is stopped.
 """
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.events import CommandDecided
-from master.leader.jobs.health import is_instance_up
-from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
-from master.leader.jobs.queue_updates import update_jobs
-from master.leader.jobs.replacements import keep_room_for_replacements, replace_instances
-from master.leader.jobs.stops import needs_restart, stop_later
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord, StopReason
-from master.registry.jobs.submission import FinishUpdate, ScaleJob, SubmitJob
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
+from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.jobs.replacements import keep_room_for_replacements, replace_instances
+from trimast.master.leader.jobs.stops import needs_restart, stop_later
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord, StopReason
+from trimast.master.registry.jobs.submission import FinishUpdate, ScaleJob, SubmitJob
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import task_id_of
 from trimast.model.refusal import Refused

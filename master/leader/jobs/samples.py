@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from master.leader.state import LeaderState
+from trimast.master.leader.state import LeaderState
 from trimast.model.agent_link import TaskSample
 from trimast.model.ids import JobName
 

@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from master.leader.jobs.agent_index import AgentIndex
-from master.leader.jobs.queue import JobQueue
-from master.leader.jobs.reserved import Reservations
-from master.registry.jobs.lifecycle import LONGEST_DELAY_MS
-from master.registry.jobs.records import Instance, JobRecord
-from master.registry.jobs.starts import PrefetchInstances, StartInstances
-from master.registry.jobs.state import JobsState
+from trimast.master.leader.jobs.agent_index import AgentIndex
+from trimast.master.leader.jobs.queue import JobQueue
+from trimast.master.leader.jobs.reserved import Reservations
+from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
+from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
+from trimast.master.registry.jobs.state import JobsState
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.results import JobInput

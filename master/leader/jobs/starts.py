@@ -7,11 +7,11 @@ then chooses among all agents.
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from master.leader.agents.run_orders import run_task
-from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
-from master.leader.effects import LeaderEffect, propose
-from master.leader.events import CommandDecided
-from master.leader.jobs.feasibility import (
+from trimast.master.leader.agents.run_orders import run_task
+from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.jobs.feasibility import (
     Obstacle,
     Room,
     Snapshot,
@@ -22,13 +22,13 @@ from master.leader.jobs.feasibility import (
     jobs_of,
     unschedulable_reason,
 )
-from master.leader.jobs.placement import Placer, find_home
-from master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
-from master.leader.jobs.scheduler import Pace, Round
-from master.leader.state import LeaderState
-from master.registry.jobs.records import Instance, JobRecord
-from master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
-from master.registry.records import TaskRecord
+from trimast.master.leader.jobs.placement import Placer, find_home
+from trimast.master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
+from trimast.master.leader.jobs.scheduler import Pace, Round
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
+from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo

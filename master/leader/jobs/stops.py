@@ -5,21 +5,21 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from master.leader.agents import brake
-from master.leader.effects import LeaderEffect, SendOrder, propose
-from master.leader.events import CommandDecided
-from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
-from master.leader.jobs.queue_updates import requeue_soon, update_jobs
-from master.leader.jobs.replacements import keep_room_for_replacements
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.command import Command
-from master.registry.jobs.dependencies import dependents_of
-from master.registry.jobs.records import Instance, JobRecord, StopReason
-from master.registry.jobs.reports import StopInstances, is_awaited
-from master.registry.jobs.submission import ControlJob, JobAction
-from master.registry.jobs.surges import SurgeInstances, SurgeStep
-from master.registry.records import TaskRecord
+from trimast.master.leader.agents import brake
+from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
+from trimast.master.leader.jobs.queue_updates import requeue_soon, update_jobs
+from trimast.master.leader.jobs.replacements import keep_room_for_replacements
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.dependencies import dependents_of
+from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
+from trimast.master.registry.jobs.reports import StopInstances, is_awaited
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
+from trimast.master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId

@@ -3,12 +3,12 @@
 from collections import defaultdict
 from typing import Final
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.jobs.health import is_instance_up
-from master.leader.periodic import PeriodicTask
-from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
 
 NO_ROOM_MS: Final = 30_000
 """A surge is reverted if its new attempt cannot start for this long, as after a lost agent."""

@@ -9,18 +9,18 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from master.leader.jobs.feasibility import (
+from trimast.master.leader.jobs.feasibility import (
     Room,
     Snapshot,
     assess_limits,
     candidate_agents,
     count_placeable,
 )
-from master.leader.jobs.ready_agents import update_agent_index
-from master.leader.pools.memory import Demand
-from master.leader.state import LeaderState
-from master.registry.pool_records import PoolMachine, PoolRecord, Stage
-from master.registry.records import AgentRecord, AgentState
+from trimast.master.leader.jobs.ready_agents import update_agent_index
+from trimast.master.leader.pools.memory import Demand
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
+from trimast.master.registry.records import AgentRecord, AgentState
 from trimast.model.agent import AgentInfo, AgentTraits
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo

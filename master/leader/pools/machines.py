@@ -8,19 +8,19 @@ import hashlib
 from collections import Counter
 from typing import Final
 
-from master.leader.agents.drain import follow_drain
-from master.leader.agents.loss import dismiss_agent
-from master.leader.effects import LeaderEffect, RunHook, propose
-from master.leader.events import HookFinished
-from master.leader.periodic import PeriodicTask
-from master.leader.pools.demand import measure_demand
-from master.leader.pools.memory import Demand
-from master.leader.state import LeaderState
-from master.registry.agents import RemoveAgent
-from master.registry.outcome import Outcome
-from master.registry.pool_records import PoolMachine, PoolRecord, Stage
-from master.registry.pools import MoveMachine, RequestMachines, is_in_use
-from master.registry.records import AgentState
+from trimast.master.leader.agents.drain import follow_drain
+from trimast.master.leader.agents.loss import dismiss_agent
+from trimast.master.leader.effects import LeaderEffect, RunHook, propose
+from trimast.master.leader.events import HookFinished
+from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.pools.demand import measure_demand
+from trimast.master.leader.pools.memory import Demand
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
+from trimast.master.registry.pools import MoveMachine, RequestMachines, is_in_use
+from trimast.master.registry.records import AgentState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.join_token import SECRET_BYTES
 from trimast.model.refusal import Refused

@@ -12,7 +12,7 @@ from enum import StrEnum
 from struct import Struct
 from typing import Final
 
-from master.registry.collections import add_to
+from trimast.master.registry.collections import add_to
 from trimast.model.ids import AgentId, JobName
 from trimast.model.value import Value
 

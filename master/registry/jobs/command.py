@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from master.registry.command import Command
-from master.registry.jobs.records import JobRecord
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.access import Grant, Verb, validate_permission, validate_run
 
 _INSTANCES_EACH: Final = 3

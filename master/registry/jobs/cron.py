@@ -9,13 +9,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.command import Commit
-from master.registry.jobs.command import JobCommand, validate_start
-from master.registry.jobs.limits import validate_budget
-from master.registry.jobs.records import CronState, JobRecord, size_of_info
-from master.registry.jobs.state import JobsState
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Commit
+from trimast.master.registry.jobs.command import JobCommand, validate_start
+from trimast.master.registry.jobs.limits import validate_budget
+from trimast.master.registry.jobs.records import CronState, JobRecord, size_of_info
+from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import Overlap
 from trimast.model.refusal import RefusalReason

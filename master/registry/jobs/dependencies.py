@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
-from master.registry.jobs.records import JobRecord, JobState
-from master.registry.jobs.state import JobsState
+from trimast.master.registry.jobs.records import JobRecord, JobState
+from trimast.master.registry.jobs.state import JobsState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.results import INPUT_INSTANCES_MAX, JobInput

@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from master.registry.jobs.attempts import Attempt, EndReason
-from master.registry.jobs.lifecycle import NEVER_STARTED, AttemptOutcome
-from master.registry.jobs.records import StopReason
-from master.registry.records import TaskRecord
+from trimast.master.registry.jobs.attempts import Attempt, EndReason
+from trimast.master.registry.jobs.lifecycle import NEVER_STARTED, AttemptOutcome
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.records import TaskRecord
 from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate, Upload
 from trimast.model.task_lifecycle import TaskState
 

@@ -7,10 +7,10 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
-from master.registry.jobs.records import Instance, JobRecord, StopReason
-from master.registry.jobs.state import JobsState
-from master.registry.records import KillRequest, TaskRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
+from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.records import KillRequest, TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
 from trimast.model.status_update import StatusReason, StatusUpdate

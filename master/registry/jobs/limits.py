@@ -7,7 +7,7 @@ entry, so that all masters reach the same decision.
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from master.registry.jobs.state import JobsState
+from trimast.master.registry.jobs.state import JobsState
 from trimast.model.ids import JobName
 from trimast.model.value import Value
 

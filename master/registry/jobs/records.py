@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import astuple, replace
 
-from master.registry.jobs.attempts import BYTES_PER_INSTANCE, Attempt
+from trimast.master.registry.jobs.attempts import BYTES_PER_INSTANCE, Attempt
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo

@@ -4,11 +4,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.command import Commit
-from master.registry.jobs.attempts import Attempt, EndReason
-from master.registry.jobs.command import JobCommand, format_numbers, weight_of
-from master.registry.jobs.end_reasons import describe_attempt
-from master.registry.jobs.lifecycle import (
+from trimast.master.registry.command import Commit
+from trimast.master.registry.jobs.attempts import Attempt, EndReason
+from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
+from trimast.master.registry.jobs.end_reasons import describe_attempt
+from trimast.master.registry.jobs.lifecycle import (
     NEVER_AGAIN,
     NEVER_STARTED,
     AttemptOutcome,
@@ -20,11 +20,11 @@ from master.registry.jobs.lifecycle import (
     stop_all,
     stop_task,
 )
-from master.registry.jobs.records import Instance, JobRecord, StopReason
-from master.registry.jobs.surges import abandon_outgoing
-from master.registry.outcome import Applied, Outcome, refused
-from master.registry.records import Participant, TaskRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
+from trimast.master.registry.jobs.surges import abandon_outgoing
+from trimast.master.registry.outcome import Applied, Outcome, refused
+from trimast.master.registry.records import Participant, TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.refusal import RefusalReason

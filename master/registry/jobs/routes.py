@@ -5,8 +5,8 @@ and middlewares, and the host names in rules, belong to the first user who has a
 The labels were parsed before the proposal: see `trimast/model/jobs/routes.py`.
 """
 
-from master.registry.command import Commit
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Commit
+from trimast.master.registry.state import RegistryState
 from trimast.model.access import Verb, validate_permission
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo

@@ -5,14 +5,14 @@ from itertools import repeat
 
 from msgspec.structs import replace
 
-from master.registry.command import Commit
-from master.registry.jobs.command import JobCommand, format_numbers, weight_of
-from master.registry.jobs.dependencies import is_blocked
-from master.registry.jobs.lifecycle import is_whole_gang
-from master.registry.jobs.records import Instance, JobRecord
-from master.registry.outcome import Applied, Outcome, refused
-from master.registry.records import AgentState, TaskRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Commit
+from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
+from trimast.master.registry.jobs.dependencies import is_blocked
+from trimast.master.registry.jobs.lifecycle import is_whole_gang
+from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.outcome import Applied, Outcome, refused
+from trimast.master.registry.records import AgentState, TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE, ancestor_roles
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, resources_of, task_of

@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.collections import add, add_key, add_to, drop_key
-from master.registry.jobs.attempts import ROWS_PER_PAGE, AttemptTable
-from master.registry.jobs.records import Instance, JobRecord, JobState, size_of
+from trimast.master.registry.collections import add, add_key, add_to, drop_key
+from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, AttemptTable
+from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, size_of
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import InstanceId
 

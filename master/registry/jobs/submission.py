@@ -5,12 +5,16 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from master.registry.command import Commit
-from master.registry.jobs.command import JobCommand, validate_start
-from master.registry.jobs.dependencies import dependents_of, validate_dependencies, validate_inputs
-from master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
-from master.registry.jobs.limits import JobBudget, make_room, validate_budget
-from master.registry.jobs.records import (
+from trimast.master.registry.command import Commit
+from trimast.master.registry.jobs.command import JobCommand, validate_start
+from trimast.master.registry.jobs.dependencies import (
+    dependents_of,
+    validate_dependencies,
+    validate_inputs,
+)
+from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
+from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
+from trimast.master.registry.jobs.records import (
     CronState,
     JobRecord,
     JobState,
@@ -18,14 +22,14 @@ from master.registry.jobs.records import (
     numbers_in,
     size_of_info,
 )
-from master.registry.jobs.reports import FAILURES_MAX
-from master.registry.jobs.routes import validate_routes
-from master.registry.jobs.state import JobsState
-from master.registry.jobs.surges import revert_surge
-from master.registry.outcome import APPLIED, Applied, Outcome, refused
-from master.registry.records import TaskRecord
-from master.registry.secrets import validate_secrets
-from master.registry.state import RegistryState
+from trimast.master.registry.jobs.reports import FAILURES_MAX
+from trimast.master.registry.jobs.routes import validate_routes
+from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.jobs.surges import revert_surge
+from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.secrets import validate_secrets
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.refusal import RefusalReason

@@ -8,14 +8,14 @@ from enum import StrEnum
 
 from msgspec.structs import replace
 
-from master.registry.command import Commit
-from master.registry.jobs.attempts import Attempt, EndReason
-from master.registry.jobs.command import JobCommand, format_numbers, weight_of
-from master.registry.jobs.lifecycle import stop_task
-from master.registry.jobs.records import Instance, JobRecord, Outgoing, StopReason
-from master.registry.outcome import Applied, Outcome, refused
-from master.registry.records import TaskRecord
-from master.registry.state import RegistryState
+from trimast.master.registry.command import Commit
+from trimast.master.registry.jobs.attempts import Attempt, EndReason
+from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
+from trimast.master.registry.jobs.lifecycle import stop_task
+from trimast.master.registry.jobs.records import Instance, JobRecord, Outgoing, StopReason
+from trimast.master.registry.outcome import Applied, Outcome, refused
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.refusal import RefusalReason

@@ -6,7 +6,7 @@ so masters of both releases can share a log.
 
 from msgspec.structs import force_setattr
 
-from master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.routes import parse_routes
 

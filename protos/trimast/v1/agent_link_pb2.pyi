@@ -12,9 +12,9 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
-from protos.mesos.v1 import mesos_pb2 as _mesos_pb2
-from protos.trimast.v1 import access_pb2 as _access_pb2
-from protos.trimast.v1 import cluster_pb2 as _cluster_pb2
+from trimast.protos.mesos.v1 import mesos_pb2 as _mesos_pb2
+from trimast.protos.trimast.v1 import access_pb2 as _access_pb2
+from trimast.protos.trimast.v1 import cluster_pb2 as _cluster_pb2
 import builtins as _builtins
 import sys
 import typing as _typing

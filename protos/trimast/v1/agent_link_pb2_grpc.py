@@ -3,7 +3,7 @@
 import grpc
 import warnings
 
-from protos.trimast.v1 import agent_link_pb2 as protos_dot_trimast_dot_v1_dot_agent__link__pb2
+from trimast.protos.trimast.v1 import agent_link_pb2 as trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2
 
 GRPC_GENERATED_VERSION = '1.80.1'
 GRPC_VERSION = grpc.__version__
@@ -18,7 +18,7 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in protos/trimast/v1/agent_link_pb2_grpc.py depends on'
+        + ' but the generated code in trimast/protos/trimast/v1/agent_link_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
@@ -36,8 +36,8 @@ class AgentLinkStub(object):
         """
         self.Connect = channel.stream_stream(
                 '/trimast.v1.AgentLink/Connect',
-                request_serializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.AgentMessage.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.MasterMessage.FromString,
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AgentMessage.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.MasterMessage.FromString,
                 _registered_method=True)
 
 
@@ -56,8 +56,8 @@ def add_AgentLinkServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'Connect': grpc.stream_stream_rpc_method_handler(
                     servicer.Connect,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.AgentMessage.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.MasterMessage.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AgentMessage.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.MasterMessage.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -85,8 +85,8 @@ class AgentLink(object):
             request_iterator,
             target,
             '/trimast.v1.AgentLink/Connect',
-            protos_dot_trimast_dot_v1_dot_agent__link__pb2.AgentMessage.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_agent__link__pb2.MasterMessage.FromString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AgentMessage.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.MasterMessage.FromString,
             options,
             channel_credentials,
             insecure,
@@ -109,8 +109,8 @@ class RunningJobsStub(object):
         """
         self.FindRunning = channel.unary_unary(
                 '/trimast.v1.RunningJobs/FindRunning',
-                request_serializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.FromString,
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.FromString,
                 _registered_method=True)
 
 
@@ -129,8 +129,8 @@ def add_RunningJobsServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'FindRunning': grpc.unary_unary_rpc_method_handler(
                     servicer.FindRunning,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -158,8 +158,8 @@ class RunningJobs(object):
             request,
             target,
             '/trimast.v1.RunningJobs/FindRunning',
-            protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.FromString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindRunningReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -9,7 +9,7 @@ hello, and the leader registers or rejects it. That stream is then the link.
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from protos.trimast.v1 import agent_link_pb2 as _agent_link_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2 as _agent_link_pb2
 import abc as _abc_1
 
 

@@ -3,7 +3,7 @@
 import grpc
 import warnings
 
-from protos.trimast.v1 import cluster_pb2 as protos_dot_trimast_dot_v1_dot_cluster__pb2
+from trimast.protos.trimast.v1 import cluster_pb2 as trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2
 
 GRPC_GENERATED_VERSION = '1.80.1'
 GRPC_VERSION = grpc.__version__
@@ -18,7 +18,7 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in protos/trimast/v1/cluster_pb2_grpc.py depends on'
+        + ' but the generated code in trimast/protos/trimast/v1/cluster_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
@@ -36,23 +36,23 @@ class ClusterStub(object):
         """
         self.GetLeader = channel.unary_unary(
                 '/trimast.v1.Cluster/GetLeader',
-                request_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderReply.FromString,
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderReply.FromString,
                 _registered_method=True)
         self.WatchLeader = channel.unary_unary(
                 '/trimast.v1.Cluster/WatchLeader',
-                request_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderReply.FromString,
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderReply.FromString,
                 _registered_method=True)
         self.Teardown = channel.unary_unary(
                 '/trimast.v1.Cluster/Teardown',
-                request_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownReply.FromString,
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownReply.FromString,
                 _registered_method=True)
         self.Backup = channel.unary_stream(
                 '/trimast.v1.Cluster/Backup',
-                request_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.FromString,
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.FromString,
                 _registered_method=True)
 
 
@@ -96,23 +96,23 @@ def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'GetLeader': grpc.unary_unary_rpc_method_handler(
                     servicer.GetLeader,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderReply.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderReply.SerializeToString,
             ),
             'WatchLeader': grpc.unary_unary_rpc_method_handler(
                     servicer.WatchLeader,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderReply.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderReply.SerializeToString,
             ),
             'Teardown': grpc.unary_unary_rpc_method_handler(
                     servicer.Teardown,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownReply.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownReply.SerializeToString,
             ),
             'Backup': grpc.unary_stream_rpc_method_handler(
                     servicer.Backup,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -140,8 +140,8 @@ class Cluster(object):
             request,
             target,
             '/trimast.v1.Cluster/GetLeader',
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderReply.FromString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderReply.FromString,
             options,
             channel_credentials,
             insecure,
@@ -167,8 +167,8 @@ class Cluster(object):
             request,
             target,
             '/trimast.v1.Cluster/WatchLeader',
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderReply.FromString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.WatchLeaderReply.FromString,
             options,
             channel_credentials,
             insecure,
@@ -194,8 +194,8 @@ class Cluster(object):
             request,
             target,
             '/trimast.v1.Cluster/Teardown',
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownReply.FromString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownReply.FromString,
             options,
             channel_credentials,
             insecure,
@@ -221,8 +221,8 @@ class Cluster(object):
             request,
             target,
             '/trimast.v1.Cluster/Backup',
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.FromString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.FromString,
             options,
             channel_credentials,
             insecure,

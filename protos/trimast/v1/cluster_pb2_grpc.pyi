@@ -5,7 +5,7 @@ Finding the leader, and the two requests of operators and frameworks that do not
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from protos.trimast.v1 import cluster_pb2 as _cluster_pb2
+from trimast.protos.trimast.v1 import cluster_pb2 as _cluster_pb2
 import abc as _abc_1
 
 

@@ -3,7 +3,7 @@
 import grpc
 import warnings
 
-from protos.trimast.v1 import content_pb2 as protos_dot_trimast_dot_v1_dot_content__pb2
+from trimast.protos.trimast.v1 import content_pb2 as trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2
 
 GRPC_GENERATED_VERSION = '1.80.1'
 GRPC_VERSION = grpc.__version__
@@ -18,7 +18,7 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in protos/trimast/v1/content_pb2_grpc.py depends on'
+        + ' but the generated code in trimast/protos/trimast/v1/content_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
@@ -36,13 +36,13 @@ class ContentStub(object):
         """
         self.Put = channel.stream_unary(
                 '/trimast.v1.Content/Put',
-                request_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.FromString,
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.FromString,
                 _registered_method=True)
         self.Get = channel.unary_stream(
                 '/trimast.v1.Content/Get',
-                request_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
                 _registered_method=True)
 
 
@@ -69,13 +69,13 @@ def add_ContentServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'Put': grpc.stream_unary_rpc_method_handler(
                     servicer.Put,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.SerializeToString,
             ),
             'Get': grpc.unary_stream_rpc_method_handler(
                     servicer.Get,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -103,8 +103,8 @@ class Content(object):
             request_iterator,
             target,
             '/trimast.v1.Content/Put',
-            protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.FromString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.FromString,
             options,
             channel_credentials,
             insecure,
@@ -130,8 +130,8 @@ class Content(object):
             request,
             target,
             '/trimast.v1.Content/Get',
-            protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
             options,
             channel_credentials,
             insecure,

@@ -5,7 +5,7 @@ The input files of jobs. Every master stores them beside its log, and serves the
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from protos.trimast.v1 import content_pb2 as _content_pb2
+from trimast.protos.trimast.v1 import content_pb2 as _content_pb2
 import abc as _abc_1
 
 

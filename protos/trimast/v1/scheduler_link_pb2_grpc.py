@@ -3,8 +3,8 @@
 import grpc
 import warnings
 
-from protos.mesos.v1.scheduler import scheduler_pb2 as protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2
-from protos.trimast.v1 import scheduler_link_pb2 as protos_dot_trimast_dot_v1_dot_scheduler__link__pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2 as trimast_dot_protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2
+from trimast.protos.trimast.v1 import scheduler_link_pb2 as trimast_dot_protos_dot_trimast_dot_v1_dot_scheduler__link__pb2
 
 GRPC_GENERATED_VERSION = '1.80.1'
 GRPC_VERSION = grpc.__version__
@@ -19,7 +19,7 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in protos/trimast/v1/scheduler_link_pb2_grpc.py depends on'
+        + ' but the generated code in trimast/protos/trimast/v1/scheduler_link_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
@@ -37,13 +37,13 @@ class SchedulerLinkStub(object):
         """
         self.Subscribe = channel.stream_stream(
                 '/trimast.v1.SchedulerLink/Subscribe',
-                request_serializer=protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Call.SerializeToString,
-                response_deserializer=protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Event.FromString,
+                request_serializer=trimast_dot_protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Call.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Event.FromString,
                 _registered_method=True)
         self.SubscribeBatched = channel.stream_stream(
                 '/trimast.v1.SchedulerLink/SubscribeBatched',
-                request_serializer=protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Calls.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Events.FromString,
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Calls.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Events.FromString,
                 _registered_method=True)
 
 
@@ -72,13 +72,13 @@ def add_SchedulerLinkServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'Subscribe': grpc.stream_stream_rpc_method_handler(
                     servicer.Subscribe,
-                    request_deserializer=protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Call.FromString,
-                    response_serializer=protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Event.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Call.FromString,
+                    response_serializer=trimast_dot_protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Event.SerializeToString,
             ),
             'SubscribeBatched': grpc.stream_stream_rpc_method_handler(
                     servicer.SubscribeBatched,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Calls.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Events.SerializeToString,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Calls.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Events.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -106,8 +106,8 @@ class SchedulerLink(object):
             request_iterator,
             target,
             '/trimast.v1.SchedulerLink/Subscribe',
-            protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Call.SerializeToString,
-            protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Event.FromString,
+            trimast_dot_protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Call.SerializeToString,
+            trimast_dot_protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Event.FromString,
             options,
             channel_credentials,
             insecure,
@@ -133,8 +133,8 @@ class SchedulerLink(object):
             request_iterator,
             target,
             '/trimast.v1.SchedulerLink/SubscribeBatched',
-            protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Calls.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Events.FromString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Calls.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Events.FromString,
             options,
             channel_credentials,
             insecure,

@@ -5,8 +5,8 @@ The service for frameworks on the SDK: the calls and events of mesos.v1.schedule
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from protos.mesos.v1.scheduler import scheduler_pb2 as _scheduler_pb2
-from protos.trimast.v1 import scheduler_link_pb2 as _scheduler_link_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2 as _scheduler_pb2
+from trimast.protos.trimast.v1 import scheduler_link_pb2 as _scheduler_link_pb2
 import abc as _abc_1
 
 

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
-from agent.auth import join as auth_join
-from agent.auth.join import join_if_new
-from agent.config import AgentConfig
-from agent.core.records import AgentRegistered, records_to_bytes
-from agent.launcher.journal_format import frame
 from tests.trimast.auth.certificates import authority, issued
+from trimast.agent.auth import join as auth_join
+from trimast.agent.auth.join import join_if_new
+from trimast.agent.config import AgentConfig
+from trimast.agent.core.records import AgentRegistered, records_to_bytes
+from trimast.agent.launcher.journal_format import frame
 from trimast.auth.enrollment import CannotEnroll, Enrolled
 from trimast.auth.identity_directory import TlsFilesRefused, masters_in
 from trimast.model.identity import IdentityKind

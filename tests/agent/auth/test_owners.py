@@ -6,11 +6,11 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 from aiohttp.web import UrlMappingMatchInfo
 
-from agent.auth import owners
-from agent.auth.owners import OrderedLaunches, RequestOwners
-from agent.sandbox.files import PathLookup
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT, task_info
+from trimast.agent.auth import owners
+from trimast.agent.auth.owners import OrderedLaunches, RequestOwners
+from trimast.agent.sandbox.files import PathLookup
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 

@@ -2,13 +2,6 @@
 
 from collections.abc import Iterator
 
-from agent.core.dispatch import Agent
-from agent.core.effects import AgentEffect
-from agent.core.events import KillTasks, LinkOpened, ProcessExited
-from agent.core.records import AgentRegistered, EpochSeen, ProcessSpawned, Record
-from agent.core.recovery import recover
-from agent.core.state import AgentState
-from agent.core.write_ahead import records_of
 from tests.agent.one_agent import (
     AGENT,
     EPOCH,
@@ -28,6 +21,13 @@ from tests.agent.one_agent import (
     uuid,
     welcome,
 )
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import AgentEffect
+from trimast.agent.core.events import KillTasks, LinkOpened, ProcessExited
+from trimast.agent.core.records import AgentRegistered, EpochSeen, ProcessSpawned, Record
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import KillTask, ReportsTaken
 
 

@@ -3,13 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core import effects as fx
-from agent.core import events as ev
-from agent.core.effects import ExitAgent, KillProcess, TerminateProcess
-from agent.core.events import DeadlinePassed, LinkClosed, LinkOpened
-from agent.core.log_effects import LogRegistered
-from agent.core.records import AgentRegistered, EpochSeen
-from agent.core.timers import Timer, TimerKind
 from tests.agent.one_agent import (
     AGENT,
     EPOCH,
@@ -30,6 +23,13 @@ from tests.agent.one_agent import (
     welcome,
     welcomed_agent,
 )
+from trimast.agent.core import effects as fx
+from trimast.agent.core import events as ev
+from trimast.agent.core.effects import ExitAgent, KillProcess, TerminateProcess
+from trimast.agent.core.events import DeadlinePassed, LinkClosed, LinkOpened
+from trimast.agent.core.log_effects import LogRegistered
+from trimast.agent.core.records import AgentRegistered, EpochSeen
+from trimast.agent.core.timers import Timer, TimerKind
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import AgentRejected, LinkId, Ping, ReportsTaken, StatusReports

@@ -1,7 +1,7 @@
 """Container ids are unique."""
 
-from agent.core.container_ids import container_id, fence_of
 from tests.agent.one_agent import KEY, OTHER
+from trimast.agent.core.container_ids import container_id, fence_of
 
 
 def test_tasks_that_were_launched_together_have_different_ids() -> None:

@@ -6,22 +6,6 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from agent.core import effects as fx
-from agent.core import events as ev
-from agent.core.dispatch import Agent
-from agent.core.effects import ReconcileVolumes, StartProcess
-from agent.core.events import (
-    DiskSpaceChanged,
-    LinkClosed,
-    LinkOpened,
-    ProcessExited,
-    StallChanged,
-    VolumesGone,
-)
-from agent.core.log_effects import OrderRefusal, RefuseOrder
-from agent.core.records import EpochSeen, Record, StatusReported
-from agent.core.recovery import recover
-from agent.core.state import AgentRules
 from tests.agent.one_agent import (
     AGENT,
     EPOCH,
@@ -44,6 +28,22 @@ from tests.agent.one_agent import (
     welcome,
     welcomed_agent,
 )
+from trimast.agent.core import effects as fx
+from trimast.agent.core import events as ev
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import ReconcileVolumes, StartProcess
+from trimast.agent.core.events import (
+    DiskSpaceChanged,
+    LinkClosed,
+    LinkOpened,
+    ProcessExited,
+    StallChanged,
+    VolumesGone,
+)
+from trimast.agent.core.log_effects import OrderRefusal, RefuseOrder
+from trimast.agent.core.records import EpochSeen, Record, StatusReported
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.state import AgentRules
 from trimast.model import agent_link
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.agent_link import (

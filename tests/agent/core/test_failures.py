@@ -2,12 +2,6 @@
 
 import pytest
 
-from agent.core import events as ev
-from agent.core.dispatch import Agent
-from agent.core.effects import AgentEffect, FindProcess
-from agent.core.failures import CRASH_MESSAGE, give_up, split_suspect_order, tasks_of
-from agent.core.recovery import recover
-from agent.core.write_ahead import records_of
 from tests.agent.one_agent import (
     EPOCH,
     INFO,
@@ -25,6 +19,12 @@ from tests.agent.one_agent import (
     welcome,
     welcomed_agent,
 )
+from trimast.agent.core import events as ev
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import AgentEffect, FindProcess
+from trimast.agent.core.failures import CRASH_MESSAGE, give_up, split_suspect_order, tasks_of
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import LaunchId
 from trimast.model.status_update import StatusReason

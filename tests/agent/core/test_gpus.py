@@ -4,14 +4,6 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from agent.core import events as ev
-from agent.core.dispatch import Agent
-from agent.core.effects import StartProcess
-from agent.core.executor_messages import Launch
-from agent.core.gpus import GPU_VARIABLES, nearest
-from agent.core.records import Record, TaskAccepted
-from agent.core.state import AgentRules
-from agent.server.metrics import AgentMetrics
 from tests.agent.core.executors.one_executor import (
     EXECUTOR,
     INFO,
@@ -33,6 +25,14 @@ from tests.agent.one_agent import (
     started,
     welcomed_agent,
 )
+from trimast.agent.core import events as ev
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.executor_messages import Launch
+from trimast.agent.core.gpus import GPU_VARIABLES, nearest
+from trimast.agent.core.records import Record, TaskAccepted
+from trimast.agent.core.state import AgentRules
+from trimast.agent.server.metrics import AgentMetrics
 from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import BrokenGpus, Hello, LinkId
 from trimast.model.ids import TaskId, TaskKey

@@ -2,8 +2,8 @@
 
 import pytest
 
-from agent.core.limits import MEM_BYTES_MIN, BoundsRules, bounds_of
-from agent.launcher.cgroups.interface import Bounds
+from trimast.agent.core.limits import MEM_BYTES_MIN, BoundsRules, bounds_of
+from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.model.resources import Resources
 from trimast.model.task import Limits
 

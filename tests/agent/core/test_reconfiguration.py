@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core.effects import WriteRecords
-from agent.core.reconfiguration import Reconfiguration, describe, forbidden_changes
-from agent.core.records import AgentConfigured, AgentRegistered, Record
-from agent.core.recovery import recover
-from agent.core.state import AgentState
 from tests.agent.one_agent import AGENT, INFO, RULES, accepted
+from trimast.agent.core.effects import WriteRecords
+from trimast.agent.core.reconfiguration import Reconfiguration, describe, forbidden_changes
+from trimast.agent.core.records import AgentConfigured, AgentRegistered, Record
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.state import AgentState
 from trimast.model.attributes import attributes_from_text
 from trimast.model.resource_syntax import resources_from_text
 

@@ -4,13 +4,13 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from agent.core import records as rec
-from agent.core.records import records_from_bytes, records_to_bytes
-from agent.core.tasks.task import TaskMetadata, TaskMonitoring
-from agent.launcher.json_codec import DecodeError
 from tests.agent.core.executors.one_executor import EXECUTOR, METADATA, NAME
 from tests.agent.one_agent import AGENT, FINISHED, KEY, OTHER, report, uuid
 from tests.recorded_bytes import assert_as_recorded
+from trimast.agent.core import records as rec
+from trimast.agent.core.records import records_from_bytes, records_to_bytes
+from trimast.agent.core.tasks.task import TaskMetadata, TaskMonitoring
+from trimast.agent.launcher.json_codec import DecodeError
 from trimast.model.checks import Check, CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerStatus

@@ -3,7 +3,9 @@
 import shutil
 from pathlib import Path
 
-from agent.core.records import (
+from tests.agent.launcher.rig import launch_id
+from tests.agent.one_agent import INFO
+from trimast.agent.core.records import (
     ExecutorEnded,
     StatusesAcknowledged,
     StatusReported,
@@ -11,15 +13,13 @@ from agent.core.records import (
     records_from_bytes,
     records_to_bytes,
 )
-from agent.core.recovery import recover
-from agent.core.state import AgentRules
-from agent.core.tasks.task import TaskMetadata, TaskMonitoring
-from agent.launcher.journal import Journal
-from agent.launcher.journal_format import read_frames
-from agent.launcher.launch import Launch
-from agent.launcher.messages import LaunchPhase
-from tests.agent.launcher.rig import launch_id
-from tests.agent.one_agent import INFO
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.state import AgentRules
+from trimast.agent.core.tasks.task import TaskMetadata, TaskMonitoring
+from trimast.agent.launcher.journal import Journal
+from trimast.agent.launcher.journal_format import read_frames
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.messages import LaunchPhase
 from trimast.model.checks import Check, CheckResult, Probe, ProbeKind
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, TaskKey

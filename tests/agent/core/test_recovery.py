@@ -3,14 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core import effects as fx
-from agent.core import events as ev
-from agent.core import records as rec
-from agent.core.dispatch import Agent
-from agent.core.log_effects import LogTaskFinished, LogTaskRecovered
-from agent.core.recovery import recover
-from agent.core.state import AgentState
-from agent.core.tasks.task import Phase, TaskMetadata
 from tests.agent.one_agent import (
     ADDRESS,
     AGENT,
@@ -32,6 +24,14 @@ from tests.agent.one_agent import (
     uuid,
     welcome,
 )
+from trimast.agent.core import effects as fx
+from trimast.agent.core import events as ev
+from trimast.agent.core import records as rec
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.log_effects import LogTaskFinished, LogTaskRecovered
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Phase, TaskMetadata
 from trimast.model.agent_link import KillTask
 from trimast.model.status_update import StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState

@@ -1,8 +1,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agent.core.timers import Timer, TimerKind, Timers
 from tests.agent.one_agent import KEY, OTHER
+from trimast.agent.core.timers import Timer, TimerKind, Timers
 
 A, B = Timer(TimerKind.RESEND, KEY), Timer(TimerKind.RESEND, OTHER)
 

@@ -1,10 +1,6 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core.effects import StartProcess
-from agent.core.events import RunTasks
-from agent.core.state import AgentRules
-from agent.core.users import EVERY_USER, TaskUsers
 from tests.agent.core.executors.one_executor import INFO
 from tests.agent.one_agent import (
     AGENT,
@@ -16,6 +12,10 @@ from tests.agent.one_agent import (
     task_info,
     welcomed_agent,
 )
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.events import RunTasks
+from trimast.agent.core.state import AgentRules
+from trimast.agent.core.users import EVERY_USER, TaskUsers
 from trimast.model.agent_link import RunTask
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo

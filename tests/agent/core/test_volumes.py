@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.core.volumes import Step, plan
+from trimast.agent.core.volumes import Step, plan
 from trimast.model.agent import HeldVolume, VolumeRecord
 
 VOLUME = HeldVolume("db", "files", 7)

@@ -1,8 +1,8 @@
-from agent.core.effects import WriteRecords
-from agent.core.records import EpochSeen
-from agent.core.state import EpochWritten
-from agent.core.write_ahead import write, written
 from tests.agent.one_agent import new_agent
+from trimast.agent.core.effects import WriteRecords
+from trimast.agent.core.records import EpochSeen
+from trimast.agent.core.state import EpochWritten
+from trimast.agent.core.write_ahead import write, written
 
 
 def test_batches_are_numbered_and_their_consequences_come_in_order() -> None:

@@ -3,8 +3,8 @@
 import os
 import sys
 
-from agent.launcher import starter
-from agent.launcher.__main__ import main
+from trimast.agent.launcher import starter
+from trimast.agent.launcher.__main__ import main
 
 if __name__ == "__main__":
     vars(starter)["AGE_MAX_S"] = float(os.environ.get("AGE_MAX_S", 3_600))

@@ -3,8 +3,8 @@
 import sys
 from pathlib import Path
 
-from agent.launcher import fork
-from agent.launcher.__main__ import main
+from trimast.agent.launcher import fork
+from trimast.agent.launcher.__main__ import main
 
 if __name__ == "__main__":
     score = Path(sys.argv[1]).parents[1] / "score"

@@ -13,13 +13,13 @@ from typing import Any
 
 from msgspec.structs import fields
 
-from agent.launcher import messages
-from agent.launcher.cgroups.interface import PROCESS
-from agent.launcher.journal import RECORDS, Record
-from agent.launcher.journal_format import read_frames
-from agent.launcher.json_codec import encode
-from agent.launcher.processes import process_facts
-from agent.launcher.wire import LENGTH_BYTES, REPORTS, SOCKET_NAME, FrameReader
+from trimast.agent.launcher import messages
+from trimast.agent.launcher.cgroups.interface import PROCESS
+from trimast.agent.launcher.journal import RECORDS, Record
+from trimast.agent.launcher.journal_format import read_frames
+from trimast.agent.launcher.json_codec import encode
+from trimast.agent.launcher.processes import process_facts
+from trimast.agent.launcher.wire import LENGTH_BYTES, REPORTS, SOCKET_NAME, FrameReader
 from trimast.model.ids import JOBS, FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.modules import isolated_module_command
 
@@ -73,7 +73,7 @@ class Rig:
         tmp_path: Path,
         idle_s: float = 60,
         root: str = "",
-        module: str = "agent.launcher",
+        module: str = "trimast.agent.launcher",
     ) -> None:
         self.module = module
         self.through: list[str] = []

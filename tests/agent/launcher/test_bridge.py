@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher import bridge as launcher_bridge
-from agent.launcher.bridge import ADD, Bridge, call_plugin, resolvers_for_tasks
+from trimast.agent.launcher import bridge as launcher_bridge
+from trimast.agent.launcher.bridge import ADD, Bridge, call_plugin, resolvers_for_tasks
 
 
 @pytest.mark.parametrize(

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from agent.launcher.cgroups.interface import PROCESS
-from agent.launcher.exec import context_of
 from tests.agent.cgroup_root import cgroup_root
 from tests.agent.launcher.rig import Plain, Rig, await_that, is_alive
 from tests.agent.launcher.test_keeper import KeptRig, kept_rig
+from trimast.agent.launcher.cgroups.interface import PROCESS
+from trimast.agent.launcher.exec import context_of
 
 IS_ROOT = os.geteuid() == 0
 HELD = "exec sleep 600"

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher import fork
 from tests.agent.launcher.rig import Rig
+from trimast.agent.launcher import fork
 
 
 def test_a_failed_start_is_reported(rig: Rig) -> None:

@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.journal import (
+from tests.agent.launcher.rig import launch_id
+from tests.agent.server.test_work_dir import INCOMPATIBLE_JOURNAL
+from trimast.agent.launcher.journal import (
     NAME,
     Journal,
     LaunchForgotten,
@@ -13,11 +15,9 @@ from agent.launcher.journal import (
     marked_record,
     started_record,
 )
-from agent.launcher.journal_format import JournalVersionError, frame
-from agent.launcher.launch import Launch
-from agent.launcher.messages import LaunchPhase
-from tests.agent.launcher.rig import launch_id
-from tests.agent.server.test_work_dir import INCOMPATIBLE_JOURNAL
+from trimast.agent.launcher.journal_format import JournalVersionError, frame
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.messages import LaunchPhase
 from trimast.model.ids import LaunchId
 
 FIRST = Launch(launch_id("first"), LaunchPhase.RUNNING, 11, 1, "boot", "/box")

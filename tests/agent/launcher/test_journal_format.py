@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.journal_format import (
+from trimast.agent.launcher.journal_format import (
     AHEAD_BYTES,
     HEADER_BYTES,
     SECTOR_BYTES,

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.interface import PROCESS
-from agent.launcher.journal import starting_record
-from agent.launcher.journal_format import frame, read_frames
-from agent.launcher.json_codec import encode
-from agent.launcher.orphans import CHILDREN, ORPHANS
-from agent.launcher.proc_stat import PARENT, boot_id, mark_of, stat_of
 from tests.agent.cgroup_root import cgroup_root
 from tests.agent.launcher.rig import Rig, await_that, is_alive, kind_of, launch_id
+from trimast.agent.launcher.cgroups.interface import PROCESS
+from trimast.agent.launcher.journal import starting_record
+from trimast.agent.launcher.journal_format import frame, read_frames
+from trimast.agent.launcher.json_codec import encode
+from trimast.agent.launcher.orphans import CHILDREN, ORPHANS
+from trimast.agent.launcher.proc_stat import PARENT, boot_id, mark_of, stat_of
 
 PRIVATE_KIB_MAX = 6 * 1024
 UNTIL_GO = "until test -e go; do sleep 0.01; done; "
@@ -52,7 +52,7 @@ def held_and_kept(tmp_path: Path) -> Iterator[KeptRig]:
 
 
 def kept_rig(tmp_path: Path, root: str) -> Iterator[KeptRig]:
-    rig = KeptRig(tmp_path, root=root, module="agent.launcher.keeper")
+    rig = KeptRig(tmp_path, root=root, module="trimast.agent.launcher.keeper")
     rig.launcher = rig.connect()["pid"]
     yield rig
     rig.connect()

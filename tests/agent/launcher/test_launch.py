@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from agent.launcher.launch import launch_of_child, report_of
-from agent.launcher.messages import LaunchPhase, StartTask
-from agent.launcher.processes import process_facts
 from tests.agent.launcher.rig import launch_id
+from trimast.agent.launcher.launch import launch_of_child, report_of
+from trimast.agent.launcher.messages import LaunchPhase, StartTask
+from trimast.agent.launcher.processes import process_facts
 from trimast.process.system_calls import pidfd_send_signal
 
 

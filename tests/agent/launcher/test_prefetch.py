@@ -4,12 +4,12 @@ from itertools import islice
 
 import pytest
 
-from agent.launcher.journal import LaunchEnded, LaunchStarted
-from agent.launcher.launch import Launch
-from agent.launcher.messages import LaunchPhase, StartTask
-from agent.launcher.prefetch import PrefetchQueues, has_succeeded
-from agent.launcher.server import DELAY_S
 from tests.agent.launcher.rig import Rig, launch_id
+from trimast.agent.launcher.journal import LaunchEnded, LaunchStarted
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.messages import LaunchPhase, StartTask
+from trimast.agent.launcher.prefetch import PrefetchQueues, has_succeeded
+from trimast.agent.launcher.server import DELAY_S
 
 A, B, C, D, X = map(launch_id, "abcdx")
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.proc_stat import boot_id
-from agent.launcher.processes import (
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.launcher.processes import (
     is_stopped,
     kill_remaining_members,
     open_if_same,

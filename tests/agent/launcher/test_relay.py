@@ -5,8 +5,8 @@ import socket
 from contextlib import closing
 from pathlib import Path
 
-from agent.launcher.relay import INPUT_HEADER, INPUT_RECEIPT, InputFeed
-from agent.launcher.terminal import listen_for_agents
+from trimast.agent.launcher.relay import INPUT_HEADER, INPUT_RECEIPT, InputFeed
+from trimast.agent.launcher.terminal import listen_for_agents
 
 
 def test_repeated_truncated_and_misplaced_chunks_do_not_change_the_input(tmp_path: Path) -> None:

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.launch import Launch, report_of
-from agent.launcher.messages import LaunchPhase, TaskList, TaskReport
-from agent.launcher.processes import process_facts
-from agent.launcher.server import DELAY_S, LOCK_NAME, Outbox
-from agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader
 from tests.agent.launcher.rig import Plain, Rig, await_that, launch_id
+from trimast.agent.launcher.launch import Launch, report_of
+from trimast.agent.launcher.messages import LaunchPhase, TaskList, TaskReport
+from trimast.agent.launcher.processes import process_facts
+from trimast.agent.launcher.server import DELAY_S, LOCK_NAME, Outbox
+from trimast.agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader
 
 RSS_KIB_MAX = 25 * 1024
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from agent.launcher.shared_memory import PrivateShm
 from tests.agent.launcher.rig import Rig
 from tests.agent.launcher.test_vfork import WITH_A_LIMIT, next_exit
+from trimast.agent.launcher.shared_memory import PrivateShm
 
 WAYS = pytest.mark.parametrize("box", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
@@ -79,7 +79,7 @@ def test_without_the_right_to_it_the_reason_is_known() -> None:
 
 def response_to(action: str) -> str:
     """In a process of its own, since the one of the tests has threads, and must not fork."""
-    code = "import os; from agent.launcher.shared_memory import try_in_child\n"
+    code = "import os; from trimast.agent.launcher.shared_memory import try_in_child\n"
     code += f"print(try_in_child(lambda: {action}))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     return done.stdout.strip()

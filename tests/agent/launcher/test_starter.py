@@ -9,10 +9,6 @@ from typing import Any
 
 import pytest
 
-from agent.launcher.cgroups.interface import CGROUP_1
-from agent.launcher.journal_format import frame, read_frames
-from agent.launcher.json_codec import encode
-from agent.launcher.restrictions import USUAL_CAPABILITIES
 from tests.agent.cgroup_root import cgroup_root
 from tests.agent.launcher.rig import (
     BOUNDS,
@@ -25,6 +21,10 @@ from tests.agent.launcher.rig import (
     launch_id,
 )
 from tests.agent.launcher.test_vfork import WITH_A_LIMIT
+from trimast.agent.launcher.cgroups.interface import CGROUP_1
+from trimast.agent.launcher.journal_format import frame, read_frames
+from trimast.agent.launcher.json_codec import encode
+from trimast.agent.launcher.restrictions import USUAL_CAPABILITIES
 
 UNTIL_GO = "until test -e $BOX/go; do sleep 0.01; done"
 USUAL = {"capabilities": [*USUAL_CAPABILITIES]}

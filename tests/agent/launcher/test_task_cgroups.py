@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, PROCESS
 from tests.agent.launcher.rig import BOUNDS, Plain, Rig, await_that, groups_of, is_alive, kind_of
+from trimast.agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, PROCESS
 
 
 def pids_in(rig: Rig, name: str, count: int) -> list[int]:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.exec import context_of
-from agent.launcher.terminal import input_frame, resize_frame
 from tests.agent.launcher.rig import Plain, Rig, await_that
+from trimast.agent.launcher.exec import context_of
+from trimast.agent.launcher.terminal import input_frame, resize_frame
 
 IS_ROOT = os.geteuid() == 0
 

@@ -10,13 +10,6 @@ from typing import Any
 
 import pytest
 
-from agent.launcher.cgroups.interface import CGROUP_1, PROCESS
-from agent.launcher.journal import Journal, LaunchStarted, starting_record
-from agent.launcher.messages import Order, StartTask
-from agent.launcher.proc_stat import boot_id
-from agent.launcher.restrictions import USUAL_CAPABILITIES
-from agent.launcher.vfork import VFORK_PIDS_MIN, WorkerThread, can_vfork
-from agent.launcher.wire import ORDERS, FrameReader
 from tests.agent.launcher.rig import (
     BOUNDS,
     Rig,
@@ -26,6 +19,13 @@ from tests.agent.launcher.rig import (
     launch_id,
     order_frame,
 )
+from trimast.agent.launcher.cgroups.interface import CGROUP_1, PROCESS
+from trimast.agent.launcher.journal import Journal, LaunchStarted, starting_record
+from trimast.agent.launcher.messages import Order, StartTask
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.launcher.restrictions import USUAL_CAPABILITIES
+from trimast.agent.launcher.vfork import VFORK_PIDS_MIN, WorkerThread, can_vfork
+from trimast.agent.launcher.wire import ORDERS, FrameReader
 
 SAY_ALL = (
     "cat /proc/self/cgroup; grep -E '^(SigIgn|SigBlk|NoNew|Cap|Uid|Gid|Groups)' /proc/self/status;"

@@ -6,15 +6,20 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from agent.launcher import messages as msg
-from agent.launcher.bridge import Bridge
-from agent.launcher.cgroups.interface import Bounds, Usage
-from agent.launcher.journal import LaunchEnded, LaunchForgotten, LaunchSignalled, LaunchStarted
-from agent.launcher.json_codec import Decoder, encode
-from agent.launcher.orphans import Orphan, OrphanExit
-from agent.launcher.wire import MESSAGE_BYTES_MAX, ORDERS, REPORTS, FrameReader, to_frame
 from tests.agent.launcher.rig import launch_id
 from tests.recorded_bytes import assert_as_recorded
+from trimast.agent.launcher import messages as msg
+from trimast.agent.launcher.bridge import Bridge
+from trimast.agent.launcher.cgroups.interface import Bounds, Usage
+from trimast.agent.launcher.journal import (
+    LaunchEnded,
+    LaunchForgotten,
+    LaunchSignalled,
+    LaunchStarted,
+)
+from trimast.agent.launcher.json_codec import Decoder, encode
+from trimast.agent.launcher.orphans import Orphan, OrphanExit
+from trimast.agent.launcher.wire import MESSAGE_BYTES_MAX, ORDERS, REPORTS, FrameReader, to_frame
 
 Message = msg.Order | msg.Report | msg.TerminalMessage
 RECORDED = Path(__file__).parent / "recorded"

@@ -10,12 +10,12 @@ from typing import Any
 
 import aiohttp
 
-from agent.assembly import RunningAgent
-from protos.mesos.v1 import mesos_pb2
 from tests.agent.fake_master import FakeMaster
 from tests.agent.test_assembly import tell
+from trimast.agent.assembly import RunningAgent
 from trimast.mesos.recordio import RecordReader, to_record
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
+from trimast.protos.mesos.v1 import mesos_pb2
 
 JSON = "application/json"
 PROTOBUF = "application/x-protobuf"

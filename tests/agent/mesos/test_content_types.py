@@ -3,15 +3,15 @@
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from agent.mesos.content_types import (
+from trimast.agent.mesos.content_types import (
     ResponseFormat,
     call_from_record,
     negotiate_format,
     record_type_of_request,
 )
-from protos.mesos.v1.agent import agent_pb2
 from trimast.mesos.calls import Refusal
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1.agent import agent_pb2
 
 JSON = "application/json"
 PROTOBUF = "application/x-protobuf"

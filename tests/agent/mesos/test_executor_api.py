@@ -11,15 +11,6 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from agent.core.container_ids import container_id
-from agent.core.dispatch import Agent
-from agent.core.effects import CloseExecutorStream, SendToExecutor
-from agent.core.events import AgentEvent
-from agent.core.executor_messages import LaunchGroup
-from agent.mesos.executor_api import ExecutorApi, check_call, event_from_update, message_to_proto
-from agent.mesos.executor_streams import ExecutorStreams
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.executor import executor_pb2
 from tests.agent.core.executors.one_executor import (
     EXECUTOR,
     agent_with_executor,
@@ -28,6 +19,18 @@ from tests.agent.core.executors.one_executor import (
 )
 from tests.agent.one_agent import KEY, OTHER, new_agent, of_type, on_disk, uuid
 from tests.agent.server.conditions import until
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import CloseExecutorStream, SendToExecutor
+from trimast.agent.core.events import AgentEvent
+from trimast.agent.core.executor_messages import LaunchGroup
+from trimast.agent.mesos.executor_api import (
+    ExecutorApi,
+    check_call,
+    event_from_update,
+    message_to_proto,
+)
+from trimast.agent.mesos.executor_streams import ExecutorStreams
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.mesos.recordio import RecordReader
 from trimast.model.agent_link import StatusReports
@@ -35,6 +38,8 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.net.http_server import HttpServer, new_application
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.executor import executor_pb2
 
 WHO = {"framework_id": {"value": "f"}, "executor_id": {"value": "x"}}
 SUBSCRIBE = {**WHO, "type": "SUBSCRIBE", "subscribe": {}}

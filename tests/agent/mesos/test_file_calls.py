@@ -4,7 +4,7 @@ import stat
 
 import pytest
 
-from agent.mesos.file_calls import _mode
+from trimast.agent.mesos.file_calls import _mode
 
 
 @pytest.mark.parametrize(

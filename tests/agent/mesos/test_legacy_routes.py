@@ -11,12 +11,6 @@ from aiohttp import web
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from agent.core.container_ids import container_id
-from agent.core.dispatch import Agent
-from agent.core.events import ProcessExited
-from agent.core.tasks.task import Phase
-from agent.mesos.legacy_routes import add_legacy_routes
-from agent.mesos.metrics import MetricsSnapshot
 from tests.agent.core.executors.one_executor import agent_with_executor
 from tests.agent.one_agent import (
     ADDRESS,
@@ -30,6 +24,12 @@ from tests.agent.one_agent import (
     welcomed_agent,
 )
 from tests.agent.server.http_routes import giving_way, showing
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.events import ProcessExited
+from trimast.agent.core.tasks.task import Phase
+from trimast.agent.mesos.legacy_routes import add_legacy_routes
+from trimast.agent.mesos.metrics import MetricsSnapshot
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.resources import Resources

@@ -9,8 +9,6 @@ from typing import Any
 
 import pytest
 
-from agent.mesos import nested_calls
-from agent.mesos.nested_calls import NO_SWITCHBOARD
 from tests.agent.mesos.api_client import (
     HEARTBEAT,
     JSON,
@@ -22,6 +20,8 @@ from tests.agent.mesos.api_client import (
     data,
     resize,
 )
+from trimast.agent.mesos import nested_calls
+from trimast.agent.mesos.nested_calls import NO_SWITCHBOARD
 
 TERMINAL = {"type": "MESOS", "tty_info": {"window_size": {"rows": 7, "columns": 70}}}
 

@@ -8,19 +8,19 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.core.container_ids import container_id
-from agent.core.dispatch import Agent
-from agent.core.tasks.task import Phase
-from agent.core.users import TaskUsers
-from agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
-from agent.mesos import nested_containers as subject
-from agent.mesos.nested_containers import NestedContainer, NestedContainers, Parents
-from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.core.executors.one_executor import EXECUTOR, agent_with_executor
 from tests.agent.launcher.rig import launch_id
 from tests.agent.one_agent import KEY, agent_with_running_task
 from tests.agent.server.conditions import until
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.tasks.task import Phase
+from trimast.agent.core.users import TaskUsers
+from trimast.agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
+from trimast.agent.mesos import nested_containers as subject
+from trimast.agent.mesos.nested_containers import NestedContainer, NestedContainers, Parents
+from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import AccessLog
 from trimast.mesos.calls import Refusal
 from trimast.model.command import CommandInfo

@@ -13,17 +13,17 @@ from aiohttp.base_protocol import BaseProtocol
 from aiohttp.streams import StreamReader
 from aiohttp.test_utils import make_mocked_request
 
-from agent.mesos import nested_streams as subject
-from agent.mesos.content_types import ResponseFormat
-from agent.mesos.nested_containers import NestedContainer
-from agent.mesos.nested_streams import forward_input, read_calls, stream_output
-from agent.runtime.exec import ExecProcess
-from agent.runtime.pipes import open_pipes
-from protos.mesos.v1.agent import agent_pb2
 from tests.agent.server.conditions import until
 from tests.agent.server.http_routes import showing
+from trimast.agent.mesos import nested_streams as subject
+from trimast.agent.mesos.content_types import ResponseFormat
+from trimast.agent.mesos.nested_containers import NestedContainer
+from trimast.agent.mesos.nested_streams import forward_input, read_calls, stream_output
+from trimast.agent.runtime.exec import ExecProcess
+from trimast.agent.runtime.pipes import open_pipes
 from trimast.mesos.calls import JSON, PROTOBUF, Refusal
 from trimast.mesos.recordio import RecordReader, to_record
+from trimast.protos.mesos.v1.agent import agent_pb2
 
 Call = agent_pb2.Call
 IO = agent_pb2.ProcessIO

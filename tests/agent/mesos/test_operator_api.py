@@ -10,30 +10,6 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from agent.core.container_ids import container_id
-from agent.core.dispatch import Agent
-from agent.core.events import ProcessExited
-from agent.core.state import AgentState
-from agent.core.tasks.task import Phase
-from agent.mesos.file_calls import FileCalls
-from agent.mesos.metrics import MetricsSnapshot
-from agent.mesos.nested_calls import NestedCalls
-from agent.mesos.nested_containers import NestedContainers, Parents
-from agent.mesos.operator_api import (
-    OperatorApi,
-    fill_containers,
-    fill_executors,
-    fill_frameworks,
-    fill_state,
-    fill_tasks,
-)
-from agent.runtime.exec import ExecProcesses
-from agent.runtime.terminals import Terminals
-from agent.runtime.usage import TaskUsage
-from agent.sandbox.files import PathLookup
-from agent.sandbox.sandboxes import Sandboxes
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.agent import agent_pb2
 from tests.agent.core.executors.one_executor import EXECUTOR, WHO, agent_with_executor, run_by
 from tests.agent.one_agent import (
     AGENT,
@@ -47,12 +23,36 @@ from tests.agent.one_agent import (
     uuid,
 )
 from tests.agent.server.http_routes import giving_way
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.events import ProcessExited
+from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.task import Phase
+from trimast.agent.mesos.file_calls import FileCalls
+from trimast.agent.mesos.metrics import MetricsSnapshot
+from trimast.agent.mesos.nested_calls import NestedCalls
+from trimast.agent.mesos.nested_containers import NestedContainers, Parents
+from trimast.agent.mesos.operator_api import (
+    OperatorApi,
+    fill_containers,
+    fill_executors,
+    fill_frameworks,
+    fill_state,
+    fill_tasks,
+)
+from trimast.agent.runtime.exec import ExecProcesses
+from trimast.agent.runtime.terminals import Terminals
+from trimast.agent.runtime.usage import TaskUsage
+from trimast.agent.sandbox.files import PathLookup
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.mesos.calls import Steps
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.command import CommandInfo
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.model.task import DiscoveryInfo, Visibility
 from trimast.net.http_server import HttpServer, new_application
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.agent import agent_pb2
 
 JSON = "application/json"
 USED = TaskUsage(1.5, 0.5, 0.25, 100, 400, 200, 300, 3, 5.0)

@@ -15,19 +15,19 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from agent.core.effects import UploadResults
-from agent.core.events import UploadEnded
-from agent.results import directory, uploader
-from agent.results.access import locate_object
-from agent.results.transfer import (
+from tests.agent.one_agent import AGENT, KEY
+from trimast.agent.core.effects import UploadResults
+from trimast.agent.core.events import UploadEnded
+from trimast.agent.results import directory, uploader
+from trimast.agent.results.access import locate_object
+from trimast.agent.results.transfer import (
     SMALL_BYTES_MAX,
     SMALL_ENTRIES_MAX,
     Transfer,
     find_missing,
     store_batch,
 )
-from agent.results.uploader import THREADS_PER_QUEUE, Uploader
-from tests.agent.one_agent import AGENT, KEY
+from trimast.agent.results.uploader import THREADS_PER_QUEUE, Uploader
 from trimast.model.jobs.results import ResultPlan, normalize_store, owner_directory
 from trimast.net.confined_store import ConfinedReader
 from trimast.net.result_store import Bucket, StoreError, open_store, read_manifest, read_verified

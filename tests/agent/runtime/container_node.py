@@ -12,19 +12,19 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from agent.core.effects import FindProcess, StartProcess
-from agent.core.events import ProcessExited
-from agent.core.limits import Isolation
-from agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.isolation import IsolationSettings
-from agent.runtime.launcher_containerizer import LauncherContainerizer
-from agent.runtime.podman.containers import RECORDS
-from agent.runtime.podman.records import container_name, owner_of
-from agent.runtime.podman.settings import PodmanRules
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT, KEY, task_info
 from tests.agent.runtime import fake_podman
+from trimast.agent.core.effects import FindProcess, StartProcess
+from trimast.agent.core.events import ProcessExited
+from trimast.agent.core.limits import Isolation
+from trimast.agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.isolation import IsolationSettings
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.runtime.podman.containers import RECORDS
+from trimast.agent.runtime.podman.records import container_name, owner_of
+from trimast.agent.runtime.podman.settings import PodmanRules
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping
 from trimast.model.ids import LaunchId, TaskKey

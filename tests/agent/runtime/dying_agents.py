@@ -16,12 +16,12 @@ from random import Random
 
 from msgspec.structs import replace
 
-from agent.core.effects import FindProcess, StartProcess
-from agent.core.limits import Isolation
-from agent.runtime.isolation import IsolationSettings
-from agent.runtime.launcher_containerizer import LauncherContainerizer
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT, KEY, task_info
+from trimast.agent.core.effects import FindProcess, StartProcess
+from trimast.agent.core.limits import Isolation
+from trimast.agent.runtime.isolation import IsolationSettings
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network, PortMapping
 

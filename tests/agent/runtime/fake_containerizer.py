@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from agent.core import events as ev
-from agent.core.effects import FindProcess, ResizeProcess, StartProcess
-from agent.runtime.containerizer import ContainerEvent
+from trimast.agent.core import events as ev
+from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
+from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.resources import Resources
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from agent.runtime.accounts import ClusterAccounts, choose_name, format_passwd_entry
-from agent.runtime.command_line import CannotStart, User
-from agent.runtime.uids import UidAllocator
-from agent.sandbox.volumes import Volumes
+from trimast.agent.runtime.accounts import ClusterAccounts, choose_name, format_passwd_entry
+from trimast.agent.runtime.command_line import CannotStart, User
+from trimast.agent.runtime.uids import UidAllocator
+from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.resource_kind import VolumeName
 

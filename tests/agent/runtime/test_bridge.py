@@ -9,16 +9,16 @@ from urllib.request import urlopen
 
 import pytest
 
-from agent.config import BRIDGE_SUBNET
-from agent.core.effects import FindProcess
-from agent.core.events import ProcessExited, ProcessStarted
-from agent.runtime.bridge import ADDRESSES, Bridges, validate_bridge_support
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.podman.records import container_name, owner_of
 from tests.agent.one_agent import AGENT, KEY
 from tests.agent.runtime import dying_agents
 from tests.agent.runtime.dying_agents import PORTS, bridged, containerizer
 from tests.agent.server.conditions import until
+from trimast.agent.config import BRIDGE_SUBNET
+from trimast.agent.core.effects import FindProcess
+from trimast.agent.core.events import ProcessExited, ProcessStarted
+from trimast.agent.runtime.bridge import ADDRESSES, Bridges, validate_bridge_support
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.podman.records import container_name, owner_of
 from trimast.model.ids import LaunchId
 
 pytestmark = pytest.mark.skipif(

@@ -2,8 +2,8 @@
 
 import pytest
 
-from agent.runtime import bridge
-from agent.runtime.bridge import BridgeNetwork
+from trimast.agent.runtime import bridge
+from trimast.agent.runtime.bridge import BridgeNetwork
 
 
 def test_rules_are_set_once_and_again_after_another_program_has_deleted_them(

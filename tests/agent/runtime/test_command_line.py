@@ -5,9 +5,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.core.effects import StartProcess
-from agent.runtime.command_line import CannotStart, environment, program_and_arguments, user_of
 from tests.agent.one_agent import AGENT, KEY, task_info
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.runtime.command_line import (
+    CannotStart,
+    environment,
+    program_and_arguments,
+    user_of,
+)
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId
 

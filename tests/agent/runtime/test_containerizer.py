@@ -7,15 +7,15 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.core import events as ev
-from agent.core.effects import FindProcess, StartProcess
-from agent.core.limits import Isolation
-from agent.runtime.containerizer import ContainerEvent, Containerizer
-from agent.runtime.isolation import NO_ISOLATION, IsolationSettings
-from agent.runtime.launcher_containerizer import LauncherContainerizer
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT, KEY, OTHER, task_info
 from tests.agent.runtime.fake_containerizer import FakeContainerizer, FakeMachine
+from trimast.agent.core import events as ev
+from trimast.agent.core.effects import FindProcess, StartProcess
+from trimast.agent.core.limits import Isolation
+from trimast.agent.runtime.containerizer import ContainerEvent, Containerizer
+from trimast.agent.runtime.isolation import NO_ISOLATION, IsolationSettings
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo
 from trimast.model.ids import TaskId, TaskKey
 

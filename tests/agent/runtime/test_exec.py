@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
-from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
 from tests.agent.launcher.rig import launch_id
 from tests.agent.server.conditions import until
+from trimast.agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
+from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
 
 ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 

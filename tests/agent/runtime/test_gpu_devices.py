@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from agent.core.gpus import gpu_variables
-from agent.launcher.cgroups.interface import Bounds
-from agent.launcher.messages import StartTask
-from agent.runtime.gpu_devices import MachineGpus, gpu_devices, machine_gpus
 from tests.agent.launcher.rig import launch_id
+from trimast.agent.core.gpus import gpu_variables
+from trimast.agent.launcher.cgroups.interface import Bounds
+from trimast.agent.launcher.messages import StartTask
+from trimast.agent.runtime.gpu_devices import MachineGpus, gpu_devices, machine_gpus
 
 THREE = ((195, 2), (195, 0), (195, 1))
 

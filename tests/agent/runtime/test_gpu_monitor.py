@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from agent.core.events import GpusChecked
-from agent.runtime.gpu_monitor import Device, DriverFailed, GpuWatch, query_devices
 from tests.agent.runtime.machines import NvidiaSmi, amd_gpu, row
+from trimast.agent.core.events import GpusChecked
+from trimast.agent.runtime.gpu_monitor import Device, DriverFailed, GpuWatch, query_devices
 
 GONE = "its driver does not list it"
 
@@ -58,7 +58,7 @@ def test_a_driver_that_hangs_is_asked_only_once(
 
     async def story() -> None:
         with monkeypatch.context() as impatient:
-            impatient.setattr("agent.runtime.gpu_monitor.QUERY_TIMEOUT_S", 0)
+            impatient.setattr("trimast.agent.runtime.gpu_monitor.QUERY_TIMEOUT_S", 0)
             for _ in range(2):
                 assert await watched.check() == {"0": "its driver is unresponsive"}
         await asyncio.to_thread(answer.write_text, row(0))

@@ -2,8 +2,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.restrictions import USUAL_CAPABILITIES
-from agent.runtime.isolation import DEFAULT_CAPABILITIES, default_capabilities
+from trimast.agent.launcher.restrictions import USUAL_CAPABILITIES
+from trimast.agent.runtime.isolation import DEFAULT_CAPABILITIES, default_capabilities
 from trimast.model.container import CAPABILITIES
 
 

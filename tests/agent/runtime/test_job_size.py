@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from agent.runtime.job_size import size_of
+from trimast.agent.runtime.job_size import size_of
 from trimast.model.jobs.parser import job_from_fields
 
 

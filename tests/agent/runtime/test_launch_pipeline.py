@@ -10,19 +10,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.core.effects import StartProcess
-from agent.core.events import ProcessExited, ProcessStarted, StartFailed
-from agent.core.limits import Isolation
-from agent.runtime.command_line import CannotStart
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.isolation import IsolationSettings
-from agent.runtime.launch_pipeline import LaunchPreparerPool, permitted_uris
-from agent.runtime.launcher_containerizer import LauncherContainerizer
-from agent.runtime.uids import UidAllocator
-from agent.sandbox.fetcher.fetcher import Fetcher
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT, KEY, OTHER, task_info
 from tests.agent.sandbox.fetcher.rig import Rig, fetching
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.events import ProcessExited, ProcessStarted, StartFailed
+from trimast.agent.core.limits import Isolation
+from trimast.agent.runtime.command_line import CannotStart
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.isolation import IsolationSettings
+from trimast.agent.runtime.launch_pipeline import LaunchPreparerPool, permitted_uris
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.runtime.uids import UidAllocator
+from trimast.agent.sandbox.fetcher.fetcher import Fetcher
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo, Uri
 
 

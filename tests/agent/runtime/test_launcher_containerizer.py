@@ -11,20 +11,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.core.effects import StartProcess
-from agent.core.events import ProcessExited, ProcessStarted, StartFailed
-from agent.core.limits import Isolation
-from agent.launcher.messages import StartTask
-from agent.launcher.processes import process_facts
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.isolation import IsolationSettings
-from agent.runtime.launcher_containerizer import LauncherContainerizer, PrefetchQueue
-from agent.runtime.launcher_link import LauncherUnusable
-from agent.runtime.uids import UidAllocator
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.launcher.rig import launch_id
 from tests.agent.one_agent import AGENT, FRAMEWORK, KEY, OTHER, task_info
 from tests.agent.server.conditions import until
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.events import ProcessExited, ProcessStarted, StartFailed
+from trimast.agent.core.limits import Isolation
+from trimast.agent.launcher.messages import StartTask
+from trimast.agent.launcher.processes import process_facts
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.isolation import IsolationSettings
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer, PrefetchQueue
+from trimast.agent.runtime.launcher_link import LauncherUnusable
+from trimast.agent.runtime.uids import UidAllocator
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, TaskId, TaskKey
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher import messages as msg
-from agent.launcher.server import LOCK_NAME, lock_directory
-from agent.launcher.wire import SOCKET_NAME, to_frame
-from agent.runtime.launcher_link import LauncherLink, LauncherUnusable
+from trimast.agent.launcher import messages as msg
+from trimast.agent.launcher.server import LOCK_NAME, lock_directory
+from trimast.agent.launcher.wire import SOCKET_NAME, to_frame
+from trimast.agent.runtime.launcher_link import LauncherLink, LauncherUnusable
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable
 
-from agent.runtime.pipes import Pipes, open_pipes, open_terminal, read_some
+from trimast.agent.runtime.pipes import Pipes, open_pipes, open_terminal, read_some
 
 
 def at_both_ends(

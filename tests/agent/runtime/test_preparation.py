@@ -9,19 +9,19 @@ import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
-from agent.core.effects import StartProcess
-from agent.core.limits import Isolation
-from agent.core.users import CLIENT
-from agent.launcher.messages import StartTask
-from agent.runtime import preparation
-from agent.runtime.command_line import CannotStart
-from agent.runtime.gpu_devices import MachineGpus
-from agent.runtime.isolation import IsolationSettings
-from agent.runtime.preparation import LaunchPreparer, Prepared, restrictions_of
-from agent.runtime.terminals import Terminals
-from agent.runtime.uids import UidAllocator
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT, KEY, task_info
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.limits import Isolation
+from trimast.agent.core.users import CLIENT
+from trimast.agent.launcher.messages import StartTask
+from trimast.agent.runtime import preparation
+from trimast.agent.runtime.command_line import CannotStart
+from trimast.agent.runtime.gpu_devices import MachineGpus
+from trimast.agent.runtime.isolation import IsolationSettings
+from trimast.agent.runtime.preparation import LaunchPreparer, Prepared, restrictions_of
+from trimast.agent.runtime.terminals import Terminals
+from trimast.agent.runtime.uids import UidAllocator
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo
 from trimast.model.container import CAPABILITIES, ContainerInfo, ImageInfo, Network, Rlimit
 from trimast.model.ids import ExecutorId

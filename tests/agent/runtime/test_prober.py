@@ -10,19 +10,19 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from agent.core.effects import RunProbe, StartProcess
-from agent.core.events import ProbeCompleted, ProcessStarted
-from agent.core.limits import Isolation
-from agent.core.tasks.task import ProbePurpose
-from agent.runtime import prober
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.isolation import IsolationSettings
-from agent.runtime.launcher_containerizer import LauncherContainerizer
-from agent.runtime.prober import Prober
-from agent.runtime.uids import UidAllocator
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.launcher.rig import await_that, is_alive
 from tests.agent.one_agent import AGENT, KEY, task_info
+from trimast.agent.core.effects import RunProbe, StartProcess
+from trimast.agent.core.events import ProbeCompleted, ProcessStarted
+from trimast.agent.core.limits import Isolation
+from trimast.agent.core.tasks.task import ProbePurpose
+from trimast.agent.runtime import prober
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.isolation import IsolationSettings
+from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
+from trimast.agent.runtime.prober import Prober
+from trimast.agent.runtime.uids import UidAllocator
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.checks import CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.net.http_server import HttpServer

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.core.effects import StartProcess
-from agent.runtime.command_line import CannotStart
-from agent.runtime.secrets import TaskSecrets
 from tests.agent.one_agent import AGENT, KEY, task_info
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.runtime.command_line import CannotStart
+from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.model.agent_link import TaskSecret
 from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.ids import LaunchId

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.runtime.uids import UIDS_FILE_NAME, UidAllocator, UidClaims
+from trimast.agent.runtime.uids import UIDS_FILE_NAME, UidAllocator, UidClaims
 
 UIDS = range(900_000, 900_003)
 

@@ -9,18 +9,18 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from agent.core.events import DiskExceeded
-from agent.core.tasks.task import Phase
-from agent.sandbox import disk_usage
-from agent.sandbox.disk_usage import (
+from tests.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
+from trimast.agent.core.events import DiskExceeded
+from trimast.agent.core.tasks.task import Phase
+from trimast.agent.sandbox import disk_usage
+from trimast.agent.sandbox.disk_usage import (
     INTERVAL_MS_MIN,
     DiskLimits,
     DiskWatch,
     SandboxSizes,
     bytes_used,
 )
-from agent.sandbox.sandboxes import Sandboxes
-from tests.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
+from trimast.agent.sandbox.sandboxes import Sandboxes
 
 MIB = 1024 * 1024
 

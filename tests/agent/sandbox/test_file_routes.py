@@ -11,12 +11,12 @@ from urllib.parse import quote
 
 import pytest
 
-from agent.sandbox.file_routes import FilesApi
-from agent.sandbox.files import PathLookup
-from agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from tests.agent.one_agent import AGENT, KEY
 from tests.agent.server.http_routes import showing
 from tests.other_user import own_name
+from trimast.agent.sandbox.file_routes import FilesApi
+from trimast.agent.sandbox.files import PathLookup
+from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 
 BOX = "/frameworks/f/executors/t/latest"
 

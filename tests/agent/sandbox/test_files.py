@@ -2,10 +2,10 @@ from pathlib import Path
 
 import pytest
 
-from agent.core.container_ids import container_id
-from agent.sandbox.files import PathLookup, SandboxPath
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT, KEY
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.sandbox.files import PathLookup, SandboxPath
+from trimast.agent.sandbox.sandboxes import Sandboxes
 
 RUNS = "slaves/agent-1/frameworks/f/executors/t/runs"
 

@@ -12,10 +12,10 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
-from agent.launcher.proc_stat import boot_id
-from agent.sandbox.job_files import WholeOutput, add_job_files_route, newest_runs
-from agent.sandbox.log_rotation import LogRotation
-from agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.sandbox.job_files import WholeOutput, add_job_files_route, newest_runs
+from trimast.agent.sandbox.log_rotation import LogRotation
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import AccessLog
 from trimast.auth.principal import Principal, acting_for, unrestricted
 from trimast.model.access import Grant, Level

@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.sandbox.last_line import read_last_line
+from trimast.agent.sandbox.last_line import read_last_line
 
 
 def test_the_last_line_is_neither_blank_nor_colored(tmp_path: Path) -> None:

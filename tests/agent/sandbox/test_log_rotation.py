@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from agent.sandbox import log_rotation
-from agent.sandbox.log_rotation import ROUNDS_MAX, LogRotation, ScanSchedule, dropped_bytes
+from trimast.agent.sandbox import log_rotation
+from trimast.agent.sandbox.log_rotation import ROUNDS_MAX, LogRotation, ScanSchedule, dropped_bytes
 
 BLOCK = 4096
 MOST = 4 * BLOCK

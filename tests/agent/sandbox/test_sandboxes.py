@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from agent.sandbox.collector.collector import Collector
-from agent.sandbox.collector.policy import Limits
-from agent.sandbox.sandboxes import Sandboxes, open_to_container, owner_of
 from tests.agent.one_agent import AGENT, KEY, OTHER
 from tests.agent.sandbox.test_disk_usage import make_deep
 from tests.agent.server import conditions
+from trimast.agent.sandbox.collector.collector import Collector
+from trimast.agent.sandbox.collector.policy import Limits
+from trimast.agent.sandbox.sandboxes import Sandboxes, open_to_container, owner_of
 from trimast.model.ids import TaskId, TaskKey
 
 

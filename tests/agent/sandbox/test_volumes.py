@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from agent.core.effects import LinkVolumes
-from agent.core.events import VolumesGone, VolumesLinked
-from agent.sandbox import volumes as volumes_module
-from agent.sandbox.volumes import VolumeMissing, Volumes
 from tests.agent.core.executors.one_executor import EXECUTOR
 from tests.agent.one_agent import AGENT, KEY
 from tests.agent.server import conditions
+from trimast.agent.core.effects import LinkVolumes
+from trimast.agent.core.events import VolumesGone, VolumesLinked
+from trimast.agent.sandbox import volumes as volumes_module
+from trimast.agent.sandbox.volumes import VolumeMissing, Volumes
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
 from trimast.process.durable_files import sync_directory

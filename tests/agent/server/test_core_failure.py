@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from agent.server import core_failure
-from agent.server.core_failure import FAILURES_MAX, PERIOD_MS, FailureHistory
 from tests.agent.one_agent import KEY, OTHER
+from trimast.agent.server import core_failure
+from trimast.agent.server.core_failure import FAILURES_MAX, PERIOD_MS, FailureHistory
 from trimast.model.ids import LaunchId
 
 

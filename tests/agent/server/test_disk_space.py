@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 from prometheus_client import CollectorRegistry
 
-from agent.core.events import DiskSpaceChanged
-from agent.server.disk_space import MIB, DiskSpaceMonitor
+from trimast.agent.core.events import DiskSpaceChanged
+from trimast.agent.server.disk_space import MIB, DiskSpaceMonitor
 
 
 class Disk:

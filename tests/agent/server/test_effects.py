@@ -6,20 +6,6 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from agent.core import effects as fx
-from agent.core.log_effects import (
-    LogRegistered,
-    LogReportsAcknowledged,
-    LogTaskFinished,
-    OrderRefusal,
-    RefuseOrder,
-)
-from agent.mesos.executor_streams import ExecutorStreams
-from agent.runtime.prober import Prober
-from agent.sandbox.disk_usage import DiskLimits
-from agent.sandbox.sandboxes import Sandboxes
-from agent.server.effects import EffectPerformer
-from agent.server.metrics import AgentMetrics
 from tests.agent.one_agent import (
     AGENT,
     INFO,
@@ -31,6 +17,20 @@ from tests.agent.one_agent import (
     task_info,
 )
 from tests.agent.runtime.fake_containerizer import FakeContainerizer
+from trimast.agent.core import effects as fx
+from trimast.agent.core.log_effects import (
+    LogRegistered,
+    LogReportsAcknowledged,
+    LogTaskFinished,
+    OrderRefusal,
+    RefuseOrder,
+)
+from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.runtime.prober import Prober
+from trimast.agent.sandbox.disk_usage import DiskLimits
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.effects import EffectPerformer
+from trimast.agent.server.metrics import AgentMetrics
 from trimast.model import agent_link
 from trimast.model.agent_link import LinkId
 from trimast.model.task_lifecycle import TaskState

@@ -11,11 +11,11 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from agent.runtime.exec import ExecProcesses
-from agent.sandbox.sandboxes import Sandboxes
-from agent.server.exec_routes import CONCURRENT_COMMANDS_MAX, ExecChecks, ExecHandler
 from tests.agent.mesos.api_client import TERMINAL_OF_TASK, Caller, beside_a_task
 from tests.agent.one_agent import AGENT, KEY, agent_with_running_task
+from trimast.agent.runtime.exec import ExecProcesses
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.exec_routes import CONCURRENT_COMMANDS_MAX, ExecChecks, ExecHandler
 from trimast.auth.principal import Principal, acting_for
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind

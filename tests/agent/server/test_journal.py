@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from agent.core.records import EpochSeen, Record
-from agent.launcher.journal_format import frame
-from agent.server import journal
-from agent.server.journal import JournalUnusable, JournalWriter, read_journal
+from trimast.agent.core.records import EpochSeen, Record
+from trimast.agent.launcher.journal_format import frame
+from trimast.agent.server import journal
+from trimast.agent.server.journal import JournalUnusable, JournalWriter, read_journal
 from trimast.process.fatal import FATAL_EXIT_CODE
 
 
@@ -190,8 +190,8 @@ def test_a_failed_fsync_terminates_the_process(path: Path) -> None:
     program = """
 import asyncio, os, sys
 from pathlib import Path
-from agent.core.records import EpochSeen
-from agent.server.journal import JournalWriter
+from trimast.agent.core.records import EpochSeen
+from trimast.agent.server.journal import JournalWriter
 
 def failing(file):
     raise OSError(5, "Input/output error")

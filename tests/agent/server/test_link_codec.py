@@ -4,13 +4,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.core.events import KillTasks, RunTasks, UnreadableOrder
-from agent.server.link_codec import message_to_protos, order_from_proto, run_task_from_proto
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import access_pb2, agent_link_pb2
 from tests.agent.fake_master import run_task
 from tests.agent.one_agent import AGENT, FINISHED, INFO, KEY, LINK, MASTER, RUNNING
 from tests.recorded_bytes import assert_as_recorded
+from trimast.agent.core.events import KillTasks, RunTasks, UnreadableOrder
+from trimast.agent.server.link_codec import message_to_protos, order_from_proto, run_task_from_proto
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.mesos.codecs.statuses import status_report_from_proto
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
@@ -38,6 +36,8 @@ from trimast.model.resources import Resources
 from trimast.model.task import ExecutorKind
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
 
 
 def message(epoch: int = 3, **what: Any) -> agent_link_pb2.MasterMessage:

@@ -2,8 +2,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.proc_stat import boot_id
-from agent.server import machine
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.server import machine
 
 
 def test_the_machine_has_resources_for_tasks(tmp_path: Path) -> None:

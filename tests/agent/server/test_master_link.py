@@ -9,14 +9,14 @@ from unittest.mock import patch
 import pytest
 from google.protobuf.message import DecodeError
 
-from agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
-from agent.server import master_link, standby_streams
-from agent.server.master_link import LinkEvent, MasterLink
-from protos.trimast.v1 import agent_link_pb2
 from tests.agent.fake_master import FakeMaster
 from tests.agent.one_agent import AGENT, FINISHED, INFO, RUNNING, STARTING
+from trimast.agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
+from trimast.agent.server import master_link, standby_streams
+from trimast.agent.server.master_link import LinkEvent, MasterLink
 from trimast.model.agent_link import Hello, LinkId, Ping, Pong, StatusReports, Welcome
 from trimast.net.leader_finder import LeaderFinder
+from trimast.protos.trimast.v1 import agent_link_pb2
 
 
 class Agent:

@@ -4,19 +4,19 @@ from contextlib import suppress
 
 from prometheus_client import CollectorRegistry
 
-from agent.core.log_effects import OrderRefusal
-from agent.mesos.inventory import list_executor_entries
-from agent.runtime.usage import TaskUsage
-from agent.server.metrics import (
+from tests.agent.core.tasks.test_launch import prefetch
+from tests.agent.one_agent import agent_with_running_task, new_agent
+from tests.virtual_time_loop import run_in_virtual_time
+from trimast.agent.core.log_effects import OrderRefusal
+from trimast.agent.mesos.inventory import list_executor_entries
+from trimast.agent.runtime.usage import TaskUsage
+from trimast.agent.server.metrics import (
     SAMPLE_INTERVAL_S,
     UNSCRAPED_ROUNDS_MAX,
     AgentMetrics,
     UsageMetrics,
     milli_in_use,
 )
-from tests.agent.core.tasks.test_launch import prefetch
-from tests.agent.one_agent import agent_with_running_task, new_agent
-from tests.virtual_time_loop import run_in_virtual_time
 
 
 def test_gauges_have_the_current_values() -> None:

@@ -1,11 +1,11 @@
 import asyncio
 from typing import Any
 
-from agent.core.dispatch import Agent
-from agent.core.events import StopRequested
-from agent.server.routes import add_health_routes, add_isolation_route, own_state
 from tests.agent.one_agent import agent_with_running_task, new_agent
 from tests.agent.server.http_routes import showing, whole
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.events import StopRequested
+from trimast.agent.server.routes import add_health_routes, add_isolation_route, own_state
 
 
 def health(agent: Agent, path: str = "/health") -> tuple[int, Any]:

@@ -8,12 +8,12 @@ from functools import partial
 from itertools import cycle
 from pathlib import Path
 
-from agent.core.events import StallChanged
-from agent.server.self_tests import BUSY_DISK_BYTES_MIN, watch_disk, write_test_file
-from agent.server.stall_monitor import Component, StallMonitor
 from tests.integration.loop_disk import loop_disk, needs_loop_disks
 from tests.integration.small_disks import fill_up, needs_small_disks, small_disk
 from tests.virtual_time_loop import VirtualTimeLoop, run_in_virtual_time
+from trimast.agent.core.events import StallChanged
+from trimast.agent.server.self_tests import BUSY_DISK_BYTES_MIN, watch_disk, write_test_file
+from trimast.agent.server.stall_monitor import Component, StallMonitor
 
 TIMED_OUT = "it hangs (timed out after 10 s)"
 SelfTest = Callable[[], Awaitable[None]]

@@ -5,20 +5,26 @@ from pathlib import Path
 
 import pytest
 
-from agent.config import AgentConfig
-from agent.core.effects import FindProcess
-from agent.core.records import (
+from tests.agent.one_agent import AGENT, KEY, OTHER, CountedStamps, of_type
+from trimast.agent.config import AgentConfig
+from trimast.agent.core.effects import FindProcess
+from trimast.agent.core.records import (
     AgentConfigured,
     AgentRegistered,
     Record,
     TaskAccepted,
     records_to_bytes,
 )
-from agent.core.users import EVERY_USER, TaskUsers
-from agent.launcher.journal_format import frame
-from agent.server.startup import RealStamps, ReconfigurationRefused, restore, rules_of, task_users
-from agent.server.work_dir import WorkDir, open_work_dir
-from tests.agent.one_agent import AGENT, KEY, OTHER, CountedStamps, of_type
+from trimast.agent.core.users import EVERY_USER, TaskUsers
+from trimast.agent.launcher.journal_format import frame
+from trimast.agent.server.startup import (
+    RealStamps,
+    ReconfigurationRefused,
+    restore,
+    rules_of,
+    task_users,
+)
+from trimast.agent.server.work_dir import WorkDir, open_work_dir
 from trimast.model.ids import LaunchId
 from trimast.model.task_lifecycle import TaskState
 

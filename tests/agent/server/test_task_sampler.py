@@ -3,9 +3,9 @@
 import os
 from pathlib import Path
 
-from agent.sandbox.sandboxes import Sandboxes
-from agent.server.task_sampler import TaskSampler, _read_process_trees
 from tests.agent.core.tasks.test_job_exits import agent_running
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.task_sampler import TaskSampler, _read_process_trees
 from trimast.model.ids import LaunchId
 
 

@@ -4,11 +4,11 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from agent.sandbox.sandboxes import Sandboxes
-from agent.server.usage_routes import Usage, add_task_usage_route
 from tests.agent.one_agent import AGENT, KEY, agent_with_running_task
 from tests.agent.server.http_routes import showing
 from tests.agent.server.test_usage_routes import USED
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.usage_routes import Usage, add_task_usage_route
 from trimast.model.ids import LaunchId
 
 

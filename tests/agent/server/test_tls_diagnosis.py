@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.server.tls_diagnosis import diagnose_tls
+from trimast.agent.server.tls_diagnosis import diagnose_tls
 from trimast.auth.authority import Authority
 from trimast.auth.identity_directory import write_identity
 from trimast.auth.own_identity import OwnIdentity

@@ -6,12 +6,12 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry
 
-from agent.core.container_ids import container_id
-from agent.runtime.usage import TaskUsage
-from agent.server.metrics import UsageMetrics
-from agent.server.usage_routes import add_usage_routes
 from tests.agent.one_agent import KEY, agent_with_running_task
 from tests.agent.server.http_routes import giving_way, showing
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.runtime.usage import TaskUsage
+from trimast.agent.server.metrics import UsageMetrics
+from trimast.agent.server.usage_routes import add_usage_routes
 from trimast.model.ids import LaunchId
 
 USED = TaskUsage(1.5, 0.5, 0.25, 100, 400, 200, 300, 3, 5.0)

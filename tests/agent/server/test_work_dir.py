@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.server.work_dir import WorkDirUnusable, open_work_dir
+from trimast.agent.server.work_dir import WorkDirUnusable, open_work_dir
 
 INCOMPATIBLE_JOURNAL = Path(__file__).parent / "recorded" / "incompatible_journal"
 

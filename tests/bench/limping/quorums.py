@@ -121,7 +121,15 @@ class Masters(Quorum):
             for peer in self.members
         )
         return [
-            *("env", f"PYTHONPATH={self._checkout}", sys.executable, "-P", "-m", "master"),
+            *(
+                "env",
+                f"PYTHONPATH={self._checkout}",
+                sys.executable,
+                "-P",
+                "-m",
+                "trimast.cli",
+                "master",
+            ),
             *("--id", member.name, "--data-dir", str(member.disk.path), "--peers", peers),
             *("--http-port", str(member.http_port), "--grpc-port", str(member.grpc_port)),
             *("--raft-port", str(member.raft_port)),

@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator
 
 import grpc
 
-from replication.storage import entry
 from tests.bench.replication.cluster import Cluster, unary
 from tests.bench.replication.measured import Measured, measured
 from tests.bench.replication.replicas import Replicas
 from tests.bench.replication.service import COMMITTED
+from trimast.replication.storage import entry
 
 
 async def load_unary(

@@ -4,7 +4,7 @@ import asyncio
 import time
 from typing import Final
 
-from replication.replicated_log import Committed, ProposalOutcome, ReplicatedLog
+from trimast.replication.replicated_log import Committed, ProposalOutcome, ReplicatedLog
 
 _PAUSE_S: Final = 0.005
 

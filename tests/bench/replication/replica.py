@@ -10,12 +10,12 @@ from typing import Any, Final
 import grpc
 import structlog
 
-from replication.config import PeerAddress, ReplicationConfig
-from replication.node.fail_stop import Fatal
-from replication.node.raft_log import RaftLog
-from replication.raft import proposals
 from tests.bench.replication.counter import CommandCounter
 from tests.bench.replication.service import Service
+from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.node.fail_stop import Fatal
+from trimast.replication.node.raft_log import RaftLog
+from trimast.replication.raft import proposals
 
 _CALLS_MAX: Final = 100_000
 

@@ -12,12 +12,12 @@ from typing import Any, Final
 
 import grpc
 
-from replication.node.raft_log import RaftLog
-from replication.replicated_log import Committed, ProposalOutcome
-from replication.storage import entry
 from tests.bench.replication.measured import measured
 from tests.bench.replication.profile_run import profiled
 from tests.bench.replication.proposers import Proposer
+from trimast.replication.node.raft_log import RaftLog
+from trimast.replication.replicated_log import Committed, ProposalOutcome
+from trimast.replication.storage import entry
 
 SERVICE: Final = "trimast.bench.Replica"
 REFUSED: Final = b"\x00"

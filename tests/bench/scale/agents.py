@@ -21,11 +21,11 @@ from typing import Any, Final
 
 import structlog
 
-from agent.core.events import KillTasks, LinkClosed, LinkOpened, RunTasks
-from agent.server.master_link import LinkEvent, MasterLink
 from tests.bench.crowded import FRAMEWORKS, agent_id_of, agent_info, held_by
 from tests.bench.scale.figures import publish
 from tests.bench.scale.light_channel import LightChannel
+from trimast.agent.core.events import KillTasks, LinkClosed, LinkOpened, RunTasks
+from trimast.agent.server.master_link import LinkEvent, MasterLink
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask
 from trimast.model.ids import AgentId, FrameworkId, TaskId

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from time import process_time
 from typing import Any, Final
 
-from master.leader.allocator.allocator import Allocator
-from master.registry.records import Participant
+from trimast.master.leader.allocator.allocator import Allocator
+from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resources import Resources
 

@@ -10,7 +10,6 @@ from typing import Any, Final
 
 import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.bench.pauses import restore_all
 from tests.bench.processes import cpu_s
 from tests.bench.scale.identities import ADMIN, AGENTS_FILE, create_identities
@@ -25,6 +24,7 @@ from trimast.net.api_client import ApiClient
 from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.process.modules import IMPORT_ROOT
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 _START_WITHIN_S: Final = 300.0
 _FIND_WITHIN_S: Final = 10.0

@@ -3,9 +3,9 @@
 from random import Random
 from typing import Final
 
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import agent_link_pb2 as pb
 from tests.fuzz.end_to_end.requests import KnownIds
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 
 def hello(random: Random) -> pb.AgentMessage:

@@ -12,13 +12,13 @@ import grpc.aio
 import psutil
 from aiohttp import ClientError
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.fuzz.end_to_end.live_framework import LiveFramework
 from tests.fuzz.end_to_end.requests import KnownIds, Port, Request
 from tests.fuzz.end_to_end.sender import Response, Sender
 from tests.fuzz.end_to_end.tracebacks import Logs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 RESOURCES: Final = "cpus:4;mem:2048;disk:1024;ports:[31000-31999]"
 LASTING: Final = "lasting"

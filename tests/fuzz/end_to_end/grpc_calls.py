@@ -6,16 +6,16 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from protos.trimast.v1 import (
+from tests.fuzz.end_to_end import agent_messages, scheduler_calls
+from tests.fuzz.end_to_end.message_mutations import change_message, message_to_bytes
+from tests.fuzz.end_to_end.requests import Change, GrpcRequest, KnownIds
+from trimast.protos.trimast.v1 import (
     access_pb2,
     agent_link_pb2,
     cluster_pb2,
     content_pb2,
     scheduler_link_pb2,
 )
-from tests.fuzz.end_to_end import agent_messages, scheduler_calls
-from tests.fuzz.end_to_end.message_mutations import change_message, message_to_bytes
-from tests.fuzz.end_to_end.requests import Change, GrpcRequest, KnownIds
 
 METHODS: Final = {
     f"/{method.containing_service.full_name}/{method.name}": method

@@ -8,12 +8,12 @@ from dataclasses import replace
 
 from aiohttp import ClientError, ClientSession, ClientTimeout
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.fuzz.end_to_end.requests import KnownIds
 from tests.fuzz.end_to_end.scheduler_calls import Call, launch, of_framework, subscribe
 from trimast.mesos.codecs.statuses import task_state_from_number
 from trimast.mesos.recordio import RecordReader
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 _PROTOBUF = "application/x-protobuf"
 _Event = scheduler_pb2.Event

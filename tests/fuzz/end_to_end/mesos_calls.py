@@ -4,14 +4,14 @@ import json
 from random import Random
 from typing import Any, Final
 
-from protos.mesos.v1.agent import agent_pb2
-from protos.mesos.v1.executor import executor_pb2
-from protos.mesos.v1.master import master_pb2
 from tests.fuzz.end_to_end.document_mutations import change_document, document_to_bytes
 from tests.fuzz.end_to_end.message_mutations import change_message, message_to_bytes
 from tests.fuzz.end_to_end.requests import HttpRequest, KnownIds, Port
 from tests.fuzz.end_to_end.scheduler_calls import add_reserved_disk, add_volume, scheduler_call
 from trimast.mesos.json_writer import message_to_json
+from trimast.protos.mesos.v1.agent import agent_pb2
+from trimast.protos.mesos.v1.executor import executor_pb2
+from trimast.protos.mesos.v1.master import master_pb2
 
 _OPERATOR: Final = "/api/v1"
 

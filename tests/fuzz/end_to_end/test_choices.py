@@ -2,12 +2,12 @@
 
 from typing import Final
 
-from master.auth.permissions import FOR_AGENTS, FOR_ALL, FOR_MACHINES, VERBS
 from tests.fuzz.end_to_end.choices import request_of
 from tests.fuzz.end_to_end.extreme_values import NUMBERS, OTHERS, TEXTS
 from tests.fuzz.end_to_end.grpc_calls import METHODS
 from tests.fuzz.end_to_end.requests import GrpcRequest, KnownIds, Request
 from tests.fuzz.end_to_end.valid_jobs import JOBS
+from trimast.master.auth.permissions import FOR_AGENTS, FOR_ALL, FOR_MACHINES, VERBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.spec import JobSpec
 

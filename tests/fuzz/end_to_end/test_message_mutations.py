@@ -2,10 +2,10 @@
 
 from random import Random
 
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.fuzz.end_to_end.message_mutations import change_message, message_to_bytes
 from tests.fuzz.end_to_end.requests import KnownIds
 from tests.fuzz.end_to_end.scheduler_calls import launch
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 
 def test_changes_reach_every_part_of_a_message() -> None:

@@ -5,10 +5,10 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
 
-from master.api.job_waiters import JobWaiters
-from master.leader.effects import RespondToOperator
-from master.leader.events import LeaderEvent
 from tests.master.job_cluster import JobCluster
+from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.leader.effects import RespondToOperator
+from trimast.master.leader.events import LeaderEvent
 from trimast.net.http_peer import HttpPeer
 
 REQUEST = 7

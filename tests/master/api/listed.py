@@ -5,14 +5,14 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any
 
-from master.api.agent_routes import AgentRoutes
-from master.api.framework_routes import FrameworkRoutes
-from master.api.pages import PageRequest
-from master.api.task_routes import TaskRoutes
-from master.leader.state import LeaderState
-from master.registry.state import RegistryState
-from master.views.events import ClusterHistory
-from master.views.rows import AgentRow, FrameworkRow, OfferRow, TaskRow
+from trimast.master.api.agent_routes import AgentRoutes
+from trimast.master.api.framework_routes import FrameworkRoutes
+from trimast.master.api.pages import PageRequest
+from trimast.master.api.task_routes import TaskRoutes
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.events import ClusterHistory
+from trimast.master.views.rows import AgentRow, FrameworkRow, OfferRow, TaskRow
 
 
 def agent_rows(source: RegistryState | LeaderState, **query: Any) -> Iterator[AgentRow]:

@@ -5,9 +5,9 @@ from typing import Any
 
 from aiohttp import web
 
-from master.api.router import Router
-from master.registry.state import RegistryState
-from master.server.operator_requests import OperatorRequests
+from trimast.master.api.router import Router
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.operator_requests import OperatorRequests
 from trimast.net.http_server import new_application
 
 

@@ -9,21 +9,27 @@ from typing import Any, cast
 import grpc
 import pytest
 
-from master.api import backups, streamed_replies
-from master.api.backups import BACKUPS_MAX, BackupScheduler, BackupSender, BackupSource, LogPosition
-from master.config import MasterConfig
-from master.leader.events import CommandRequested
-from master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
-from master.registry.command import Commit
-from master.registry.state import RegistryState
-from master.server.registry_log import RegistryLog
-from protos.trimast.v1 import cluster_pb2
-from replication.recovery.backup_file import BackupFile
 from tests.master.led_cluster import AGENT, AGENT_INFO
 from tests.master.recovery.stored_cluster import THREE
 from tests.master.server.fake_context import Aborted, FakeContext
 from trimast.auth.recovery_key import new_recovery_key
+from trimast.master.api import backups, streamed_replies
+from trimast.master.api.backups import (
+    BACKUPS_MAX,
+    BackupScheduler,
+    BackupSender,
+    BackupSource,
+    LogPosition,
+)
+from trimast.master.config import MasterConfig
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
+from trimast.master.registry.command import Commit
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.registry_log import RegistryLog
 from trimast.model.ids import AgentId, MasterId
+from trimast.protos.trimast.v1 import cluster_pb2
+from trimast.replication.recovery.backup_file import BackupFile
 
 NOW_MS = 1_800_000_000_000
 HOUR_MS = 3_600_000
@@ -55,7 +61,7 @@ def a_service(registry: RegistryLog) -> BackupSender:
 
 
 def a_registry(agents: int) -> RegistryLog:
-    from master.registry.records import AgentRecord, AgentState
+    from trimast.master.registry.records import AgentRecord, AgentState
 
     registry = RegistryLog()
     for number in range(agents):

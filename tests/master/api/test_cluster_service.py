@@ -8,12 +8,12 @@ from typing import Any, cast
 
 import pytest
 
-from master.api import cluster_service
-from master.api.cluster_service import BATCH, ClusterService, LeaderWatch, TooManyWatchers
-from protos.trimast.v1 import cluster_pb2
 from tests.master.led_cluster import LedCluster, a_cluster_with_agent_and_framework
 from tests.master.server.fake_context import FakeContext
 from trimast.auth.access_log import AccessLog
+from trimast.master.api import cluster_service
+from trimast.master.api.cluster_service import BATCH, ClusterService, LeaderWatch, TooManyWatchers
+from trimast.protos.trimast.v1 import cluster_pb2
 
 
 def follower(cluster: LedCluster, backup_sender: object = None) -> ClusterService:

@@ -12,19 +12,19 @@ import grpc.aio
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.api.content_replicator import ContentReplicator
-from master.api.content_service import ContentService
-from master.api.content_store import ContentStore
-from master.registry.command import Entry
-from master.registry.jobs.submission import JobAction, SubmitJob
-from master.server.peers import MasterAddress, PeerDirectory
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, content_pb2_grpc
-from replication.membership import BLANK
-from replication.replicated_log import LogStatus
 from tests.master.job_cluster import JobCluster
+from trimast.master.api.content_replicator import ContentReplicator
+from trimast.master.api.content_service import ContentService
+from trimast.master.api.content_store import ContentStore
+from trimast.master.registry.command import Entry
+from trimast.master.registry.jobs.submission import JobAction, SubmitJob
+from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
 from trimast.net.content import ContentMissing, ContentRefused, read_content, store_content
 from trimast.net.leader_finder import LeaderFinder
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, content_pb2_grpc
+from trimast.replication.membership import BLANK
+from trimast.replication.replicated_log import LogStatus
 
 M2 = MasterId("m2")
 STATUS = LogStatus("m2", "m1", False, 1, 1, 1, 1, 0, 0, 1)

@@ -10,17 +10,23 @@ import grpc
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.api import content_store
-from master.api.content_service import ContentService
-from master.api.content_store import ALL_BYTES_MAX, ContentBudget, ContentStore, NoSpace, budget_for
-from master.registry.jobs.submission import JobAction
-from protos.trimast.v1 import content_pb2
 from tests.master.job_cluster import JobCluster
 from trimast.auth.principal import Principal, acting_for, unrestricted
+from trimast.master.api import content_store
+from trimast.master.api.content_service import ContentService
+from trimast.master.api.content_store import (
+    ALL_BYTES_MAX,
+    ContentBudget,
+    ContentStore,
+    NoSpace,
+    budget_for,
+)
+from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.access import Grant, Level
 from trimast.model.command import content_name
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
+from trimast.protos.trimast.v1 import content_pb2
 
 DATA = b"some data"
 SHA256 = hashlib.sha256(DATA).hexdigest()

@@ -8,20 +8,25 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.api import drill_routes
-from master.api.drill_routes import DrillRoutes, parse_drill, validate_quorum
-from master.api.router import ApiError
-from master.config import MasterConfig
-from master.registry.command import Entry
-from master.registry.failovers import BeginDiskDrill, BeginDrill, Reconnections, RecordFailover
-from master.registry.versions import validate_supported
-from master.server.health import validate_follower
-from master.server.leader_changes import LeaderChanges
-from master.server.supervision import Supervision, is_restarted_by
-from replication.replicated_log import PeerStatus
 from trimast.auth.connection_owner import ConnectionOwners
+from trimast.master.api import drill_routes
+from trimast.master.api.drill_routes import DrillRoutes, parse_drill, validate_quorum
+from trimast.master.api.router import ApiError
+from trimast.master.config import MasterConfig
+from trimast.master.registry.command import Entry
+from trimast.master.registry.failovers import (
+    BeginDiskDrill,
+    BeginDrill,
+    Reconnections,
+    RecordFailover,
+)
+from trimast.master.registry.versions import validate_supported
+from trimast.master.server.health import validate_follower
+from trimast.master.server.leader_changes import LeaderChanges
+from trimast.master.server.supervision import Supervision, is_restarted_by
 from trimast.model.drill import TimedFault
 from trimast.model.ids import JobName, MasterId
+from trimast.replication.replicated_log import PeerStatus
 
 PEER = PeerStatus("m2", connected=True, contact_ago_ms=50, lag_entries=0)
 M1, M2 = MasterId("m1"), MasterId("m2")

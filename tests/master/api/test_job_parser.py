@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from master.api.job_parser import parse_job
-from master.api.job_waiters import JobWaiters
-from master.registry.jobs.submission import SubmitJob
 from tests.master.api.job_api import JobEdge
 from tests.master.job_cluster import JobCluster
+from trimast.master.api.job_parser import parse_job
+from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.ids import JobName
 from trimast.model.jobs.spec import DURATION_MAX
 from trimast.model.jobs.validation import ITEMS_BYTES_MAX

@@ -1,10 +1,10 @@
 """Jobs in the log and in snapshots come out as they went in."""
 
-from master.registry.agents import DrainAgent
-from master.registry.records import Drain
-from master.registry.snapshot import capture
-from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from tests.master.job_cluster import JobCluster, an_agent
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.records import Drain
+from trimast.master.registry.snapshot import capture
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.model.task_lifecycle import TaskState
 
 

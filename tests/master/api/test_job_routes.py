@@ -9,14 +9,14 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from msgspec.structs import replace
 
-from master.api.agent_routes import AgentRoutes
-from master.api.job_routes import JobRoutes
-from master.api.router import Router
-from master.api.task_routes import TaskRoutes
-from master.registry.jobs.records import StopReason
-from master.registry.jobs.reports import StopInstances
-from master.views.events import ClusterHistory
 from tests.master.api.job_api import JobEdge
+from trimast.master.api.agent_routes import AgentRoutes
+from trimast.master.api.job_routes import JobRoutes
+from trimast.master.api.router import Router
+from trimast.master.api.task_routes import TaskRoutes
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.views.events import ClusterHistory
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.http_server import new_application
 

@@ -6,13 +6,14 @@ from typing import Any, cast
 
 import pytest
 
-from master.api.master_routes import MasterRoutes, MemberChange, Membership, NewMaster
-from master.api.router import ApiError, NotLeader
-from master.server.leader_check import LeaderCheck
-from master.server.operator_requests import LeadershipLost
-from master.server.peers import MasterAddress, PeerDirectory
-from replication.config import PeerAddress
-from replication.membership import (
+from trimast.master.api.master_routes import MasterRoutes, MemberChange, Membership, NewMaster
+from trimast.master.api.router import ApiError, NotLeader
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.operator_requests import LeadershipLost
+from trimast.master.server.peers import MasterAddress, PeerDirectory
+from trimast.model.ids import MasterId
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import (
     ChangeListener,
     ChangeOutcome,
     ChangeRefusalCause,
@@ -24,7 +25,6 @@ from replication.membership import (
     MembershipStatus,
     NewMember,
 )
-from trimast.model.ids import MasterId
 
 M1 = Member("disk-1", PeerAddress("one", 5053), "one:5052/one:5050")
 M4 = Member("disk-4", PeerAddress("four", 5053), "four:5052/four:5050")

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from master.api import offer_explanations
-from master.api.offer_explanations import explain_offers
 from tests.master.led_cluster import AGENT_INFO, FRAMEWORK, a_cluster_with_agent_and_framework
+from trimast.master.api import offer_explanations
+from trimast.master.api.offer_explanations import explain_offers
 from trimast.model.agent_link import LinkId
 from trimast.model.ids import AgentId
 

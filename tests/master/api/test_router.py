@@ -11,11 +11,11 @@ from aiohttp.test_utils import TestClient, TestServer
 from hypothesis import given
 from hypothesis import strategies as st
 
-from master.api.openapi.document import ApiDescription
-from master.api.pages import Listing, PageRequest, _select
-from master.api.router import ApiError, Call, Count, Router, route, routes_of
-from master.registry.state import RegistryState
-from master.server.operator_requests import OperatorRequests
+from trimast.master.api.openapi.document import ApiDescription
+from trimast.master.api.pages import Listing, PageRequest, _select
+from trimast.master.api.router import ApiError, Call, Count, Router, route, routes_of
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.operator_requests import OperatorRequests
 from trimast.model.access import Verb
 from trimast.net.http_server import new_application
 

@@ -12,14 +12,14 @@ import pytest
 from aiohttp import ClientPayloadError, web
 from aiohttp.test_utils import TestClient, TestServer
 
-from master.api import sandbox_routes
-from master.api.router import ApiError
-from master.api.sandbox_routes import DOWNLOADS_MAX, SandboxRoutes
-from master.registry.records import AgentRecord, AgentState, FrameworkRecord, FrameworkState
-from master.registry.state import RegistryState
 from tests.master.api.served import application
 from trimast.auth.http_guard import ASKED_FROM, ON_BEHALF_OF
 from trimast.auth.principal import Principal, acting_for
+from trimast.master.api import sandbox_routes
+from trimast.master.api.router import ApiError
+from trimast.master.api.sandbox_routes import DOWNLOADS_MAX, SandboxRoutes
+from trimast.master.registry.records import AgentRecord, AgentState, FrameworkRecord, FrameworkState
+from trimast.master.registry.state import RegistryState
 from trimast.model.access import Grant, Level
 from trimast.model.agent import AgentInfo
 from trimast.model.framework import FrameworkInfo

@@ -7,13 +7,13 @@ import grpc
 import grpc.aio
 import pytest
 
-from master.api.streamed_replies import READ_TIMEOUT_S, StreamedReplies, write
-from protos.trimast.v1 import cluster_pb2
 from tests.master.server.fake_context import Aborted, FakeContext
 from tests.virtual_time_loop import run_in_virtual_time
 from trimast.auth.principal import Principal, acting_for
+from trimast.master.api.streamed_replies import READ_TIMEOUT_S, StreamedReplies, write
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
+from trimast.protos.trimast.v1 import cluster_pb2
 
 Context = FakeContext[cluster_pb2.BackupReply]
 MESSAGE = cluster_pb2.BackupReply()

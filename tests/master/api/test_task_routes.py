@@ -7,11 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.api.router import ApiError
-from master.api.task_routes import TaskDetails, TaskRoutes
-from master.leader.events import ReportAcknowledged
-from master.registry.state import RegistryState
-from master.views.events import ClusterHistory, LogEvent, Subject
 from tests.master.job_cluster import JobCluster
 from tests.master.led_cluster import (
     FRAMEWORK,
@@ -21,6 +16,11 @@ from tests.master.led_cluster import (
     a_report,
 )
 from trimast.auth.principal import Principal, acting_for
+from trimast.master.api.router import ApiError
+from trimast.master.api.task_routes import TaskDetails, TaskRoutes
+from trimast.master.leader.events import ReportAcknowledged
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.events import ClusterHistory, LogEvent, Subject
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.task_lifecycle import TaskState

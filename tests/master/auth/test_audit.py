@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from master.auth.audit import LAUNCHES, NAME, TEXT_MAX, AuditLog, LaunchLog
-from master.registry.auth import RecordAction
-from master.registry.command import Entry
-from master.registry.outcome import APPLIED, refused
-from master.registry.reservations import ConvertResources
-from master.registry.tasks import LaunchTask
 from tests.master.led_cluster import ONE_CORE, a_task
+from trimast.master.auth.audit import LAUNCHES, NAME, TEXT_MAX, AuditLog, LaunchLog
+from trimast.master.registry.auth import RecordAction
+from trimast.master.registry.command import Entry
+from trimast.master.registry.outcome import APPLIED, refused
+from trimast.master.registry.reservations import ConvertResources
+from trimast.master.registry.tasks import LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.operation import Operation, OperationKind
 from trimast.model.refusal import RefusalReason

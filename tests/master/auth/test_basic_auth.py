@@ -11,15 +11,15 @@ from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 from prometheus_client import CollectorRegistry
 
-from master.auth.basic_auth import (
+from trimast.auth.access_log import BURST_MAX, EVERY_S
+from trimast.auth.principal import Principal
+from trimast.master.auth.basic_auth import (
     Authentication,
     Credentials,
     CredentialsRefused,
     authenticate,
     request_principal,
 )
-from trimast.auth.access_log import BURST_MAX, EVERY_S
-from trimast.auth.principal import Principal
 
 KNOWN = Credentials({"alice": "s3cret"})
 

@@ -2,11 +2,6 @@
 
 from msgspec.structs import replace
 
-from master.registry.auth import RevokeIdentity, RotateAuthority
-from master.registry.auth_state import AccessState
-from master.registry.snapshot import capture
-from master.registry.state import RegistryState
-from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from tests.master.registry.commands import (
     ACCESS_COMMANDS,
     AGENT,
@@ -15,6 +10,11 @@ from tests.master.registry.commands import (
     NEXT_AUTHORITY,
     SMALL,
 )
+from trimast.master.registry.auth import RevokeIdentity, RotateAuthority
+from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 
 
 def test_a_snapshot_contains_everything() -> None:

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from master.auth.grpc_users import GrpcUsers, describe_call
-from protos.trimast.v1 import cluster_pb2
 from tests.other_user import connected_as_nobody
 from trimast.auth.allowed_users import name_of
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import ANYBODY, Unidentified, unrestricted
+from trimast.master.auth.grpc_users import GrpcUsers, describe_call
+from trimast.protos.trimast.v1 import cluster_pb2
 
 REFUSAL = "this cluster belongs to root; ask for --allow-users, or run as root"
 

@@ -7,10 +7,10 @@ from unittest.mock import Mock
 
 from prometheus_client import CollectorRegistry
 
-from master.auth.guard import MasterAccess
-from master.config import MasterConfig
 from tests.trimast.auth.certificates import Known, authority, issued
 from trimast.auth.identity_directory import write_identity
+from trimast.master.auth.guard import MasterAccess
+from trimast.master.config import MasterConfig
 from trimast.model.identity import IdentityKind
 
 

@@ -13,10 +13,17 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from master.auth.interceptor import CallCounts, Caller, CallLimits, caller_of, end_call
-from master.server.streams import IdleStreamError, IdleStreams
-from protos.mesos.v1.scheduler import scheduler_pb2
-from protos.trimast.v1 import (
+from trimast.auth.access_log import AccessLog
+from trimast.auth.call_limits import ClientCalls
+from trimast.auth.principal import Principal, Unidentified
+from trimast.master.auth.interceptor import CallCounts, Caller, CallLimits, caller_of, end_call
+from trimast.master.server.streams import IdleStreamError, IdleStreams
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
+from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc_server import new_grpc_server, start_grpc_server
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.protos.trimast.v1 import (
     agent_link_pb2,
     agent_link_pb2_grpc,
     cluster_pb2,
@@ -24,13 +31,6 @@ from protos.trimast.v1 import (
     scheduler_link_pb2,
     scheduler_link_pb2_grpc,
 )
-from trimast.auth.access_log import AccessLog
-from trimast.auth.call_limits import ClientCalls
-from trimast.auth.principal import Principal, Unidentified
-from trimast.model.access import Grant, Level
-from trimast.model.identity import IdentityKind
-from trimast.net.grpc_channel import open_channel
-from trimast.net.grpc_server import new_grpc_server, start_grpc_server
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 ReplyT = TypeVar("ReplyT")

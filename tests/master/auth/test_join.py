@@ -7,14 +7,6 @@ from typing import Any, cast
 
 import aiohttp
 
-from master.auth.certificates import Signer
-from master.auth.join import JoinRoutes
-from master.leader.effects import RespondToOperator
-from master.leader.events import CommandRequested
-from master.registry.auth import AccessCommand, CreateAuthority, CreateToken
-from master.registry.auth_state import AccessState
-from master.registry.command import Command
-from master.registry.state import RegistryState
 from tests.master.api.served import application
 from tests.trimast.auth.certificates import NOW
 from trimast.auth.access_log import BURST_MAX, EVERY_S
@@ -22,6 +14,14 @@ from trimast.auth.authority import KEY_BYTES, Seal, new_key
 from trimast.auth.enrollment import request_for
 from trimast.auth.own_identity import identity_in
 from trimast.auth.paths import JOIN_PATH, RENEW_PATH
+from trimast.master.auth.certificates import Signer
+from trimast.master.auth.join import JoinRoutes
+from trimast.master.leader.effects import RespondToOperator
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.auth import AccessCommand, CreateAuthority, CreateToken
+from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.command import Command
+from trimast.master.registry.state import RegistryState
 from trimast.model.access import TokenRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken

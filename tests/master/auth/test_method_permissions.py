@@ -2,17 +2,23 @@
 
 import pytest
 
-from master.auth.permissions import FOR_AGENTS, FOR_ALL, FOR_MACHINES, VERBS, validate_method_access
-from protos.trimast.v1 import (
+from trimast.auth.principal import Principal, unrestricted
+from trimast.master.auth.permissions import (
+    FOR_AGENTS,
+    FOR_ALL,
+    FOR_MACHINES,
+    VERBS,
+    validate_method_access,
+)
+from trimast.model.access import Grant, Level, Verb
+from trimast.model.identity import IdentityKind
+from trimast.protos.trimast.v1 import (
     access_pb2,
     agent_link_pb2,
     cluster_pb2,
     content_pb2,
     scheduler_link_pb2,
 )
-from trimast.auth.principal import Principal, unrestricted
-from trimast.model.access import Grant, Level, Verb
-from trimast.model.identity import IdentityKind
 
 AGENT = Principal(IdentityKind.AGENT, "S7", None)
 

@@ -5,10 +5,10 @@ from pathlib import Path
 
 from cryptography import x509
 
-from master.auth.certificates import refresh_certificate
 from trimast.auth.authority import Authority, Seal, authority_to_json, sealed_authority
 from trimast.auth.identity_directory import AUTHORITY_FILE, write_identity
 from trimast.auth.own_identity import OwnIdentity
+from trimast.master.auth.certificates import refresh_certificate
 from trimast.model.access import AuthorityRecord
 from trimast.model.identity import Identity, IdentityKind
 

@@ -10,32 +10,35 @@ import pytest
 from google.protobuf.descriptor import Descriptor
 from msgspec.structs import replace
 
-from master.auth.permissions import (
+from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK
+from tests.master.registry.commands import AGENT, FOR_AGENTS
+from trimast.auth.access_log import AccessLog
+from trimast.auth.principal import Principal, acting_for
+from trimast.master.auth.permissions import (
     MASTER_ROUTES,
     attach_owner,
     check_framework,
     record_if_refused,
     validate_event_access,
 )
-from master.leader.effects import CloseFrameworkStream
-from master.leader.events import CommandRequested, FrameworkSubscribed, LeaderEvent, PauseRequested
-from master.leader.presence import StreamId
-from master.registry.agents import DrainAgent, RemoveAgent
-from master.registry.apply import apply
-from master.registry.auth import EnrollIdentity, FinishRotation
-from master.registry.command import Command, Entry
-from master.registry.epochs import ConfirmQuorum
-from master.registry.frameworks import AdmitFramework, RemoveFramework
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.roles import RoleChange, SetRoles
-from master.registry.state import RegistryState
-from master.registry.tasks import RequestKill
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK
-from tests.master.registry.commands import AGENT, FOR_AGENTS
-from trimast.auth.access_log import AccessLog
-from trimast.auth.principal import Principal, acting_for
+from trimast.master.leader.effects import CloseFrameworkStream
+from trimast.master.leader.events import (
+    CommandRequested,
+    FrameworkSubscribed,
+    LeaderEvent,
+    PauseRequested,
+)
+from trimast.master.leader.presence import StreamId
+from trimast.master.registry.agents import DrainAgent, RemoveAgent
+from trimast.master.registry.apply import apply
+from trimast.master.registry.auth import EnrollIdentity, FinishRotation
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.epochs import ConfirmQuorum
+from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.roles import RoleChange, SetRoles
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.framework import FrameworkInfo
 from trimast.model.identity import IdentityKind
@@ -43,6 +46,8 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.parser import job_from_fields
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 JOB = job_from_fields({"name": "web", "command": "serve", "role": "team/a"})
 TASK_OF_JOB = type(TASK)("web.0.0")

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from replication.replicated_log import LogStatus
+from trimast.replication.replicated_log import LogStatus
 
 
 @dataclass

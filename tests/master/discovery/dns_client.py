@@ -2,10 +2,10 @@
 
 from dns.message import Message, from_wire, make_query
 
-from master.discovery.catalog import AddressReader
-from master.discovery.dns_resolver import Forwarder, HostAddresses, QueryHandler
 from tests.master.discovery.applied_log import FakeAppliedLog
 from tests.master.job_cluster import JobCluster
+from trimast.master.discovery.catalog import AddressReader
+from trimast.master.discovery.dns_resolver import Forwarder, HostAddresses, QueryHandler
 
 
 def query_handler(cluster: JobCluster, forwarder: Forwarder | None = None) -> QueryHandler:

@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from master.discovery import catalog as subject
-from master.discovery.catalog import AddressReader, StaleRegistry
-from master.views.service_addresses import address_of
 from tests.master.discovery.applied_log import FakeAppliedLog
 from tests.master.views.test_service_addresses import WEB, a_service, report
+from trimast.master.discovery import catalog as subject
+from trimast.master.discovery.catalog import AddressReader, StaleRegistry
+from trimast.master.views.service_addresses import address_of
 from trimast.process.event_loop import Slice
 
 

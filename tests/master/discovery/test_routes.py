@@ -7,12 +7,12 @@ from typing import Any
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from master.discovery.catalog import AddressReader
-from master.discovery.routes import ServiceRoutes
 from tests.master.api.served import application
 from tests.master.discovery.applied_log import FakeAppliedLog
 from tests.master.job_cluster import JobCluster
 from tests.master.views.test_service_addresses import a_service, report
+from trimast.master.discovery.catalog import AddressReader
+from trimast.master.discovery.routes import ServiceRoutes
 
 _Client = TestClient[web.Request, web.Application]
 

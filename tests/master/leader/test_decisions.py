@@ -4,9 +4,6 @@ from collections.abc import Callable
 
 import pytest
 
-from master.leader import effects as fx
-from master.leader import events as ev
-from master.registry.epochs import ConfirmQuorum
 from tests.master.led_cluster import (
     AGENT,
     LINK,
@@ -18,6 +15,9 @@ from tests.master.led_cluster import (
     a_task,
     updates_in,
 )
+from trimast.master.leader import effects as fx
+from trimast.master.leader import events as ev
+from trimast.master.registry.epochs import ConfirmQuorum
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
 

@@ -1,9 +1,5 @@
 """Requests that have failed before get a response, and are not handled again."""
 
-from master.leader import events as ev
-from master.leader.effects import CloseFrameworkStream, RespondToOperator, SendOrder, SendUpdate
-from master.leader.presence import StreamId
-from master.registry.agents import DrainAgent
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -14,6 +10,15 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_task,
 )
+from trimast.master.leader import events as ev
+from trimast.master.leader.effects import (
+    CloseFrameworkStream,
+    RespondToOperator,
+    SendOrder,
+    SendUpdate,
+)
+from trimast.master.leader.presence import StreamId
+from trimast.master.registry.agents import DrainAgent
 from trimast.model import agent_link
 from trimast.model.agent_link import AgentRejected, LinkId
 from trimast.model.ids import TaskKey

@@ -2,9 +2,6 @@
 
 from msgspec.structs import replace
 
-from master.leader.events import OffersAccepted
-from master.leader.steps import InvalidGroup, TaskGroup
-from master.registry.records import AgentState
 from tests.master.led_cluster import (
     AGENT,
     STREAM,
@@ -15,6 +12,9 @@ from tests.master.led_cluster import (
     orders_in,
     updates_in,
 )
+from trimast.master.leader.events import OffersAccepted
+from trimast.master.leader.steps import InvalidGroup, TaskGroup
+from trimast.master.registry.records import AgentState
 from trimast.model.agent_link import Inventory, LinkId, RunTask
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, TaskId

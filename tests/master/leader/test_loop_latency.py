@@ -12,11 +12,6 @@ from typing import Final
 
 import pytest
 
-from master.leader import effects as fx
-from master.leader import events as ev
-from master.leader.frameworks.accept_steps import STEPS_MAX
-from master.leader.presence import StreamId
-from master.registry.jobs.submission import SubmitJob
 from tests.bench.crowded import (
     agent_id_of,
     agent_info,
@@ -27,6 +22,11 @@ from tests.bench.crowded import (
 )
 from tests.master.job_cluster import an_agent
 from tests.master.led_cluster import ONE_CORE, STREAM, LedCluster, a_report, a_task, updates_in
+from trimast.master.leader import effects as fx
+from trimast.master.leader import events as ev
+from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
+from trimast.master.leader.presence import StreamId
+from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import KillTask, LinkId, RunTask

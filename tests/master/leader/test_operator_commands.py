@@ -3,16 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator, SendOrder
-from master.leader.events import (
-    AgentDisconnected,
-    CommandRequested,
-    ConversionRequested,
-    KillRequested,
-    PauseRequested,
-)
-from master.registry.outcome import APPLIED, Applied
-from master.registry.roles import RoleChange, SetRoles
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -24,6 +14,16 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     orders_in,
 )
+from trimast.master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator, SendOrder
+from trimast.master.leader.events import (
+    AgentDisconnected,
+    CommandRequested,
+    ConversionRequested,
+    KillRequested,
+    PauseRequested,
+)
+from trimast.master.registry.outcome import APPLIED, Applied
+from trimast.master.registry.roles import RoleChange, SetRoles
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import KeepVolumes, PauseTask
 from trimast.model.ids import AgentId, TaskId

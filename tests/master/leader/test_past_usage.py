@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from master.leader.roles import RECOUNT_INTERVAL_MS
-from master.registry.usage import DAY_MS, UsageKey, record_usage
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
+from trimast.master.leader.roles import RECOUNT_INTERVAL_MS
+from trimast.master.registry.usage import DAY_MS, UsageKey, record_usage
 from trimast.model.resources import Resources
 
 CORE = Resources.of({"cpus": 1_000, "mem": 1_000_000})

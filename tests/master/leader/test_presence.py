@@ -1,6 +1,7 @@
 """Agents have one link and frameworks one stream; disconnected ones have a deadline."""
 
-from master.leader.presence import (
+from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK
+from trimast.master.leader.presence import (
     AgentLink,
     AgentPresence,
     FrameworkPresence,
@@ -8,7 +9,6 @@ from master.leader.presence import (
     LinkStage,
     StreamId,
 )
-from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK
 from trimast.model.agent_link import LinkId
 
 

@@ -4,13 +4,13 @@ import dataclasses
 
 from msgspec.structs import replace
 
-from master.leader import events as ev
-from master.leader.presence import StreamId
-from master.leader.requests import request_digest, request_number
-from master.registry.agents import AdmitAgent, DrainAgent
-from master.registry.outcome import APPLIED
-from master.registry.tasks import LaunchTask
 from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, TASK, a_task
+from trimast.master.leader import events as ev
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.requests import request_digest, request_number
+from trimast.master.registry.agents import AdmitAgent, DrainAgent
+from trimast.master.registry.outcome import APPLIED
+from trimast.master.registry.tasks import LaunchTask
 from trimast.model.agent_link import LinkId
 from trimast.model.ids import AgentId, OfferId, TaskId
 

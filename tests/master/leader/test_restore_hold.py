@@ -1,17 +1,5 @@
 """After a restore, nothing is repeated or killed until the hold is released."""
 
-from master.leader import events as ev
-from master.leader.effects import SendUpdate
-from master.registry.backups import ReleaseHold
-from master.registry.jobs.records import JobState
-from master.registry.jobs.submission import JobAction
-from master.registry.records import TaskRecord
-from master.registry.restore import begin_restored_cluster, hold_work
-from master.registry.snapshot import capture
-from master.registry.state import RegistryState
-from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from master.views.job_rows import explanation
-from master.views.restore_hold import hold_rows
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import (
     AGENT,
@@ -24,6 +12,18 @@ from tests.master.led_cluster import (
     a_task,
     orders_in,
 )
+from trimast.master.leader import events as ev
+from trimast.master.leader.effects import SendUpdate
+from trimast.master.registry.backups import ReleaseHold
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.restore import begin_restored_cluster, hold_work
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
+from trimast.master.views.job_rows import explanation
+from trimast.master.views.restore_hold import hold_rows
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import Inventory, KillTask
 from trimast.model.ids import JobName, TaskId, TaskKey

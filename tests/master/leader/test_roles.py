@@ -5,17 +5,17 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
-from master.leader.allocator.ledger import OfferLedger
-from master.leader.effects import RescindOffer, RespondToOperator
-from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
-from master.leader.jobs.prefetch import WAIT_MAX_MS
-from master.registry.jobs.records import JobState
-from master.registry.records import AgentState
-from master.registry.roles import RoleChange, SetRoles
-from master.views.job_rows import explanation
-from master.views.offer_reasons import reasons
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, ONE_CORE, STREAM, a_task
+from trimast.master.leader.allocator.ledger import OfferLedger
+from trimast.master.leader.effects import RescindOffer, RespondToOperator
+from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
+from trimast.master.leader.jobs.prefetch import WAIT_MAX_MS
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.records import AgentState
+from trimast.master.registry.roles import RoleChange, SetRoles
+from trimast.master.views.job_rows import explanation
+from trimast.master.views.offer_reasons import reasons
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.refusal import Refused
 from trimast.model.resource_syntax import Quantities, Quantity

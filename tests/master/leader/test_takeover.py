@@ -5,9 +5,6 @@ from typing import NoReturn
 
 import pytest
 
-from master.leader.settings import LeaderSettings
-from master.leader.takeover import take_over
-from master.registry.records import TaskRecord
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -16,6 +13,9 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.takeover import take_over
+from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import TaskKey
 from trimast.model.resources import NOTHING
 from trimast.model.task_lifecycle import TaskState

@@ -1,7 +1,7 @@
 """Periodic work of a leader that belongs to no other subject."""
 
-from master.registry.versions import AdoptRules
 from tests.master.led_cluster import LedCluster
+from trimast.master.registry.versions import AdoptRules
 
 
 def test_the_newest_rules_are_adopted_once_every_master_knows_them() -> None:

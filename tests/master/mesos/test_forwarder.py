@@ -9,20 +9,20 @@ import pytest
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from master.auth.interceptor import CallLimits
-from master.mesos import forwarder as subject
-from master.mesos.forwarder import FORWARDED_BY, STREAM_ID, CallForwarder, ForwardedStreams
-from master.server.leader_check import LeaderCheck
-from master.server.peers import MasterAddress, PeerDirectory
-from replication.membership import BLANK
 from tests.master.mesos.test_redirects import M1, M2, Leadership, Log
 from trimast.auth.http_guard import ON_BEHALF_OF
 from trimast.auth.principal import ANYBODY, Principal, acting_for
+from trimast.master.auth.interceptor import CallLimits
+from trimast.master.mesos import forwarder as subject
+from trimast.master.mesos.forwarder import FORWARDED_BY, STREAM_ID, CallForwarder, ForwardedStreams
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.mesos.legacy_routes import with_refusal_responses
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind
 from trimast.net.http_server import HttpServer, new_application
 from trimast.process.event_loop import Throttle
+from trimast.replication.membership import BLANK
 
 STREAM = {"Mesos-Stream-Id": "s", "Authorization": "Basic eA==", "Cookie": "secret=1"}
 

@@ -7,19 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.leader.events import AgentDisconnected, FrameworkDisconnected, TeardownRequested
-from master.mesos.legacy_json import (
-    TaskQuery,
-    agent_documents,
-    executor_documents,
-    full_agent_documents,
-    selected_tasks,
-    task_document,
-)
-from master.mesos.legacy_listings import render_frameworks, render_roles
-from master.registry.records import Drain, TaskRecord
-from master.views.registry_view import RegistryView, take_view
-from master.views.roles import role_rows
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -33,6 +20,19 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_task,
 )
+from trimast.master.leader.events import AgentDisconnected, FrameworkDisconnected, TeardownRequested
+from trimast.master.mesos.legacy_json import (
+    TaskQuery,
+    agent_documents,
+    executor_documents,
+    full_agent_documents,
+    selected_tasks,
+    task_document,
+)
+from trimast.master.mesos.legacy_listings import render_frameworks, render_roles
+from trimast.master.registry.records import Drain, TaskRecord
+from trimast.master.views.registry_view import RegistryView, take_view
+from trimast.master.views.roles import role_rows
 from trimast.model.attributes import attributes_from_text
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo

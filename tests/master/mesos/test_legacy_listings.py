@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.leader.events import AgentDisconnected
-from master.mesos.legacy_json import TaskQuery
-from master.mesos.legacy_listings import (
+from tests.master.led_cluster import AGENT, LINK, a_cluster_with_agent_and_framework
+from trimast.master.leader.events import AgentDisconnected
+from trimast.master.mesos.legacy_json import TaskQuery
+from trimast.master.mesos.legacy_listings import (
     render_agents,
     render_state,
     render_summary,
     render_tasks,
     task_query,
 )
-from master.views.registry_view import RegistryView, take_view
-from tests.master.led_cluster import AGENT, LINK, a_cluster_with_agent_and_framework
+from trimast.master.views.registry_view import RegistryView, take_view
 from trimast.mesos.json_pieces import Pieces
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 

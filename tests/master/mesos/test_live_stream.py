@@ -8,14 +8,14 @@ from contextlib import asynccontextmanager
 import pytest
 from aiohttp import web
 
-from master.mesos import live_stream
-from master.mesos.live_stream import LiveStream
-from master.server.streams import SlowReader
-from protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.master.mesos import live_stream
+from trimast.master.mesos.live_stream import LiveStream
+from trimast.master.server.streams import SlowReader
 from trimast.mesos import legacy_routes
 from trimast.mesos.calls import JSON
 from trimast.net.http_server import HttpServer, new_application
 from trimast.process.event_loop import Throttle
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 HEARTBEAT = scheduler_pb2.Event(type=scheduler_pb2.Event.HEARTBEAT)
 ENDLESS = b"x" * (64 * 1024 * 1024)

@@ -2,10 +2,10 @@
 
 import pytest
 
-from master.mesos.master_info import master_info
-from master.server.peers import MasterAddress, PeerDirectory
-from replication.membership import Configuration
+from trimast.master.mesos.master_info import master_info
+from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
+from trimast.replication.membership import Configuration
 
 
 def info_of(http: str) -> tuple[int, str, str, int, str]:

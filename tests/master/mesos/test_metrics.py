@@ -4,15 +4,6 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Histogram
 
-from master.leader.effects import ConfirmSubscription
-from master.leader.events import OffersSuppressed
-from master.mesos.metrics import Samples, mesos_metrics, named_metrics
-from master.metrics.counters import MasterMetrics
-from master.metrics.frameworks import FrameworkCounts
-from master.metrics.gauges import StateCollector
-from master.registry.outcome import Applied
-from master.registry.tasks import UpdateTaskStatus
-from replication.replicated_log import LogStatus
 from tests.master.led_cluster import (
     FRAMEWORK,
     STREAM,
@@ -21,8 +12,17 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
+from trimast.master.leader.effects import ConfirmSubscription
+from trimast.master.leader.events import OffersSuppressed
+from trimast.master.mesos.metrics import Samples, mesos_metrics, named_metrics
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.metrics.frameworks import FrameworkCounts
+from trimast.master.metrics.gauges import StateCollector
+from trimast.master.registry.outcome import Applied
+from trimast.master.registry.tasks import UpdateTaskStatus
 from trimast.model.ids import TaskKey
 from trimast.model.task_lifecycle import TaskState
+from trimast.replication.replicated_log import LogStatus
 
 STATUS = LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1)
 

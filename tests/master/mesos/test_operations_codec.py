@@ -2,21 +2,25 @@
 
 import pytest
 
-from master.leader.effects import SendOperationUpdate
-from master.leader.events import OffersAccepted, OperationAcknowledged, OperationStatesRequested
-from master.leader.presence import StreamId
-from master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask
-from master.mesos.scheduler_codec import event_from_call, event_from_effect
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from tests.master.led_cluster import AGENT, FRAMEWORK, TASK, a_task
 from trimast.framework import calls
 from trimast.framework.operations import create_volume, reserve, tracked
+from trimast.master.leader.effects import SendOperationUpdate
+from trimast.master.leader.events import (
+    OffersAccepted,
+    OperationAcknowledged,
+    OperationStatesRequested,
+)
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask
+from trimast.master.mesos.scheduler_codec import event_from_call, event_from_effect
 from trimast.mesos.codecs.offers import operation_to_proto, operation_update_from_proto
 from trimast.mesos.codecs.tasks import task_info_to_proto
 from trimast.model.ids import OperationId
 from trimast.model.operation import OperationState, OperationUpdate
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 STREAM = StreamId(1)
 OPERATION = OperationId("op-1")

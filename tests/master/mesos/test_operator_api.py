@@ -2,9 +2,9 @@
 
 import pytest
 
-from master.mesos.operator_api import SUPPORTED, check
-from protos.mesos.v1.master import master_pb2
+from trimast.master.mesos.operator_api import SUPPORTED, check
 from trimast.mesos.calls import Refusal
+from trimast.protos.mesos.v1.master import master_pb2
 
 _Call = master_pb2.Call
 BODIES = {

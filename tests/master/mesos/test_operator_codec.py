@@ -1,8 +1,8 @@
 """Messages of the operator API."""
 
-from master.mesos.operator_codec import operation_to_proto
-from master.registry.records import OperationRecord
 from tests.master.led_cluster import AGENT, FRAMEWORK
+from trimast.master.mesos.operator_codec import operation_to_proto
+from trimast.master.registry.records import OperationRecord
 from trimast.model.ids import OperationId
 from trimast.model.operation import Operation, OperationKind
 from trimast.model.resources import Resources

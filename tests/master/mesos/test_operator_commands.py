@@ -9,11 +9,12 @@ import pytest
 import structlog
 from aiohttp.test_utils import make_mocked_request
 
-from master.leader.agents.drain import machine_ids_of
-from master.leader.effects import RespondToOperator
-from master.leader.events import CommandRequested, LeaderEvent
-from master.leader.state import LeaderState
-from master.mesos.operator_commands import (
+from tests.master.led_cluster import AGENT, AGENT_INFO, a_cluster_with_agent_and_framework
+from trimast.master.leader.agents.drain import machine_ids_of
+from trimast.master.leader.effects import RespondToOperator
+from trimast.master.leader.events import CommandRequested, LeaderEvent
+from trimast.master.leader.state import LeaderState
+from trimast.master.mesos.operator_commands import (
     AGENT_COMMANDS,
     MACHINES_MAX,
     OperatorCommands,
@@ -23,21 +24,20 @@ from master.mesos.operator_commands import (
     maintenance_command,
     role_command,
 )
-from master.registry.agents import DrainAgent, RemoveAgent
-from master.registry.frameworks import RemoveFramework
-from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import Drain, MachineId, MachineRecord
-from master.registry.roles import RoleChange, SetRoles
-from master.server.leadership import ActiveLeader
-from master.server.operator_requests import OperatorRequests
-from protos.mesos.v1.master import master_pb2
-from tests.master.led_cluster import AGENT, AGENT_INFO, a_cluster_with_agent_and_framework
+from trimast.master.registry.agents import DrainAgent, RemoveAgent
+from trimast.master.registry.frameworks import RemoveFramework
+from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import Drain, MachineId, MachineRecord
+from trimast.master.registry.roles import RoleChange, SetRoles
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.operator_requests import OperatorRequests
 from trimast.mesos.calls import Refusal
 from trimast.mesos.json_parser import message_from_json
 from trimast.model.ids import FrameworkId
 from trimast.model.refusal import RefusalReason
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
+from trimast.protos.mesos.v1.master import master_pb2
 
 
 def ordered(outcome: Outcome | None) -> int:

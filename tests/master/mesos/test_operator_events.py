@@ -8,15 +8,6 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.leader.effects import SendOrder
-from master.leader.events import AgentDisconnected
-from master.leader.presence import StreamId
-from master.mesos import operator_events
-from master.mesos.operator_events import BACKLOG_MAX, ClusterWatch, Watcher
-from master.registry.agents import AdmitAgent, MarkAgentUnreachable
-from master.registry.frameworks import AdmitFramework, RemoveFramework
-from master.registry.outcome import APPLIED
-from protos.mesos.v1.master import master_pb2
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -28,10 +19,19 @@ from tests.master.led_cluster import (
 )
 from tests.virtual_time_loop import run_in_virtual_time
 from trimast.auth.principal import Principal, acting_for
+from trimast.master.leader.effects import SendOrder
+from trimast.master.leader.events import AgentDisconnected
+from trimast.master.leader.presence import StreamId
+from trimast.master.mesos import operator_events
+from trimast.master.mesos.operator_events import BACKLOG_MAX, ClusterWatch, Watcher
+from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.outcome import APPLIED
 from trimast.mesos.calls import JSON, PROTOBUF
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.process.fair_slots import NoFreeSlot
+from trimast.protos.mesos.v1.master import master_pb2
 
 
 class Watched:

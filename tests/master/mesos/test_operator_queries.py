@@ -8,14 +8,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.leader.events import AgentDisconnected, TeardownRequested
-from master.mesos.legacy_json import executor_documents, task_document
-from master.mesos.operator_events import event_of
-from master.mesos.operator_queries import CLUSTER_QUERIES, ROLE_QUERIES
-from master.views.cluster_events import TaskAdded, TaskUpdated
-from master.views.registry_view import RegistryView, take_view
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.master import master_pb2
 from tests.master.led_cluster import (
     FRAMEWORK_INFO,
     LINK,
@@ -24,6 +16,12 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_task,
 )
+from trimast.master.leader.events import AgentDisconnected, TeardownRequested
+from trimast.master.mesos.legacy_json import executor_documents, task_document
+from trimast.master.mesos.operator_events import event_of
+from trimast.master.mesos.operator_queries import CLUSTER_QUERIES, ROLE_QUERIES
+from trimast.master.views.cluster_events import TaskAdded, TaskUpdated
+from trimast.master.views.registry_view import RegistryView, take_view
 from trimast.mesos.calls import JSON, PROTOBUF, in_slices
 from trimast.mesos.operator_calls import empty_response
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
@@ -31,6 +29,8 @@ from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, TaskId
 from trimast.model.resources import Resources
 from trimast.model.task import ExecutorInfo
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.master import master_pb2
 
 _Call = master_pb2.Call
 HALF_A_CORE = Resources.of({"cpus": 500})

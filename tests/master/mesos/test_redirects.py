@@ -7,19 +7,19 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from master.mesos.redirects import Redirect, confirmed_leader, leader_or_redirect
-from master.server.leader_check import LeaderCheck
-from master.server.peers import MasterAddress, PeerDirectory
-from replication.membership import BLANK
-from replication.replicated_log import (
+from trimast.master.mesos.redirects import Redirect, confirmed_leader, leader_or_redirect
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.peers import MasterAddress, PeerDirectory
+from trimast.mesos.calls import Refusal
+from trimast.model.ids import MasterId
+from trimast.replication.membership import BLANK
+from trimast.replication.replicated_log import (
     ReadListener,
     ReadOutcome,
     ReadReady,
     ReadRefusalCause,
     ReadRefused,
 )
-from trimast.mesos.calls import Refusal
-from trimast.model.ids import MasterId
 
 M1, M2 = MasterId("m1"), MasterId("m2")
 

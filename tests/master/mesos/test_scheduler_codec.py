@@ -9,10 +9,11 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from master.leader import effects as fx
-from master.leader import events as ev
-from master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
-from master.mesos.scheduler_codec import (
+from tests.master.led_cluster import AGENT, FRAMEWORK, STREAM, TASK, TWO_CORES, a_report, a_task
+from trimast.master.leader import effects as fx
+from trimast.master.leader import events as ev
+from trimast.master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
+from trimast.master.mesos.scheduler_codec import (
     FRAMEWORK_BYTES_MAX,
     RECONCILED_MAX,
     STEPS_MAX,
@@ -23,9 +24,6 @@ from master.mesos.scheduler_codec import (
     event_from_effect,
     group_from_proto,
 )
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from tests.master.led_cluster import AGENT, FRAMEWORK, STREAM, TASK, TWO_CORES, a_report, a_task
 from trimast.mesos.codecs.offers import offer_from_proto
 from trimast.mesos.codecs.statuses import status_from_proto
 from trimast.mesos.codecs.tasks import task_info_to_proto
@@ -34,6 +32,8 @@ from trimast.model.ids import OfferId, TaskId
 from trimast.model.task import ExecutorKind
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 Call = scheduler_pb2.Call
 MASTER = mesos_pb2.MasterInfo(id="m1", ip=0, port=1)

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from master.mesos import zookeeper as subject
-from master.mesos.zookeeper import LeaderPublisher
-from master.registry.state import RegistryState
 from tests.master.mesos.test_redirects import M1, M2, Log, a_leader_check
+from trimast.master.mesos import zookeeper as subject
+from trimast.master.mesos.zookeeper import LeaderPublisher
+from trimast.master.registry.state import RegistryState
 from trimast.mesos.zookeeper.nodes import GROUP, Nodes
 
 

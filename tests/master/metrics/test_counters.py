@@ -5,24 +5,6 @@ from typing import NoReturn
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from master.metrics.counters import MasterMetrics
-from master.metrics.gauges import StateCollector
-from master.registry.apply import apply
-from master.registry.command import Entry
-from master.registry.jobs.records import size_of_info
-from master.registry.jobs.submission import SubmitJob
-from master.registry.outcome import Applied
-from master.registry.records import AgentRecord, AgentState, Drain, TaskRecord
-from master.registry.state import RegistryState
-from master.registry.tasks import UpdateTaskStatus
-from replication.replicated_log import (
-    Committed,
-    LogStatus,
-    OutcomeUnknown,
-    PeerStatus,
-    ProposalRefused,
-    RefusalCause,
-)
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -34,10 +16,28 @@ from tests.master.led_cluster import (
     a_report,
 )
 from tests.master.registry.test_apply import a_story_with_a_task
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.metrics.gauges import StateCollector
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Entry
+from trimast.master.registry.jobs.records import size_of_info
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.outcome import Applied
+from trimast.master.registry.records import AgentRecord, AgentState, Drain, TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import UpdateTaskStatus
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
+from trimast.replication.replicated_log import (
+    Committed,
+    LogStatus,
+    OutcomeUnknown,
+    PeerStatus,
+    ProposalRefused,
+    RefusalCause,
+)
 
 
 class Unseen(dict[TaskKey, TaskRecord]):

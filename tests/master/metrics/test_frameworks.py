@@ -2,11 +2,16 @@
 
 from msgspec.structs import replace
 
-from master.leader.effects import ConfirmSubscription, RescindOffer, SendHeartbeat, SendOffers
-from master.leader.events import FrameworkDisconnected, OffersAccepted, OffersDeclined
-from master.leader.presence import StreamId
-from master.metrics.frameworks import FRAMEWORKS_MAX, FrameworkCounts
 from tests.master.led_cluster import FRAMEWORK, STREAM, TWO_CORES, a_report, a_task
+from trimast.master.leader.effects import (
+    ConfirmSubscription,
+    RescindOffer,
+    SendHeartbeat,
+    SendOffers,
+)
+from trimast.master.leader.events import FrameworkDisconnected, OffersAccepted, OffersDeclined
+from trimast.master.leader.presence import StreamId
+from trimast.master.metrics.frameworks import FRAMEWORKS_MAX, FrameworkCounts
 from trimast.model.ids import FrameworkId, OfferId
 from trimast.model.operation import Operation, OperationKind
 from trimast.model.status_update import StatusReason

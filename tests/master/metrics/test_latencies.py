@@ -3,15 +3,6 @@
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from master.leader.effects import ConfirmSubscription, SendOffers, SendOrder
-from master.leader.presence import StreamId
-from master.metrics.latencies import FailoverMetrics, TaskStartMetrics
-from master.registry.apply import apply
-from master.registry.command import Command, Entry
-from master.registry.jobs.starts import AgentAssignment, StartInstances
-from master.registry.jobs.submission import SubmitJob
-from master.registry.outcome import Applied
-from master.registry.tasks import UpdateTaskStatus
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -20,6 +11,15 @@ from tests.master.led_cluster import (
     a_welcome,
 )
 from tests.master.led_cluster import a_report as report
+from trimast.master.leader.effects import ConfirmSubscription, SendOffers, SendOrder
+from trimast.master.leader.presence import StreamId
+from trimast.master.metrics.latencies import FailoverMetrics, TaskStartMetrics
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.outcome import Applied
+from trimast.master.registry.tasks import UpdateTaskStatus
 from trimast.model.agent_link import LinkId
 from trimast.model.ids import AgentId, FrameworkId, TaskKey
 from trimast.model.jobs.parser import job_from_fields

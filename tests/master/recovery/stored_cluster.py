@@ -7,24 +7,24 @@ from typing import Any
 
 from click.testing import CliRunner
 
-from master.recovery.__main__ import cli
-from master.registry.agents import AdmitAgent
-from master.registry.command import Command, Entry
-from master.registry.epochs import BeginEpoch
-from master.registry.frameworks import AdmitFramework
-from master.registry.tasks import LaunchTask
-from master.server.registry_codec import command_to_bytes
-from replication.config import PeerAddress
-from replication.membership import Configuration, Member
-from replication.storage import entry
-from replication.storage.configuration_codec import store_configuration
-from replication.storage.files import OsDirectory
-from replication.storage.identity import Identity, store_identity
-from replication.storage.term_file import Ballot, TermFile
-from replication.storage.wal import Wal
-from replication.storage.wal_segments import flush_now
 from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
+from trimast.master.recovery.__main__ import cli
+from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.epochs import BeginEpoch
+from trimast.master.registry.frameworks import AdmitFramework
+from trimast.master.registry.tasks import LaunchTask
+from trimast.master.server.registry_codec import command_to_bytes
 from trimast.model.ids import MasterId, TaskId
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.storage import entry
+from trimast.replication.storage.configuration_codec import store_configuration
+from trimast.replication.storage.files import OsDirectory
+from trimast.replication.storage.identity import Identity, store_identity
+from trimast.replication.storage.term_file import Ballot, TermFile
+from trimast.replication.storage.wal import Wal
+from trimast.replication.storage.wal_segments import flush_now
 
 PEERS = "m1=h1:5053/h1:5052/h1:5050,m2=h2:5053/h2:5052/h2:5050,m3=h3:5053/h3:5052/h3:5050"
 THREE = Configuration(

@@ -14,24 +14,24 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from master.auth.guard import MasterAccess
-from master.config import MasterConfig
-from master.recovery.archive import ArchiveWriter
-from master.recovery.data_directories import inspect_directory, registry_after
-from master.recovery.encryption import encrypt_parts
-from master.registry.records import BackupRecord, SecretKey, SecretRecord
-from master.registry.snapshot import capture
-from master.registry.state import RegistryState
-from replication.recovery.backup_file import BackupHeader, BackupRefused
 from tests.master.job_cluster import JobCluster
 from tests.master.recovery.stored_cluster import THREE, CommandResult, run
 from trimast.auth.authority import Authority, Seal, sealed_authority
 from trimast.auth.certificates import key_digest
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.recovery_key import new_recovery_key
+from trimast.master.auth.guard import MasterAccess
+from trimast.master.config import MasterConfig
+from trimast.master.recovery.archive import ArchiveWriter
+from trimast.master.recovery.data_directories import inspect_directory, registry_after
+from trimast.master.recovery.encryption import encrypt_parts
+from trimast.master.registry.records import BackupRecord, SecretKey, SecretRecord
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.state import RegistryState
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
 from trimast.model.command import STORED_FILE_URI, Uri
 from trimast.model.identity import Identity, IdentityKind
+from trimast.replication.recovery.backup_file import BackupHeader, BackupRefused
 
 KEY = new_recovery_key()
 SEAL = Seal(bytes(32))

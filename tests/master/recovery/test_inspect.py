@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from replication.recovery.inspection import scan
-from replication.storage.files import OsDirectory
 from tests.master.recovery.stored_cluster import contents, make_data_directory, run
+from trimast.replication.recovery.inspection import scan
+from trimast.replication.storage.files import OsDirectory
 
 
 def test_a_sound_directory_is_described_and_not_changed(tmp_path: Path) -> None:

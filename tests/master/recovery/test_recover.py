@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from master.registry.agents import TrustAgent
-from replication.storage.configuration_codec import load_configuration
-from replication.storage.files import OsDirectory
-from replication.storage.identity import read_identity
 from tests.master.led_cluster import AGENT
 from tests.master.recovery.stored_cluster import THREE, commands, contents, make_data_directory, run
+from trimast.master.registry.agents import TrustAgent
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import Attribute
+from trimast.replication.storage.configuration_codec import load_configuration
+from trimast.replication.storage.files import OsDirectory
+from trimast.replication.storage.identity import read_identity
 
 
 @pytest.fixture

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from replication.storage.configuration_codec import load_configuration
-from replication.storage.files import OsDirectory
-from replication.storage.identity import read_identity
 from tests.master.recovery.stored_cluster import PEERS, contents, make_data_directory, run
+from trimast.replication.storage.configuration_codec import load_configuration
+from trimast.replication.storage.files import OsDirectory
+from trimast.replication.storage.identity import read_identity
 
 
 def started(ago_s: int = 0) -> tuple[str, int]:

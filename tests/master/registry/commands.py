@@ -4,7 +4,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.auth import (
+from trimast.master.registry.auth import (
     AccessCommand,
     CreateAuthority,
     CreateToken,

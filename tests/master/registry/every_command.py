@@ -4,65 +4,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.agents import (
-    AdmitAgent,
-    DrainAgent,
-    MarkAgentUnreachable,
-    RecordAgentStall,
-    RecordBrokenGpus,
-    RemoveAgent,
-    TrustAgent,
-)
-from master.registry.auth import MapAccount
-from master.registry.backups import RecordBackup, RecordBackupFailure, ReleaseHold, SetRecoveryKey
-from master.registry.command import Command
-from master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
-from master.registry.failovers import (
-    BeginDiskDrill,
-    BeginDrill,
-    BeginIsolationDrill,
-    Reconnection,
-    Reconnections,
-    RecordFailover,
-)
-from master.registry.frameworks import (
-    AdmitFramework,
-    MarkFrameworkDisconnected,
-    RemoveFramework,
-    RetireTasks,
-)
-from master.registry.jobs.cron import RunCronJob
-from master.registry.jobs.records import StopReason
-from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
-from master.registry.jobs.starts import (
-    AgentAssignment,
-    PrefetchInstances,
-    PrefetchQueue,
-    StartInstances,
-)
-from master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction, ScaleJob, SubmitJob
-from master.registry.jobs.surges import SurgeInstances, SurgeStep
-from master.registry.logins import CreateLink, ExpireLogins, ExpireSessions, OpenSession
-from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
-from master.registry.pool_records import PoolInfo, Stage
-from master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
-from master.registry.records import Drain, MachineId, MachineRecord, SecretKey
-from master.registry.reservations import (
-    AcknowledgeOperation,
-    ConvertResources,
-    RemoveDestroyedVolumes,
-)
-from master.registry.roles import RoleChange, SetRoles
-from master.registry.secrets import DeleteSecret, SetSecret
-from master.registry.tasks import (
-    AcknowledgeStatusUpdate,
-    LaunchGroup,
-    LaunchTask,
-    MarkTaskGone,
-    RequestKill,
-    UpdateTaskStatus,
-)
-from master.registry.versions import AdoptRules
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -76,6 +17,76 @@ from tests.master.led_cluster import (
 )
 from tests.master.registry.commands import ACCESS_COMMANDS
 from trimast.framework.operations import reserve, tracked
+from trimast.master.registry.agents import (
+    AdmitAgent,
+    DrainAgent,
+    MarkAgentUnreachable,
+    RecordAgentStall,
+    RecordBrokenGpus,
+    RemoveAgent,
+    TrustAgent,
+)
+from trimast.master.registry.auth import MapAccount
+from trimast.master.registry.backups import (
+    RecordBackup,
+    RecordBackupFailure,
+    ReleaseHold,
+    SetRecoveryKey,
+)
+from trimast.master.registry.command import Command
+from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
+from trimast.master.registry.failovers import (
+    BeginDiskDrill,
+    BeginDrill,
+    BeginIsolationDrill,
+    Reconnection,
+    Reconnections,
+    RecordFailover,
+)
+from trimast.master.registry.frameworks import (
+    AdmitFramework,
+    MarkFrameworkDisconnected,
+    RemoveFramework,
+    RetireTasks,
+)
+from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.jobs.starts import (
+    AgentAssignment,
+    PrefetchInstances,
+    PrefetchQueue,
+    StartInstances,
+)
+from trimast.master.registry.jobs.submission import (
+    ControlJob,
+    FinishUpdate,
+    JobAction,
+    ScaleJob,
+    SubmitJob,
+)
+from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
+from trimast.master.registry.logins import CreateLink, ExpireLogins, ExpireSessions, OpenSession
+from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.pool_records import PoolInfo, Stage
+from trimast.master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
+from trimast.master.registry.records import Drain, MachineId, MachineRecord, SecretKey
+from trimast.master.registry.reservations import (
+    AcknowledgeOperation,
+    ConvertResources,
+    RemoveDestroyedVolumes,
+)
+from trimast.master.registry.roles import RoleChange, SetRoles
+from trimast.master.registry.secrets import DeleteSecret, SetSecret
+from trimast.master.registry.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchGroup,
+    LaunchTask,
+    MarkTaskGone,
+    RequestKill,
+    UpdateTaskStatus,
+)
+from trimast.master.registry.versions import AdoptRules
 from trimast.model.agent import BrokenGpu, HeldVolume
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId

@@ -3,10 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.apply import apply
-from master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
-from master.registry.command import Command, Entry
-from master.registry.logins import (
+from tests.master.registry.commands import ALICE, FOR_AGENTS, FOR_ALICE, FOUND
+from trimast.master.registry.apply import apply
+from trimast.master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.logins import (
     LINK_MS,
     SESSION_MS,
     SESSIONS_MAX,
@@ -15,12 +16,11 @@ from master.registry.logins import (
     ExpireSessions,
     OpenSession,
 )
-from master.registry.outcome import Applied
-from master.registry.records import SecretKey
-from master.registry.secrets import SetSecret
-from master.registry.state import RegistryState
-from master.registry.versions import AdoptRules
-from tests.master.registry.commands import ALICE, FOR_AGENTS, FOR_ALICE, FOUND
+from trimast.master.registry.outcome import Applied
+from trimast.master.registry.records import SecretKey
+from trimast.master.registry.secrets import SetSecret
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.versions import AdoptRules
 from trimast.model.access import Grant, Level, validate_granted_roles
 from trimast.model.identity import IdentityKind
 

@@ -1,9 +1,9 @@
 """The masters assign each user a uid, once all of them support that."""
 
-from master.registry.auth import GrantAccess, MapAccount, RevokeIdentity
-from master.registry.command import Commit
-from master.registry.state import RegistryState
 from trimast.auth.codec import access_rules_from_proto, access_rules_to_proto
+from trimast.master.registry.auth import GrantAccess, MapAccount, RevokeIdentity
+from trimast.master.registry.command import Commit
+from trimast.master.registry.state import RegistryState
 from trimast.model.access import Grant, Level
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.identity import IdentityKind

@@ -3,14 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
-from master.registry.auth import CreateToken, EnrollIdentity, RevokeIdentity
-from master.registry.outcome import Applied
-from master.registry.tasks import LaunchTask
 from tests.master.led_cluster import AGENT_INFO, FRAMEWORK, TWO_CORES, a_task
 from tests.master.registry.commands import AGENT as S7
 from tests.master.registry.commands import FOR_AGENTS, SMALL
 from tests.master.registry.test_ownership import Cluster
+from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
+from trimast.master.registry.auth import CreateToken, EnrollIdentity, RevokeIdentity
+from trimast.master.registry.outcome import Applied
+from trimast.master.registry.tasks import LaunchTask
 from trimast.model.agent import AgentInfo, AgentTraits
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind

@@ -5,25 +5,6 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from master.registry.agents import AdmitAgent, MarkAgentUnreachable
-from master.registry.apply import apply
-from master.registry.command import Command, Entry
-from master.registry.epochs import BeginEpoch
-from master.registry.frameworks import (
-    AdmitFramework,
-    MarkFrameworkDisconnected,
-    RemoveFramework,
-    RetireTasks,
-)
-from master.registry.outcome import APPLIED, Applied, Outcome
-from master.registry.records import FrameworkState, KillRequest
-from master.registry.state import COMPLETED_TASKS_MAX, RegistryState
-from master.registry.tasks import (
-    AcknowledgeStatusUpdate,
-    LaunchTask,
-    MarkTaskGone,
-    UpdateTaskStatus,
-)
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -36,6 +17,25 @@ from tests.master.led_cluster import (
     a_task,
 )
 from tests.master.registry.every_command import EVERY_COMMAND
+from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.epochs import BeginEpoch
+from trimast.master.registry.frameworks import (
+    AdmitFramework,
+    MarkFrameworkDisconnected,
+    RemoveFramework,
+    RetireTasks,
+)
+from trimast.master.registry.outcome import APPLIED, Applied, Outcome
+from trimast.master.registry.records import FrameworkState, KillRequest
+from trimast.master.registry.state import COMPLETED_TASKS_MAX, RegistryState
+from trimast.master.registry.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchTask,
+    MarkTaskGone,
+    UpdateTaskStatus,
+)
 from trimast.model.ids import AgentId, FrameworkId, MasterId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState

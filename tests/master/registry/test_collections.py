@@ -6,20 +6,6 @@ from typing import Any
 
 import pytest
 
-from master.registry.apply import apply
-from master.registry.collections import (
-    UndoableCounter,
-    UndoableDict,
-    UndoLog,
-    add_key,
-    drop_key,
-    keep_newest,
-    undoable,
-)
-from master.registry.command import Entry
-from master.registry.jobs.starts import AgentAssignment, StartInstances
-from master.registry.state import RegistryState
-from master.registry.tasks import LaunchGroup
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import (
     AGENT,
@@ -29,6 +15,20 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_task,
 )
+from trimast.master.registry.apply import apply
+from trimast.master.registry.collections import (
+    UndoableCounter,
+    UndoableDict,
+    UndoLog,
+    add_key,
+    drop_key,
+    keep_newest,
+    undoable,
+)
+from trimast.master.registry.command import Entry
+from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import LaunchGroup
 from trimast.model.ids import TaskId
 
 

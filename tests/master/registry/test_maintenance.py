@@ -1,9 +1,9 @@
 """The schedule of maintenance, and machines that are down."""
 
-from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import MachineId, MachineRecord
 from tests.master.registry.test_apply import Story
+from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import MachineId, MachineRecord
 from trimast.model.refusal import RefusalReason
 
 HERE, THERE = MachineId("here", "10.0.0.1"), MachineId("there")

@@ -3,17 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.apply import apply
-from master.registry.auth import GrantAccess, RevokeIdentity
-from master.registry.command import Command, Entry
-from master.registry.frameworks import AdmitFramework, RemoveFramework
-from master.registry.jobs.cron import RunCronJob
-from master.registry.jobs.records import StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.outcome import Applied, Outcome
-from master.registry.state import RegistryState
-from master.registry.tasks import RequestKill
 from tests.master.led_cluster import (
     FRAMEWORK,
     FRAMEWORK_INFO,
@@ -22,6 +11,17 @@ from tests.master.led_cluster import (
     a_task,
 )
 from tests.master.registry.commands import FOUND
+from trimast.master.registry.apply import apply
+from trimast.master.registry.auth import GrantAccess, RevokeIdentity
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.outcome import Applied, Outcome
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName, TaskId

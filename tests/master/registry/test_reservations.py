@@ -3,28 +3,28 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from master.registry import reservations
-from master.registry.agents import AdmitAgent, MarkAgentUnreachable
-from master.registry.apply import apply
-from master.registry.command import Command, Entry
-from master.registry.frameworks import AdmitFramework, RemoveFramework
-from master.registry.outcome import APPLIED, Outcome
-from master.registry.reservations import (
+from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
+from trimast.framework.operations import create_volume, destroy_volumes, reserve, tracked, unreserve
+from trimast.master.registry import reservations
+from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.outcome import APPLIED, Outcome
+from trimast.master.registry.reservations import (
     AcknowledgeOperation,
     ConvertResources,
     RemoveDestroyedVolumes,
 )
-from master.registry.snapshot import capture
-from master.registry.state import RegistryState
-from master.registry.tasks import LaunchTask
-from master.server.registry_codec import (
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import LaunchTask
+from trimast.master.server.registry_codec import (
     SnapshotDecoder,
     command_from_bytes,
     command_to_bytes,
     snapshot_chunks,
 )
-from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
-from trimast.framework.operations import create_volume, destroy_volumes, reserve, tracked, unreserve
 from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
 from trimast.model.ids import OperationId, TaskId
 from trimast.model.operation import Operation

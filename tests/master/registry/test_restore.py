@@ -2,11 +2,6 @@
 
 from dataclasses import replace
 
-from master.leader.effects import LeaderEffect, SendOrder
-from master.registry.records import TaskRecord
-from master.registry.restore import begin_restored_cluster
-from master.registry.snapshot import RegistrySnapshot, capture
-from master.registry.state import RegistryState
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -20,6 +15,11 @@ from tests.master.led_cluster import (
     a_welcome,
     orders_in,
 )
+from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.restore import begin_restored_cluster
+from trimast.master.registry.snapshot import RegistrySnapshot, capture
+from trimast.master.registry.state import RegistryState
 from trimast.mesos.zookeeper.nodes import GROUP, nodes_for
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (

@@ -3,15 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.agents import AdmitAgent
-from master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
-from master.registry.ownership import owner_of_framework
-from master.registry.reservations import AcknowledgeOperation
-from master.registry.retention import RECORD_BYTES
-from master.registry.snapshot import capture
-from master.registry.tasks import AcknowledgeStatusUpdate, LaunchTask, UpdateTaskStatus
-from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from master.views.rows import task_row
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -23,6 +14,15 @@ from tests.master.led_cluster import (
 )
 from tests.master.registry.test_apply import Story, a_story_with_a_task
 from tests.master.registry.test_reservations import OPERATION, registry_with_operation
+from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
+from trimast.master.registry.ownership import owner_of_framework
+from trimast.master.registry.reservations import AcknowledgeOperation
+from trimast.master.registry.retention import RECORD_BYTES
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.tasks import AcknowledgeStatusUpdate, LaunchTask, UpdateTaskStatus
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
+from trimast.master.views.rows import task_row
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ContainerStatus, ImageInfo, Volume

@@ -2,10 +2,10 @@
 
 from msgspec.structs import replace
 
-from master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
-from master.registry.outcome import Applied, Outcome
 from tests.master.registry.commands import ALICE, FOR_AGENTS
 from tests.master.registry.test_ownership import Cluster
+from trimast.master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
+from trimast.master.registry.outcome import Applied, Outcome
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import RefusalReason, Refused

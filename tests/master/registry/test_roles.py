@@ -2,10 +2,10 @@
 
 import pytest
 
-from master.registry.outcome import APPLIED, Outcome
-from master.registry.records import RoleRecord
-from master.registry.roles import RoleChange, SetRoles, change_from_fields
 from tests.master.registry.test_apply import Story
+from trimast.master.registry.outcome import APPLIED, Outcome
+from trimast.master.registry.records import RoleRecord
+from trimast.master.registry.roles import RoleChange, SetRoles, change_from_fields
 from trimast.model.refusal import Refused
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
 

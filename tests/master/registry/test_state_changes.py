@@ -3,7 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.auth import (
+from tests.master.registry.commands import (
+    AGENT,
+    ALICE,
+    AUTHORITY,
+    FOR_AGENTS,
+    FOUND,
+    M1,
+    NEXT_AUTHORITY,
+)
+from trimast.master.registry.auth import (
     KEYS_MAX,
     AccessCommand,
     CreateToken,
@@ -16,16 +25,7 @@ from master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from master.registry.auth_state import AccessState
-from tests.master.registry.commands import (
-    AGENT,
-    ALICE,
-    AUTHORITY,
-    FOR_AGENTS,
-    FOUND,
-    M1,
-    NEXT_AUTHORITY,
-)
+from trimast.master.registry.auth_state import AccessState
 from trimast.model.access import FULL_ACCESS, Grant, IdentityRecord, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import RefusalReason, Refused

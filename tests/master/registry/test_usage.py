@@ -2,10 +2,17 @@
 
 from msgspec.structs import replace
 
-from master.registry.tasks import UpdateTaskStatus
-from master.registry.usage import DAY_MS, RETENTION_DAYS, USES_MAX, Usage, UsageKey, record_usage
 from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK, a_report
 from tests.master.registry.test_apply import a_story_with_a_task
+from trimast.master.registry.tasks import UpdateTaskStatus
+from trimast.master.registry.usage import (
+    DAY_MS,
+    RETENTION_DAYS,
+    USES_MAX,
+    Usage,
+    UsageKey,
+    record_usage,
+)
 from trimast.model.ids import TaskKey
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState

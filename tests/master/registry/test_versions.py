@@ -2,13 +2,13 @@
 
 import pytest
 
-from master.registry.apply import apply
-from master.registry.command import Command, Entry
-from master.registry.commands import COMMANDS
-from master.registry.outcome import APPLIED
-from master.registry.state import RegistryState
-from master.registry.versions import COMMAND_VERSION, AdoptRules, validate_supported
 from tests.master.registry.every_command import EVERY_COMMAND
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.commands import COMMANDS
+from trimast.master.registry.outcome import APPLIED
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules, validate_supported
 from trimast.model.refusal import Refused
 
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.server.admission import REGISTERING_MAX, Admission
-from master.server.deaf_time import GAP_MAX_MS, DeafTime
+from trimast.master.server.admission import REGISTERING_MAX, Admission
+from trimast.master.server.deaf_time import GAP_MAX_MS, DeafTime
 
 
 def test_agents_are_invited_in_order_as_others_finish() -> None:
@@ -38,7 +38,7 @@ def test_agents_that_never_read_their_invitations_do_not_block_others(
         *_, last = [admission.enqueue() for _ in range(REGISTERING_MAX + 1)]
         await asyncio.wait_for(last.invited, 20)
 
-    monkeypatch.setattr("master.server.admission.WELCOME_WITHIN_S", 0)
+    monkeypatch.setattr("trimast.master.server.admission.WELCOME_WITHIN_S", 0)
     asyncio.run(story())
 
 

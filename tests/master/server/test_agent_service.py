@@ -9,13 +9,6 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from master.leader.events import LeaderEvent
-from master.server.admission import Admission
-from master.server.agent_service import AgentService, event_from_message, messages_from_orders
-from master.server.leader_check import LeaderCheck
-from master.server.streams import IdleStreams, Streams
-from protos.trimast.v1 import agent_link_pb2
-from protos.trimast.v1.cluster_pb2 import GetLeaderReply
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -28,6 +21,15 @@ from tests.master.led_cluster import (
     a_welcome,
 )
 from tests.master.server.fake_context import Aborted, FakeContext
+from trimast.master.leader.events import LeaderEvent
+from trimast.master.server.admission import Admission
+from trimast.master.server.agent_service import (
+    AgentService,
+    event_from_message,
+    messages_from_orders,
+)
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.streams import IdleStreams, Streams
 from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.statuses import EXIT_CODE_LABEL, status_report_to_proto
 from trimast.mesos.codecs.tasks import task_info_from_proto
@@ -49,6 +51,8 @@ from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
 from trimast.net.messages import BadMessage
+from trimast.protos.trimast.v1 import agent_link_pb2
+from trimast.protos.trimast.v1.cluster_pb2 import GetLeaderReply
 
 HELLO = agent_link_pb2.AgentMessage(
     hello=agent_link_pb2.Hello(agent_id=AGENT, info=agent_info_to_proto(AGENT_INFO))

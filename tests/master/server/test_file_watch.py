@@ -7,7 +7,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from master.server.file_watch import FileWatch, count_open_files
+from trimast.master.server.file_watch import FileWatch, count_open_files
 from trimast.net.open_files import share_open_files
 
 

@@ -7,14 +7,14 @@ import grpc.aio
 import pytest
 from google.protobuf.message import Message
 
-from master.server.grpc_status import (
+from tests.master.server.fake_context import Aborted, FakeContext
+from trimast.master.server.grpc_status import (
     TEXT_CHARS_MAX,
     abort,
     http_status_of,
     mesos_status_of,
     status_of,
 )
-from tests.master.server.fake_context import Aborted, FakeContext
 from trimast.model.refusal import RefusalReason
 from trimast.net.failover import Failure, failure_of
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from master.server.health import validate_ready
-from replication.replicated_log import LogStatus
+from trimast.master.server.health import validate_ready
+from trimast.replication.replicated_log import LogStatus
 
 
 def status(*, leader: str | None = "m2", reported: int = 5_000, applied: int = 5_000) -> LogStatus:

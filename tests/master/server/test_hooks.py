@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from master.server.hooks import run_hook
+from trimast.master.server.hooks import run_hook
 
 TOKEN = "trimast1-a-secret@10.0.0.1:5050"
 

@@ -2,10 +2,10 @@
 
 import asyncio
 
-from agent.server.link_codec import OrderDecoder, message_to_protos
-from master.server.agent_service import messages_from_orders
 from tests.master.led_cluster import FRAMEWORK, LINK
 from tests.master.server.test_agent_service import HELLO, Master
+from trimast.agent.server.link_codec import OrderDecoder, message_to_protos
+from trimast.master.server.agent_service import messages_from_orders
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import Inventory, Ping

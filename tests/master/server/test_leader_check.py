@@ -3,11 +3,15 @@
 import asyncio
 from collections.abc import Callable
 
-from master.server.leader_check import await_callback, transfer_before_shutdown, transfer_leadership
-from replication.replicated_log import TransferOutcome
 from tests.replication.in_memory import InMemoryLog
 from tests.replication.real_cluster import Recorder
 from tests.virtual_time_loop import run_in_virtual_time
+from trimast.master.server.leader_check import (
+    await_callback,
+    transfer_before_shutdown,
+    transfer_leadership,
+)
+from trimast.replication.replicated_log import TransferOutcome
 
 
 def log_that_is_led(later: Callable[[Callable[[], None]], object]) -> InMemoryLog:

@@ -7,28 +7,28 @@ from collections.abc import Callable
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.leader.dispatch import Leader
-from master.leader.effects import LeaderEffect, RespondToOperator
-from master.leader.events import (
+from tests.master.led_cluster import STREAM, a_cluster_with_agent_and_framework
+from tests.replication.in_memory import InMemoryLog
+from tests.virtual_time_loop import run_in_virtual_time
+from trimast.master.leader.dispatch import Leader
+from trimast.master.leader.effects import LeaderEffect, RespondToOperator
+from trimast.master.leader.events import (
     CommandDecided,
     CommandRequested,
     DeadlinePassed,
     LeaderEvent,
     OffersRevived,
 )
-from master.leader.settings import LeaderSettings
-from master.leader.timers import RULES_AGAIN_MS
-from master.metrics.counters import MasterMetrics
-from master.registry.agents import DrainAgent
-from master.registry.command import Command
-from master.registry.epochs import ConfirmQuorum, RecordInternalError
-from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.versions import COMMAND_VERSION
-from master.server.leadership import Leadership, RefusedRequests, TimedAllocation
-from master.server.registry_log import RegistryLog
-from tests.master.led_cluster import STREAM, a_cluster_with_agent_and_framework
-from tests.replication.in_memory import InMemoryLog
-from tests.virtual_time_loop import run_in_virtual_time
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.timers import RULES_AGAIN_MS
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.command import Command
+from trimast.master.registry.epochs import ConfirmQuorum, RecordInternalError
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.versions import COMMAND_VERSION
+from trimast.master.server.leadership import Leadership, RefusedRequests, TimedAllocation
+from trimast.master.server.registry_log import RegistryLog
 from trimast.model.ids import AgentId, MasterId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.process.clock import wall_ms
@@ -202,11 +202,13 @@ def test_a_command_that_a_master_does_not_know_is_refused(monkeypatch: pytest.Mo
 def test_a_rolling_upgrade_adopts_new_rules_after_the_last_master(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("master.leader.timers.COMMAND_VERSION", 2)
+    monkeypatch.setattr("trimast.master.leader.timers.COMMAND_VERSION", 2)
 
     async def upgrade() -> None:
         now_s = asyncio.get_running_loop().time
-        monkeypatch.setattr("master.server.leadership.monotonic_ms", lambda: round(now_s() * 1000))
+        monkeypatch.setattr(
+            "trimast.master.server.leadership.monotonic_ms", lambda: round(now_s() * 1000)
+        )
         master = OneMaster()
         state = master.registry_log.state
 
@@ -375,7 +377,9 @@ def test_a_leader_whose_clock_was_set_begins_a_new_epoch(monkeypatch: pytest.Mon
         master.lead()
         for ahead_ms, epoch in ((30_000, 1), (86_400_000, 2), (0, 3)):
             now_ms = wall_ms() + ahead_ms
-            monkeypatch.setattr("master.server.leadership.wall_ms", lambda at_ms=now_ms: at_ms)
+            monkeypatch.setattr(
+                "trimast.master.server.leadership.wall_ms", lambda at_ms=now_ms: at_ms
+            )
             master.ask(1)
             await asyncio.sleep(0)
             master.run_pending()

@@ -10,21 +10,21 @@ from typing import Any, cast
 
 import pytest
 
-from master.auth.audit import AuditLog
-from master.leader.decisions import on_command_requested
-from master.leader.effects import Propose, RespondToOperator
-from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
-from master.registry.apply import apply
-from master.registry.epochs import ConfirmQuorum
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.submission import ControlJob, JobAction
-from master.registry.outcome import APPLIED
-from master.registry.state import RegistryState
-from master.server.leadership import ActiveLeader
-from master.server.operator_requests import LeadershipLost, OperatorRequests
 from tests.master.led_cluster import LedCluster
 from trimast.auth.access_log import NAME, AccessLog
 from trimast.auth.principal import Principal, acting_for, unrestricted
+from trimast.master.auth.audit import AuditLog
+from trimast.master.leader.decisions import on_command_requested
+from trimast.master.leader.effects import Propose, RespondToOperator
+from trimast.master.leader.events import CommandRequested, LeaderEvent, PauseRequested
+from trimast.master.registry.apply import apply
+from trimast.master.registry.epochs import ConfirmQuorum
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.outcome import APPLIED
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.leadership import ActiveLeader
+from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName, TaskId

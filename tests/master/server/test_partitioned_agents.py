@@ -7,14 +7,14 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from master.server import partitioned_agents
-from master.server.partitioned_agents import (
+from trimast.auth.principal import ANYBODY, Principal
+from trimast.master.server import partitioned_agents
+from trimast.master.server.partitioned_agents import (
     AGENTS_MAX,
     REPORT_TTL_S,
     PartitionedAgents,
     partitioned_agent,
 )
-from trimast.auth.principal import ANYBODY, Principal
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind
 

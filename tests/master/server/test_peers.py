@@ -2,10 +2,10 @@
 
 import pytest
 
-from master.server.peers import MasterAddress, PeerDirectory, peers_from_text
-from replication.config import PeerAddress
-from replication.membership import BLANK, Configuration, Member
+from trimast.master.server.peers import MasterAddress, PeerDirectory, peers_from_text
 from trimast.model.ids import MasterId
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import BLANK, Configuration, Member
 
 M1, M2, M3 = (MasterId(name) for name in ("m1", "m2", "m3"))
 

@@ -4,8 +4,8 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 
-from master.server.leadership import DELAY_MAX_S, PER_ITERATION_MAX, ProposalBatcher
 from tests.virtual_time_loop import run_in_virtual_time
+from trimast.master.server.leadership import DELAY_MAX_S, PER_ITERATION_MAX, ProposalBatcher
 
 
 class Receiver:

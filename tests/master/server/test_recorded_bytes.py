@@ -8,45 +8,6 @@ from typing import Any, Final, get_args, get_type_hints
 from msgspec import Raw, msgpack
 from msgspec.structs import replace
 
-from master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
-from master.registry.apply import apply
-from master.registry.auth_state import BrowserSession
-from master.registry.command import Command, Entry
-from master.registry.commands import COMMANDS
-from master.registry.epochs import BeginEpoch
-from master.registry.frameworks import AdmitFramework, RemoveFramework
-from master.registry.jobs.attempts import Attempt, EndReason
-from master.registry.jobs.cron import RunCronJob
-from master.registry.jobs.limits import JobBudget
-from master.registry.jobs.records import JobRecord, StopReason
-from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
-from master.registry.jobs.starts import AgentAssignment, StartInstances
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.jobs.surges import SurgeInstances, SurgeStep
-from master.registry.outcome import Applied
-from master.registry.pool_records import PoolInfo
-from master.registry.pools import RequestMachines, SetPool
-from master.registry.records import (
-    Drain,
-    MachineId,
-    MachineRecord,
-    RoleRecord,
-    SecretKey,
-    TaskRecord,
-)
-from master.registry.reservations import ConvertResources
-from master.registry.secrets import SetSecret
-from master.registry.snapshot import RegistrySnapshot, capture
-from master.registry.state import RegistryState
-from master.registry.tasks import LaunchGroup, LaunchTask, RequestKill, UpdateTaskStatus
-from master.registry.usage import DAY_MS, UsageKey, record_usage
-from master.server.agent_service import messages_from_orders
-from master.server.registry_codec import (
-    SnapshotDecoder,
-    command_from_bytes,
-    command_to_bytes,
-    snapshot_chunks,
-)
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -60,6 +21,45 @@ from tests.master.registry.commands import FOUND, SMALL
 from tests.master.registry.every_command import EVERY_COMMAND
 from tests.recorded_bytes import assert_as_recorded
 from trimast.framework.operations import create_volume, reserve, tracked
+from trimast.master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
+from trimast.master.registry.apply import apply
+from trimast.master.registry.auth_state import BrowserSession
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.commands import COMMANDS
+from trimast.master.registry.epochs import BeginEpoch
+from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.jobs.attempts import Attempt, EndReason
+from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.limits import JobBudget
+from trimast.master.registry.jobs.records import JobRecord, StopReason
+from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
+from trimast.master.registry.outcome import Applied
+from trimast.master.registry.pool_records import PoolInfo
+from trimast.master.registry.pools import RequestMachines, SetPool
+from trimast.master.registry.records import (
+    Drain,
+    MachineId,
+    MachineRecord,
+    RoleRecord,
+    SecretKey,
+    TaskRecord,
+)
+from trimast.master.registry.reservations import ConvertResources
+from trimast.master.registry.secrets import SetSecret
+from trimast.master.registry.snapshot import RegistrySnapshot, capture
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import LaunchGroup, LaunchTask, RequestKill, UpdateTaskStatus
+from trimast.master.registry.usage import DAY_MS, UsageKey, record_usage
+from trimast.master.server.agent_service import messages_from_orders
+from trimast.master.server.registry_codec import (
+    SnapshotDecoder,
+    command_from_bytes,
+    command_to_bytes,
+    snapshot_chunks,
+)
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord

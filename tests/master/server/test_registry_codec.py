@@ -8,17 +8,15 @@ from msgspec import msgpack
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
-from master.registry.command import Command, Entry
-from master.registry.epochs import BeginEpoch
-from master.registry.frameworks import AdmitFramework
-from master.registry.tasks import AcknowledgeStatusUpdate, LaunchTask, UpdateTaskStatus
-from master.server.registry_codec import command_from_bytes, command_to_bytes
-from master.server.registry_log import RegistryLog
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import agent_link_pb2
 from tests.master.led_cluster import ONE_CORE, TASK, a_report, a_task
 from tests.master.registry.every_command import EVERY_COMMAND
 from tests.trimast.mesos.codecs.test_labels import DISCOVERY
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.epochs import BeginEpoch
+from trimast.master.registry.frameworks import AdmitFramework
+from trimast.master.registry.tasks import AcknowledgeStatusUpdate, LaunchTask, UpdateTaskStatus
+from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
+from trimast.master.server.registry_log import RegistryLog
 from trimast.mesos.codecs.statuses import status_report_from_proto, status_report_to_proto
 from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
@@ -30,6 +28,8 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage, check_text
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2
 
 _LABEL = st.text(st.characters(codec="utf-8"), max_size=5)
 

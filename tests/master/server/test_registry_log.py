@@ -2,14 +2,14 @@
 
 import pytest
 
-from master.registry.agents import DrainAgent
-from master.registry.command import Entry
-from master.registry.epochs import BeginEpoch, ConfirmQuorum
-from master.registry.outcome import APPLIED
-from master.registry.tasks import LaunchTask
-from master.server.registry_codec import command_to_bytes
-from master.server.registry_log import RegistryLog
 from tests.master.led_cluster import a_task
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.command import Entry
+from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum
+from trimast.master.registry.outcome import APPLIED
+from trimast.master.registry.tasks import LaunchTask
+from trimast.master.server.registry_codec import command_to_bytes
+from trimast.master.server.registry_log import RegistryLog
 from trimast.model.ids import AgentId, FrameworkId, MasterId, TaskId
 from trimast.model.refusal import RefusalReason, Refused
 

@@ -7,15 +7,21 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from master.registry.agents import AdmitAgent, MarkAgentUnreachable
-from master.registry.command import Command, Entry
-from master.registry.epochs import BeginEpoch
-from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
-from master.registry.jobs.records import JobRecord
-from master.registry.records import OperationRecord
-from master.registry.reservations import AcknowledgeOperation, ConvertResources
-from master.registry.state import RegistryState
-from master.registry.tasks import (
+from tests.master.led_cluster import AGENT_INFO, FRAMEWORK_INFO, a_report, a_task
+from trimast.framework.operations import reserve, tracked
+from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.epochs import BeginEpoch
+from trimast.master.registry.frameworks import (
+    AdmitFramework,
+    MarkFrameworkDisconnected,
+    RemoveFramework,
+)
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import OperationRecord
+from trimast.master.registry.reservations import AcknowledgeOperation, ConvertResources
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import (
     AcknowledgeStatusUpdate,
     LaunchGroup,
     LaunchTask,
@@ -23,13 +29,14 @@ from master.registry.tasks import (
     RequestKill,
     UpdateTaskStatus,
 )
-from master.registry.usage import DAY_MS, USED_MAX, UsageKey, record_usage
-from master.registry.versions import AdoptRules
-from master.server.registry_codec import SnapshotDecoder, command_from_bytes, command_to_bytes
-from master.server.registry_log import RegistryLog
-from replication.state_machine import SnapshotUnreadable
-from tests.master.led_cluster import AGENT_INFO, FRAMEWORK_INFO, a_report, a_task
-from trimast.framework.operations import reserve, tracked
+from trimast.master.registry.usage import DAY_MS, USED_MAX, UsageKey, record_usage
+from trimast.master.registry.versions import AdoptRules
+from trimast.master.server.registry_codec import (
+    SnapshotDecoder,
+    command_from_bytes,
+    command_to_bytes,
+)
+from trimast.master.server.registry_log import RegistryLog
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, MasterId, OperationId, TaskId
 from trimast.model.jobs.parser import job_from_fields
@@ -37,6 +44,7 @@ from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage
+from trimast.replication.state_machine import SnapshotUnreadable
 
 AGENTS = [AgentId("a1"), AgentId("a2"), AgentId("a3")]
 FRAMEWORKS = [FrameworkId("f1"), FrameworkId("f2")]

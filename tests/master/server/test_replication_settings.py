@@ -6,19 +6,19 @@ from pathlib import Path
 
 import pytest
 
-from master.config import MasterConfig
-from master.server.peers import MasterAddress, PeerDirectory
-from master.server.replication_settings import (
+from trimast.auth.identity_directory import MASTERS_FILE, SEAL_FILE, write_masters
+from trimast.master.config import MasterConfig
+from trimast.master.server.peers import MasterAddress, PeerDirectory
+from trimast.master.server.replication_settings import (
     check_members_known,
     follow_address,
     persist_members,
     read_last_members,
     replication_config,
 )
-from replication.config import PeerAddress
-from replication.membership import Configuration, Member
-from trimast.auth.identity_directory import MASTERS_FILE, SEAL_FILE, write_masters
 from trimast.model.ids import MasterId
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration, Member
 
 PEERS = ("m1=127.0.0.1:11/127.0.0.1:12/127.0.0.1:13", "m2=127.0.0.1:21/127.0.0.1:22/127.0.0.1:23")
 
@@ -40,7 +40,7 @@ M1 = MasterAddress("m1:3", "m1:2", "m1:0")
 def test_members_are_remembered_as_they_change(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("master.server.replication_settings._CHECK_EVERY_S", 0.001)
+    monkeypatch.setattr("trimast.master.server.replication_settings._CHECK_EVERY_S", 0.001)
     configuration = Configuration(1, {"m1": Member("a", PeerAddress("m1", 3), M1.note)})
 
     async def wait_until_stored(master_id: str) -> None:

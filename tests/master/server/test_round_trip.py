@@ -6,22 +6,19 @@ from random import Random
 import pytest
 from google.protobuf.message import DecodeError, Message
 
-from master.leader.events import FrameworkSubscribed, OffersAccepted
-from master.leader.presence import StreamId
-from master.mesos.scheduler_codec import event_from_call
-from master.registry.agents import AdmitAgent
-from master.registry.command import Command, Entry
-from master.registry.frameworks import AdmitFramework
-from master.registry.tasks import LaunchTask, UpdateTaskStatus
-from master.server.agent_service import event_from_message
-from master.server.registry_codec import command_from_bytes, command_to_bytes
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from protos.trimast.v1 import agent_link_pb2
 from tests.fuzz.end_to_end.message_mutations import change_message, message_to_bytes
 from tests.fuzz.end_to_end.requests import Change
 from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_report
 from tests.trimast.mesos.codecs.test_tasks import FULL
+from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted
+from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.scheduler_codec import event_from_call
+from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.frameworks import AdmitFramework
+from trimast.master.registry.tasks import LaunchTask, UpdateTaskStatus
+from trimast.master.server.agent_service import event_from_message
+from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
 from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.frameworks import framework_info_to_proto
 from trimast.mesos.codecs.statuses import status_report_to_proto
@@ -30,6 +27,9 @@ from trimast.model.agent_link import Hello, LinkId, StatusReports
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage, check_text
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2
 
 CHANGES = 300
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 import grpc
 import pytest
 
-from master.server.streams import (
+from trimast.master.server.streams import (
     BATCH_MAX,
     MESSAGES_MAX,
     IdleStreamError,

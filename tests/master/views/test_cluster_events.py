@@ -2,22 +2,6 @@
 
 from msgspec.structs import replace
 
-from master.leader.presence import StreamId
-from master.registry.agents import AdmitAgent, MarkAgentUnreachable
-from master.registry.command import Command, Entry
-from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
-from master.registry.outcome import APPLIED, Applied, Outcome, refused
-from master.registry.tasks import AcknowledgeStatusUpdate, LaunchGroup, LaunchTask, UpdateTaskStatus
-from master.views.cluster_events import (
-    AgentRemoved,
-    ClusterEvent,
-    FrameworkAdded,
-    FrameworkRemoved,
-    FrameworkUpdated,
-    TaskAdded,
-    TaskUpdated,
-    cluster_events,
-)
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import (
     AGENT,
@@ -29,6 +13,31 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
     a_task,
+)
+from trimast.master.leader.presence import StreamId
+from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.frameworks import (
+    AdmitFramework,
+    MarkFrameworkDisconnected,
+    RemoveFramework,
+)
+from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
+from trimast.master.registry.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchGroup,
+    LaunchTask,
+    UpdateTaskStatus,
+)
+from trimast.master.views.cluster_events import (
+    AgentRemoved,
+    ClusterEvent,
+    FrameworkAdded,
+    FrameworkRemoved,
+    FrameworkUpdated,
+    TaskAdded,
+    TaskUpdated,
+    cluster_events,
 )
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.jobs.info import JOBS

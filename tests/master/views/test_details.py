@@ -1,8 +1,15 @@
 """The share, the offers and the filters of one framework."""
 
-from master.leader.events import OffersDeclined
-from master.registry.state import RegistryState
-from master.views.details import (
+from tests.master.led_cluster import (
+    AGENT,
+    FRAMEWORK,
+    STREAM,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+)
+from trimast.master.leader.events import OffersDeclined
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.details import (
     FrameworkDetails,
     HeldOffer,
     ReservationRow,
@@ -10,13 +17,6 @@ from master.views.details import (
     framework_details,
     reservation_rows,
     volume_rows,
-)
-from tests.master.led_cluster import (
-    AGENT,
-    FRAMEWORK,
-    STREAM,
-    LedCluster,
-    a_cluster_with_agent_and_framework,
 )
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import Kind, VolumeName

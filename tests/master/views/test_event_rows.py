@@ -4,8 +4,8 @@ import asyncio
 
 from msgspec.structs import astuple
 
-from master.views.event_rows import EventRow, ListedEvent, select_events
-from master.views.events import LogEvent, Subject
+from trimast.master.views.event_rows import EventRow, ListedEvent, select_events
+from trimast.master.views.events import LogEvent, Subject
 from trimast.process.event_loop import run_in_slices
 
 EVENTS = [

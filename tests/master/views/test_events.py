@@ -2,12 +2,12 @@
 
 from msgspec.structs import replace
 
-from master.registry.jobs.submission import JobAction
-from master.server.registry_codec import command_to_bytes
-from master.server.registry_log import RegistryLog
-from master.views.events import EventRing, LogEvent, Subject
 from tests.master.job_cluster import JobCluster
 from tests.master.led_cluster import TASK, LedCluster, a_cluster_with_agent_and_framework, a_report
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.server.registry_codec import command_to_bytes
+from trimast.master.server.registry_log import RegistryLog
+from trimast.master.views.events import EventRing, LogEvent, Subject
 from trimast.model.ids import JobName
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState

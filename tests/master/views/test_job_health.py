@@ -1,12 +1,12 @@
 """Failing services and cron jobs are found, explained, and forgotten when they recover."""
 
-from master.registry.jobs.lifecycle import HEALTHY_MS, LONGEST_DELAY_MS
-from master.registry.jobs.submission import JobAction
-from master.views.job_health import CRASH_LOOP_FAILURES, FAILING_JOBS_MAX, summarize_jobs
-from master.views.job_rows import explanation, job_details, job_row
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.leader.jobs.test_cron import NIGHTLY, pass_time, scheduled
 from tests.master.led_cluster import WALL_OFFSET_MS
+from trimast.master.registry.jobs.lifecycle import HEALTHY_MS, LONGEST_DELAY_MS
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.views.job_health import CRASH_LOOP_FAILURES, FAILING_JOBS_MAX, summarize_jobs
+from trimast.master.views.job_rows import explanation, job_details, job_row
 from trimast.model.status import FailingJob, FailureKind, JobSummary
 from trimast.model.task_lifecycle import TaskState
 

@@ -6,14 +6,14 @@ from typing import TypeVar
 import pytest
 from msgspec.structs import replace
 
-from master.registry.jobs.submission import ControlJob, JobAction
-from master.views import job_report, timeline
-from master.views.events import ClusterHistory, LogEvent, Subject
-from master.views.job_definition import define_job
-from master.views.job_report import JobReport, report_job
-from master.views.timeline import Timeline, build_timeline
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import WALL_OFFSET_MS
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.views import job_report, timeline
+from trimast.master.views.events import ClusterHistory, LogEvent, Subject
+from trimast.master.views.job_definition import define_job
+from trimast.master.views.job_report import JobReport, report_job
+from trimast.master.views.timeline import Timeline, build_timeline
 from trimast.model.ids import TaskId
 from trimast.model.status_update import RunSummary, StatusReason
 from trimast.model.task_lifecycle import TaskState

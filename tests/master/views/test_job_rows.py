@@ -2,11 +2,18 @@
 
 from msgspec.structs import replace
 
-from master.registry.jobs.submission import JobAction
-from master.views.job_rows import Calls, explanation, holder_of, job_details, job_row, job_rows
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import FRAMEWORK_INFO, a_task
 from tests.master.views.test_service_addresses import a_service, report
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.views.job_rows import (
+    Calls,
+    explanation,
+    holder_of,
+    job_details,
+    job_row,
+    job_rows,
+)
 from trimast.model.agent_link import Pong, TaskSample
 from trimast.model.ids import TaskId
 from trimast.model.status_update import CallCounts, RunSummary

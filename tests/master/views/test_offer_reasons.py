@@ -2,15 +2,6 @@
 
 from collections import Counter
 
-from master.leader.events import (
-    CommandRequested,
-    FrameworkDisconnected,
-    OffersDeclined,
-    OffersSuppressed,
-)
-from master.registry.agents import DrainAgent
-from master.registry.records import Drain
-from master.views.offer_reasons import reasons, verdicts
 from tests.master.leader.test_operator_commands import ask
 from tests.master.led_cluster import (
     AGENT,
@@ -19,6 +10,15 @@ from tests.master.led_cluster import (
     LedCluster,
     a_cluster_with_agent_and_framework,
 )
+from trimast.master.leader.events import (
+    CommandRequested,
+    FrameworkDisconnected,
+    OffersDeclined,
+    OffersSuppressed,
+)
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.records import Drain
+from trimast.master.views.offer_reasons import reasons, verdicts
 from trimast.model.operation import OperationKind
 from trimast.model.resources import Resources
 

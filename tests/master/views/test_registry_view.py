@@ -2,16 +2,6 @@
 
 from dataclasses import replace
 
-from master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
-from master.registry.records import AgentState
-from master.views.registry_view import (
-    BATCH_SIZE,
-    Groups,
-    RegistryView,
-    group,
-    statuses_of,
-    take_view,
-)
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -21,6 +11,16 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
     updates_in,
+)
+from trimast.master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
+from trimast.master.registry.records import AgentState
+from trimast.master.views.registry_view import (
+    BATCH_SIZE,
+    Groups,
+    RegistryView,
+    group,
+    statuses_of,
+    take_view,
 )
 from trimast.mesos.codecs.statuses import status_to_proto
 from trimast.model.ids import TaskKey

@@ -3,21 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.events import AgentDisconnected
-from master.registry.records import TaskRecord
-from master.registry.roles import SetRoles, change_from_fields
-from master.registry.state import RegistryState
-from master.views.registry_view import take_view
-from master.views.roles import (
-    RoleRow,
-    ports_by_role,
-    role_rows,
-    shares_of_offers,
-    shares_of_tasks,
-    tasks_by_agent,
-    validate_guarantees,
-    validate_names,
-)
 from tests.master.job_cluster import JobCluster
 from tests.master.led_cluster import (
     AGENT,
@@ -27,6 +12,21 @@ from tests.master.led_cluster import (
     LedCluster,
     a_cluster_with_agent_and_framework,
     a_task,
+)
+from trimast.master.leader.events import AgentDisconnected
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.roles import SetRoles, change_from_fields
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.registry_view import take_view
+from trimast.master.views.roles import (
+    RoleRow,
+    ports_by_role,
+    role_rows,
+    shares_of_offers,
+    shares_of_tasks,
+    tasks_by_agent,
+    validate_guarantees,
+    validate_names,
 )
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, TaskId

@@ -3,9 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
-from master.registry.state import RegistryState
-from master.views.rows import TaskRow
 from tests.master.api.listed import agent_rows, framework_rows, offer_rows, task_rows
 from tests.master.job_cluster import JobCluster
 from tests.master.led_cluster import (
@@ -20,6 +17,9 @@ from tests.master.led_cluster import (
     a_report,
     a_task,
 )
+from trimast.master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.rows import TaskRow
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources

@@ -2,9 +2,14 @@
 
 from msgspec.structs import replace
 
-from master.registry.records import AgentState
-from master.views.service_addresses import InstanceAddress, address_of, numbers_of, services_of
 from tests.master.job_cluster import JobCluster, an_agent
+from trimast.master.registry.records import AgentState
+from trimast.master.views.service_addresses import (
+    InstanceAddress,
+    address_of,
+    numbers_of,
+    services_of,
+)
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState

@@ -2,11 +2,6 @@
 
 from msgspec.structs import replace
 
-from master.leader.effects import ConfirmSubscription, SendOrder
-from master.registry.failovers import Reconnection, Reconnections, RecordFailover
-from master.registry.outcome import Applied
-from master.registry.tasks import MarkTaskGone
-from master.views.takeover import Takeover
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -17,6 +12,11 @@ from tests.master.led_cluster import (
     a_report,
     a_welcome,
 )
+from trimast.master.leader.effects import ConfirmSubscription, SendOrder
+from trimast.master.registry.failovers import Reconnection, Reconnections, RecordFailover
+from trimast.master.registry.outcome import Applied
+from trimast.master.registry.tasks import MarkTaskGone
+from trimast.master.views.takeover import Takeover
 from trimast.model.agent_link import KillTask, LinkId
 from trimast.model.ids import AgentId, MasterId, TaskId, TaskKey
 from trimast.model.status_update import StatusSource

@@ -4,20 +4,20 @@ import logging
 
 import pytest
 
-from replication.node.fail_stop import Fatal, FatalCause
-from replication.replicated_log import (
+from tests.replication.lone_replica import LoneReplica, entries, lone_replica
+from tests.simulation.raft.disk import failing
+from tests.simulation.raft.world import simulated
+from trimast.replication.node.fail_stop import Fatal, FatalCause
+from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,
     ProposalRefused,
     ReadReady,
     RefusalCause,
 )
-from replication.transport import messages as msg
-from replication.transport.messages import Append, Matched, Vote
-from replication.transport.wire import MalformedFrame
-from tests.replication.lone_replica import LoneReplica, entries, lone_replica
-from tests.simulation.raft.disk import failing
-from tests.simulation.raft.world import simulated
+from trimast.replication.transport import messages as msg
+from trimast.replication.transport.messages import Append, Matched, Vote
+from trimast.replication.transport.wire import MalformedFrame
 
 
 def elect(a: LoneReplica) -> None:

@@ -4,8 +4,8 @@ import errno
 
 import pytest
 
-from replication.node.fail_stop import FailStop, Fatal, FatalCause
-from replication.raft.applier import StateMachineRaised
+from trimast.replication.node.fail_stop import FailStop, Fatal, FatalCause
+from trimast.replication.raft.applier import StateMachineRaised
 
 
 def end_of(error: Exception) -> Fatal:

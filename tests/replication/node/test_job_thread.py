@@ -4,8 +4,8 @@ import asyncio
 import threading
 from collections.abc import Iterator
 
-from replication.node.workers import JobThread, pause_after
-from replication.storage.job_queue import Job
+from trimast.replication.node.workers import JobThread, pause_after
+from trimast.replication.storage.job_queue import Job
 
 
 class Completions:

@@ -1,6 +1,6 @@
 """Timeouts count only time in which the replica could read messages."""
 
-from replication.node.listening_clock import ListeningClock
+from trimast.replication.node.listening_clock import ListeningClock
 
 
 class Loop:

@@ -16,8 +16,8 @@ def import_all(name):
     for module in pkgutil.walk_packages(package.__path__, f"{name}."):
         importlib.import_module(module.name)
 
-import_all("replication")
-import_all("master")
+import_all("trimast.replication")
+import_all("trimast.master")
 from tests.replication.real_cluster import real_cluster, surely_commit, until
 
 class Unpickled(BaseException): ...

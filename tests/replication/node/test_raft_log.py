@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from replication.node.fail_stop import FatalCause
-from replication.node.raft_log import RaftLog
-from replication.replicated_log import Committed, ProposalRefused, RefusalCause
-from replication.storage.identity import DataDirectoryRefused
 from tests.replication.real_cluster import Recorder, commit, real_cluster, surely_commit, until
 from trimast.net.errors import CannotListen
+from trimast.replication.node.fail_stop import FatalCause
+from trimast.replication.node.raft_log import RaftLog
+from trimast.replication.replicated_log import Committed, ProposalRefused, RefusalCause
+from trimast.replication.storage.identity import DataDirectoryRefused
 
 
 def test_acknowledged_commands_survive_every_leader(tmp_path: Path) -> None:

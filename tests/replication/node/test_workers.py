@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from replication.node.raft_log import RaftLog
-from replication.node.workers import DiskThread
-from replication.replicated_log import Committed
-from replication.storage.wal_format import RecordKind, decode
-from replication.storage.wal_segments import Chunk, Flush
 from tests.replication.real_cluster import real_cluster, until
+from trimast.replication.node.raft_log import RaftLog
+from trimast.replication.node.workers import DiskThread
+from trimast.replication.replicated_log import Committed
+from trimast.replication.storage.wal_format import RecordKind, decode
+from trimast.replication.storage.wal_segments import Chunk, Flush
 
 WRITES = 5
 

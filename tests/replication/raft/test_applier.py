@@ -5,17 +5,17 @@ from random import Random
 
 import pytest
 
-from replication.config import PeerAddress, ReplicationConfig
-from replication.membership import Configuration, Member
-from replication.observer import NullObserver
-from replication.raft.applier import Applier, StateMachineRaised
-from replication.raft.proposals import Proposals
-from replication.replicated_log import Committed, ProposalOutcome
-from replication.storage import entry
-from replication.storage.term_file import TermFile
-from replication.storage.wal import Wal
 from tests.replication.real_cluster import Recorder
 from tests.simulation.raft.disk import SimDisk
+from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.observer import NullObserver
+from trimast.replication.raft.applier import Applier, StateMachineRaised
+from trimast.replication.raft.proposals import Proposals
+from trimast.replication.replicated_log import Committed, ProposalOutcome
+from trimast.replication.storage import entry
+from trimast.replication.storage.term_file import TermFile
+from trimast.replication.storage.wal import Wal
 
 
 class Log:

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from replication.storage.snapshot_file import SnapshotDamaged
 from tests.replication.real_cluster import RealCluster, commit, real_cluster, until
+from trimast.replication.storage.snapshot_file import SnapshotDamaged
 
 SETTINGS: dict[str, Any] = {
     "snapshot_after_entries": 50,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from replication.raft.digests import DIGESTS_MAX, Digests, StateDiverged
+from trimast.replication.raft.digests import DIGESTS_MAX, Digests, StateDiverged
 
 A, B, C = b"a-state", b"b-state", b"c-state"
 

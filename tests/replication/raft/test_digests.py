@@ -5,15 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from replication.config import MIB
-from replication.node.fail_stop import FatalCause
-from replication.raft import digests
-from replication.raft.digests import spacing_entries
-from replication.transport.messages import StateDigest
 from tests.replication.lone_replica import LoneReplica, body_of, entries, info_of, lone_replica
 from tests.replication.real_cluster import Recorder, real_cluster, surely_commit, until
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.config import MIB
+from trimast.replication.node.fail_stop import FatalCause
+from trimast.replication.raft import digests
+from trimast.replication.raft.digests import spacing_entries
+from trimast.replication.transport.messages import StateDigest
 
 
 def digests_said(b: LoneReplica, to: str = "a") -> list[StateDigest]:

@@ -4,10 +4,10 @@ from collections.abc import Callable
 
 import pytest
 
-from replication.raft.elections import Elections
-from replication.transport import messages as msg
 from tests.replication.lone_replica import entries, lone_replica
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.raft.elections import Elections
+from trimast.replication.transport import messages as msg
 
 
 def test_a_vote_counts_once() -> None:

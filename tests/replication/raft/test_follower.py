@@ -2,9 +2,9 @@
 
 import pytest
 
-from replication.raft.follower import Follower
-from replication.transport import messages as msg
 from tests.replication.lone_replica import entries, lone_replica
+from trimast.replication.raft.follower import Follower
+from trimast.replication.transport import messages as msg
 
 
 def test_a_repeated_old_append_drops_no_entries() -> None:

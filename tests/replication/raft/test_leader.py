@@ -4,20 +4,20 @@ from dataclasses import replace
 
 import pytest
 
-from replication.raft.leader import Progress
-from replication.reconfiguration.raft_instance import RaftInstance
-from replication.replicated_log import (
+from tests.replication.lone_replica import LoneReplica, body_of, info_of, lone_replica
+from tests.simulation.raft.replica import DISK_SYNC_S
+from tests.simulation.raft.world import simulated
+from trimast.replication.raft.leader import Progress
+from trimast.replication.reconfiguration.raft_instance import RaftInstance
+from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,
     ReadOutcome,
     ReadRefusalCause,
     ReadRefused,
 )
-from replication.storage import entry as storage_entry
-from replication.transport.messages import Append, Matched, Retry, Vote
-from tests.replication.lone_replica import LoneReplica, body_of, info_of, lone_replica
-from tests.simulation.raft.replica import DISK_SYNC_S
-from tests.simulation.raft.world import simulated
+from trimast.replication.storage import entry as storage_entry
+from trimast.replication.transport.messages import Append, Matched, Retry, Vote
 
 
 def lead(a: LoneReplica, voters: str, *, sync_s: float = DISK_SYNC_S) -> int:
@@ -326,7 +326,7 @@ def test_sending_to_a_follower_far_behind_pauses_half_of_the_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     resting_s = seconds_to_catch_up_with(6_000)
-    monkeypatch.setattr("replication.raft.leader._FAR_BEHIND_ENTRIES", 1 << 40)
+    monkeypatch.setattr("trimast.replication.raft.leader._FAR_BEHIND_ENTRIES", 1 << 40)
     at_once_s = seconds_to_catch_up_with(6_000)
     assert at_once_s < resting_s < 2 * at_once_s
 

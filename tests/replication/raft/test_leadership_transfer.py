@@ -2,18 +2,18 @@
 
 import pytest
 
-from replication.raft.elections import Elections
-from replication.replicated_log import (
+from tests.replication.lone_replica import lone_replica
+from tests.simulation.raft.replica import Replica
+from tests.simulation.raft.world import World, simulated
+from trimast.replication.raft.elections import Elections
+from trimast.replication.replicated_log import (
     Committed,
     ProposalOutcome,
     ProposalRefused,
     RefusalCause,
     TransferOutcome,
 )
-from replication.transport.messages import TimeoutNow, Vote, VoteRequest
-from tests.replication.lone_replica import lone_replica
-from tests.simulation.raft.replica import Replica
-from tests.simulation.raft.world import World, simulated
+from trimast.replication.transport.messages import TimeoutNow, Vote, VoteRequest
 
 
 def hand_over(replica: Replica, to: str | None = None) -> list[TransferOutcome]:

@@ -1,10 +1,10 @@
 """A read sees every write that was acknowledged before it began."""
 
-from replication.replicated_log import ReadOutcome, ReadReady, ReadRefusalCause, ReadRefused
-from replication.transport.messages import Heartbeat
 from tests.replication.lone_replica import body_of
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.replicated_log import ReadOutcome, ReadReady, ReadRefusalCause, ReadRefused
+from trimast.replication.transport.messages import Heartbeat
 
 NOT_LEADING = ReadRefused(ReadRefusalCause.NOT_LEADING)
 

@@ -6,12 +6,12 @@ from random import Random
 
 import pytest
 
-from replication.storage.snapshot_file import SnapshotInfo
-from replication.storage.snapshot_store import SnapshotStore
-from replication.transport import messages as msg
 from tests.replication.lone_replica import LoneReplica, entries, info_of, lone_replica
 from tests.simulation.raft.commands import CapturedCommands
 from tests.simulation.raft.disk import SimDisk
+from trimast.replication.storage.snapshot_file import SnapshotInfo
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.transport import messages as msg
 
 INDEX = 9
 STATE = [b"%d" % number * 400 for number in range(30)]

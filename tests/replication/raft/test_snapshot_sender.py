@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from replication.transport.messages import Append, SnapshotPart
 from tests.replication.lone_replica import body_of
 from tests.simulation.raft.disk import failing
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.transport.messages import Append, SnapshotPart
 
 SETTINGS: dict[str, Any] = {
     "snapshot_after_entries": 40,

@@ -8,13 +8,13 @@ from random import Random
 
 import pytest
 
-from replication.config import PeerAddress, ReplicationConfig
-from replication.membership import Configuration, Member
-from replication.reconfiguration.handshake import Handshake, RollbackDetector
-from replication.reconfiguration.store import MembershipStore
-from replication.storage.identity import IdentityFile
-from replication.transport import messages as msg
 from tests.simulation.raft.disk import SimDisk
+from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.reconfiguration.handshake import Handshake, RollbackDetector
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.storage.identity import IdentityFile
+from trimast.replication.transport import messages as msg
 
 PEERS = {name: PeerAddress("localhost", port) for name, port in (("a", 1), ("b", 2), ("c", 3))}
 NOTES = {name: f"note of {name}" for name in PEERS}

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from replication.config import PeerAddress, ReplicationConfig
-from replication.membership import (
+from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.membership import (
     ChangeOutcome,
     ChangeRefusalCause,
     ChangeRefused,
@@ -17,10 +17,10 @@ from replication.membership import (
     MembershipChanged,
     NewMember,
 )
-from replication.raft.leader import Progress
-from replication.reconfiguration.member_changes import MembershipChanger
-from replication.storage.configuration_codec import MEMBERS_MAX
-from replication.transport.messages import ReplicaInfo
+from trimast.replication.raft.leader import Progress
+from trimast.replication.reconfiguration.member_changes import MembershipChanger
+from trimast.replication.storage.configuration_codec import MEMBERS_MAX
+from trimast.replication.transport.messages import ReplicaInfo
 
 LAST_INDEX = 1_000
 WHERE = {name: PeerAddress(name, 5053) for name in "abcdefghijklmn"}

@@ -4,14 +4,14 @@ from random import Random
 
 import pytest
 
-from replication.config import PeerAddress
-from replication.membership import Configuration, Member
-from replication.reconfiguration.participation import ConfigurationSwitch
-from replication.reconfiguration.store import MembershipStore
-from replication.storage.identity import IdentityFile
-from replication.storage.wal import Wal
-from replication.storage.wal_segments import flush_now
 from tests.simulation.raft.disk import SimDisk
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.reconfiguration.participation import ConfigurationSwitch
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.storage.identity import IdentityFile
+from trimast.replication.storage.wal import Wal
+from trimast.replication.storage.wal_segments import flush_now
 
 
 class Disk:

@@ -4,16 +4,16 @@ from random import Random
 
 import pytest
 
-from replication.config import PeerAddress
-from replication.membership import Configuration, Member
-from replication.reconfiguration.repair import open_log
-from replication.reconfiguration.store import MembershipStore
-from replication.storage.identity import IdentityFile
-from replication.storage.term_file import COPIES, TermFileDamaged
-from replication.storage.wal import Wal
-from replication.storage.wal_format import WalDamaged
-from replication.storage.wal_segments import flush_now
 from tests.simulation.raft.disk import PowerLoss, SimDisk, losing_power_at
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.reconfiguration.repair import open_log
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.storage.identity import IdentityFile
+from trimast.replication.storage.term_file import COPIES, TermFileDamaged
+from trimast.replication.storage.wal import Wal
+from trimast.replication.storage.wal_format import WalDamaged
+from trimast.replication.storage.wal_segments import flush_now
 
 Opened = tuple[MembershipStore, Wal]
 

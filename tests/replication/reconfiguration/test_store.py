@@ -4,14 +4,14 @@ from random import Random
 
 import pytest
 
-from replication.config import PeerAddress
-from replication.membership import BLANK, Configuration, Member
-from replication.reconfiguration.store import MembershipStore
-from replication.storage.checked_file import CheckedFileDamaged
-from replication.storage.configuration_codec import CONFIGURATION_FILE
-from replication.storage.identity import STARTS_FILE, IdentityFile
-from replication.transport.messages import ReplicaInfo
 from tests.simulation.raft.disk import SimDisk
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import BLANK, Configuration, Member
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.storage.checked_file import CheckedFileDamaged
+from trimast.replication.storage.configuration_codec import CONFIGURATION_FILE
+from trimast.replication.storage.identity import STARTS_FILE, IdentityFile
+from trimast.replication.transport.messages import ReplicaInfo
 
 NOWHERE = PeerAddress("", 0)
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from replication.config import PeerAddress
-from replication.membership import Configuration, Member
-from replication.recovery.backup_file import (
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.recovery.backup_file import (
     BackupFile,
     BackupHeader,
     BackupRefused,

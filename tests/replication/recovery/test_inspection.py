@@ -5,9 +5,12 @@ from random import Random
 
 import pytest
 
-from replication.config import PeerAddress
-from replication.membership import BLANK, Configuration, Member
-from replication.recovery.inspection import (
+from tests.replication.storage.test_wal import add, new_disk, open_wal, payloads, sync
+from tests.simulation.raft.commands import CapturedCommands, RestoredCommands
+from tests.simulation.raft.disk import SimDisk
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import BLANK, Configuration, Member
+from trimast.replication.recovery.inspection import (
     READ_ERRORS,
     Damage,
     Findings,
@@ -15,15 +18,12 @@ from replication.recovery.inspection import (
     ReadOnlyDirectory,
     inspect,
 )
-from replication.state_machine import Restoration
-from replication.storage.configuration_codec import store_configuration
-from replication.storage.identity import Identity, store_identity
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.term_file import Ballot, TermFile
-from replication.storage.wal import Wal
-from tests.replication.storage.test_wal import add, new_disk, open_wal, payloads, sync
-from tests.simulation.raft.commands import CapturedCommands, RestoredCommands
-from tests.simulation.raft.disk import SimDisk
+from trimast.replication.state_machine import Restoration
+from trimast.replication.storage.configuration_codec import store_configuration
+from trimast.replication.storage.identity import Identity, store_identity
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.term_file import Ballot, TermFile
+from trimast.replication.storage.wal import Wal
 
 IDENTITY = Identity("prod", "m1", "d" * 32, 3)
 CONFIGURATION = Configuration(4, {"m1": Member("d" * 32, PeerAddress("h", 5053), "n")}, {}, 2, 1)
@@ -50,7 +50,7 @@ class Commands:
 
 
 def entry_of(*commands: bytes) -> bytes:
-    from replication.storage.entry import pack
+    from trimast.replication.storage.entry import pack
 
     return pack(commands)
 

@@ -7,15 +7,6 @@ from random import Random
 import pytest
 from msgspec import structs
 
-from replication.recovery.inspection import inspect
-from replication.recovery.restored_directory import (
-    Base,
-    base_beyond,
-    make_directory,
-    write_base_snapshot,
-)
-from replication.storage.configuration_codec import load_configuration
-from replication.storage.identity import DataDirectoryRefused, read_identity
 from tests.replication.recovery.test_inspection import (
     CONFIGURATION,
     IDENTITY,
@@ -24,6 +15,15 @@ from tests.replication.recovery.test_inspection import (
 )
 from tests.simulation.raft.commands import CapturedCommands
 from tests.simulation.raft.disk import PowerLoss, SimDisk
+from trimast.replication.recovery.inspection import inspect
+from trimast.replication.recovery.restored_directory import (
+    Base,
+    base_beyond,
+    make_directory,
+    write_base_snapshot,
+)
+from trimast.replication.storage.configuration_codec import load_configuration
+from trimast.replication.storage.identity import DataDirectoryRefused, read_identity
 
 COMMANDS = [b"1", b"2", b"3", b"4", b"5", b"6"]
 NOW_MS = 1_800_000_000_000

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from replication.config import PeerAddress
-from replication.membership import Configuration, Member
-from replication.recovery.survivors import RecoveryRefused, Survivor, assess_survivors
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.recovery.survivors import RecoveryRefused, Survivor, assess_survivors
 
 
 def members(*names: str) -> dict[str, Member]:

@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
-from replication.storage.checked_file import CheckedFileDamaged, read_checked, write_checked
 from tests.simulation.raft.disk import PowerLoss, SimDisk, losing_power_at
+from trimast.replication.storage.checked_file import CheckedFileDamaged, read_checked, write_checked
 
 FIELDS = {"number": 7, "names": ["a", "ü"], "inner": {"x": None}}
 

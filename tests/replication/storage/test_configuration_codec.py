@@ -8,9 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replication.config import PeerAddress
-from replication.membership import BLANK, Configuration, Member
-from replication.storage.configuration_codec import (
+from tests.simulation.raft.disk import SimDisk
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import BLANK, Configuration, Member
+from trimast.replication.storage.configuration_codec import (
     MEMBERS_MAX,
     NOTE_CHARACTERS_MAX,
     ConfigurationUnreadable,
@@ -20,7 +21,6 @@ from replication.storage.configuration_codec import (
     load_configuration,
     store_configuration,
 )
-from tests.simulation.raft.disk import SimDisk
 
 numbers = st.integers(0, 2**62 - 1)
 texts = st.text(max_size=NOTE_CHARACTERS_MAX)

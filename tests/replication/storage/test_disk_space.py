@@ -6,11 +6,11 @@ from pathlib import Path
 
 import structlog
 
-from replication.observer import NullObserver
-from replication.replicated_log import Committed, ProposalRefused, ReadReady, RefusalCause
-from replication.storage.disk_space import DiskSpaceMonitor
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.observer import NullObserver
+from trimast.replication.replicated_log import Committed, ProposalRefused, ReadReady, RefusalCause
+from trimast.replication.storage.disk_space import DiskSpaceMonitor
 
 
 @contextmanager

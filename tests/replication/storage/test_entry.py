@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replication.storage.entry import EntryUnreadable, pack, unpack
+from trimast.replication.storage.entry import EntryUnreadable, pack, unpack
 
 
 @given(st.lists(st.binary(max_size=50)))

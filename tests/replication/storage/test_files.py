@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from replication.storage.files import RESERVE_BYTES, OsDirectory, SpaceReserve
+from trimast.replication.storage.files import RESERVE_BYTES, OsDirectory, SpaceReserve
 
 AHEAD_BYTES = 256 * 1024
 

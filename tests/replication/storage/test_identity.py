@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from replication.storage.checked_file import write_checked
-from replication.storage.data_directory import DataDirectory
-from replication.storage.files import OsDirectory
-from replication.storage.identity import DataDirectoryRefused, Identity, read_identity
+from trimast.replication.storage.checked_file import write_checked
+from trimast.replication.storage.data_directory import DataDirectory
+from trimast.replication.storage.files import OsDirectory
+from trimast.replication.storage.identity import DataDirectoryRefused, Identity, read_identity
 
 
 def claim(path: Path, cluster_id: str = "blue", replica_id: str = "a") -> Identity:

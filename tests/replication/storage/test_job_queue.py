@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from replication.storage.job_queue import Job, JobQueue
+from trimast.replication.storage.job_queue import Job, JobQueue
 
 
 def test_the_next_job_begins_when_the_one_before_has_finished() -> None:

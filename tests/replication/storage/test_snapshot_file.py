@@ -4,13 +4,13 @@ from random import Random
 
 import pytest
 
-from replication.storage.snapshot_file import (
+from tests.simulation.raft.disk import SimDisk
+from trimast.replication.storage.snapshot_file import (
     SnapshotDamaged,
     SnapshotInfo,
     SnapshotReader,
     SnapshotWriter,
 )
-from tests.simulation.raft.disk import SimDisk
 
 CHUNKS = [b"one", b"two and more", b"3" * 40]
 

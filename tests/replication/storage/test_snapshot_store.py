@@ -6,11 +6,11 @@ from random import Random
 
 import pytest
 
-from replication.storage.files import Directory, OsDirectory
-from replication.storage.snapshot_file import SnapshotDamaged, SnapshotInfo
-from replication.storage.snapshot_store import SnapshotStore
 from tests.simulation.raft.commands import CapturedCommands
 from tests.simulation.raft.disk import PowerLoss, SimDisk, failing, losing_power_at
+from trimast.replication.storage.files import Directory, OsDirectory
+from trimast.replication.storage.snapshot_file import SnapshotDamaged, SnapshotInfo
+from trimast.replication.storage.snapshot_store import SnapshotStore
 
 STATE = [b"%d" % number for number in range(25)]
 

@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from replication.storage.term_file import COPIES, Ballot, TermFile, TermFileDamaged
 from tests.simulation.raft.disk import PowerLoss, SimDisk, losing_power_at
+from trimast.replication.storage.term_file import COPIES, Ballot, TermFile, TermFileDamaged
 
 
 def new_file() -> tuple[SimDisk, TermFile]:

@@ -6,12 +6,12 @@ from random import Random
 
 import pytest
 
-from replication.storage.files import Directory, OsDirectory
-from replication.storage.term_file import TermFile
-from replication.storage.wal import Wal
-from replication.storage.wal_format import WalDamaged
-from replication.storage.wal_segments import flush_now
 from tests.simulation.raft.disk import SimDisk, failing
+from trimast.replication.storage.files import Directory, OsDirectory
+from trimast.replication.storage.term_file import TermFile
+from trimast.replication.storage.wal import Wal
+from trimast.replication.storage.wal_format import WalDamaged
+from trimast.replication.storage.wal_segments import flush_now
 
 SEGMENT_BYTES = 65_536
 

@@ -4,13 +4,13 @@ from random import Random
 
 import pytest
 
-from replication.storage.snapshot_file import SnapshotDamaged, SnapshotInfo
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.wal import Wal
-from replication.storage.wal_format import WalDamaged
 from tests.replication.storage.test_wal import add, new_disk, open_wal, segment_names, sync
 from tests.simulation.raft.commands import CapturedCommands
 from tests.simulation.raft.disk import SimDisk
+from trimast.replication.storage.snapshot_file import SnapshotDamaged, SnapshotInfo
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.wal import Wal
+from trimast.replication.storage.wal_format import WalDamaged
 
 BIG = bytes(70_000)
 """Larger than a segment, so each entry begins a new one."""

@@ -2,7 +2,6 @@
 
 import pytest
 
-from replication.storage.wal_format import WalDamaged
 from tests.replication.storage.test_wal import (
     add,
     new_disk,
@@ -12,6 +11,7 @@ from tests.replication.storage.test_wal import (
     sync,
 )
 from tests.simulation.raft.disk import PowerLoss, SimDisk, losing_power_at
+from trimast.replication.storage.wal_format import WalDamaged
 
 
 def a_log_with_zeros_ahead() -> tuple[SimDisk, str, int, int, bytes]:

@@ -1,6 +1,6 @@
 """A file of the log is removed when it is not needed, but never the current one."""
 
-from replication.storage.wal_segments import Segments
+from trimast.replication.storage.wal_segments import Segments
 
 
 def segments(*last_indexes: int) -> Segments:

@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
-from protos.trimast.v1 import raft_link_pb2 as pb
-from replication.config import PeerAddress, ReplicationConfig
-from replication.observer import REJECTIONS, NullObserver
-from replication.transport import wire
-from replication.transport.messages import Envelope, ReplicaInfo, Stale
-from replication.transport.network import HANDSHAKES_MAX, Network
-from replication.transport.session import HANDSHAKE_FRAME_BYTES_MAX
 from tests.replication.real_cluster import free_ports, until
+from trimast.protos.trimast.v1 import raft_link_pb2 as pb
+from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.observer import REJECTIONS, NullObserver
+from trimast.replication.transport import wire
+from trimast.replication.transport.messages import Envelope, ReplicaInfo, Stale
+from trimast.replication.transport.network import HANDSHAKES_MAX, Network
+from trimast.replication.transport.session import HANDSHAKE_FRAME_BYTES_MAX
 
 _incarnations = itertools.count(100)
 GOOD = wire.encode(Envelope(1, 0, Stale()))

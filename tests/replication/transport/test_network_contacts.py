@@ -2,10 +2,10 @@
 
 import asyncio
 
-from replication.config import PeerAddress
-from replication.transport.network import Network
 from tests.replication.real_cluster import free_ports, until
 from tests.replication.transport.test_network import GOOD, Dial, User, config, run, running
+from trimast.replication.config import PeerAddress
+from trimast.replication.transport.network import Network
 
 
 def test_the_session_of_a_removed_contact_is_closed() -> None:

@@ -12,13 +12,6 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from protos.trimast.v1 import raft_link_pb2 as pb
-from replication.config import TlsFiles
-from replication.replicated_log import Committed
-from replication.transport import wire
-from replication.transport.messages import Envelope, Stale
-from replication.transport.network import Network
-from replication.transport.tls import LinkTls
 from tests.replication import certificates
 from tests.replication.certificates import (
     BLUE,
@@ -35,6 +28,13 @@ from tests.replication.real_cluster import commit, free_ports, real_cluster, unt
 from tests.replication.transport.test_network import Client, User, config
 from trimast.auth.authority import Issued
 from trimast.model.identity import Identity, IdentityKind
+from trimast.protos.trimast.v1 import raft_link_pb2 as pb
+from trimast.replication.config import TlsFiles
+from trimast.replication.replicated_log import Committed
+from trimast.replication.transport import wire
+from trimast.replication.transport.messages import Envelope, Stale
+from trimast.replication.transport.network import Network
+from trimast.replication.transport.tls import LinkTls
 
 GOOD = wire.encode(Envelope(1, 0, Stale()))
 

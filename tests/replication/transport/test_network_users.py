@@ -7,12 +7,12 @@ from collections.abc import Callable
 
 import pytest
 
-from protos.trimast.v1 import raft_link_pb2 as pb
-from replication.transport.messages import ReplicaInfo
-from replication.transport.wire import info_to_proto
 from tests.other_user import run_as_nobody, start_as_nobody
 from tests.replication.real_cluster import free_ports, until
 from tests.replication.transport.test_network import config, running
+from trimast.protos.trimast.v1 import raft_link_pb2 as pb
+from trimast.replication.transport.messages import ReplicaInfo
+from trimast.replication.transport.wire import info_to_proto
 
 LISTEN_TO = """
 import socket, sys

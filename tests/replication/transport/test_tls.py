@@ -9,8 +9,6 @@ from random import Random
 
 import pytest
 
-from replication.transport.network import Network
-from replication.transport.tls import LinkTls
 from tests.replication import certificates
 from tests.replication.certificates import (
     BLUE,
@@ -28,6 +26,8 @@ from tests.replication.transport.test_network_tls import link
 from trimast.auth.authority import Authority, Issued
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.identity import Identity, IdentityKind
+from trimast.replication.transport.network import Network
+from trimast.replication.transport.tls import LinkTls
 
 RED = Authority.create("red", now=certificates.NOW, days=10)
 

@@ -4,8 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from replication.transport.tls_channel import TlsChannel, TlsFailed, TlsFailure, looks_like_tls
 from tests.replication.certificates import good_tls, master
+from trimast.replication.transport.tls_channel import (
+    TlsChannel,
+    TlsFailed,
+    TlsFailure,
+    looks_like_tls,
+)
 
 
 def two_ends(directory: Path) -> tuple[TlsChannel, TlsChannel]:

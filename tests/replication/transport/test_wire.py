@@ -4,11 +4,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from protos.trimast.v1 import raft_link_pb2 as pb
-from replication.membership import Configuration
-from replication.storage.snapshot_file import SnapshotInfo
-from replication.transport import messages as msg
-from replication.transport.wire import (
+from tests.replication.storage.test_configuration_codec import configurations
+from trimast.protos.trimast.v1 import raft_link_pb2 as pb
+from trimast.replication.membership import Configuration
+from trimast.replication.storage.snapshot_file import SnapshotInfo
+from trimast.replication.transport import messages as msg
+from trimast.replication.transport.wire import (
     MalformedFrame,
     decode,
     encode,
@@ -16,7 +17,6 @@ from replication.transport.wire import (
     info_from_proto,
     info_to_proto,
 )
-from tests.replication.storage.test_configuration_codec import configurations
 
 numbers = st.integers(min_value=1, max_value=2**62 - 1)
 bodies: st.SearchStrategy[msg.Body] = st.one_of(

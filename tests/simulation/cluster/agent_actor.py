@@ -4,20 +4,20 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
-from agent.core import effects as fx
-from agent.core import events as ev
-from agent.core.dispatch import Agent
-from agent.core.records import AgentRegistered, Record
-from agent.core.recovery import recover
-from agent.core.state import AgentRules
-from agent.server.link_codec import message_to_protos, order_from_proto
-from protos.trimast.v1 import agent_link_pb2
 from tests.simulation.cluster.processes import Launch, Processes
 from tests.simulation.cluster.world import Gate, Pipe, World
+from trimast.agent.core import effects as fx
+from trimast.agent.core import events as ev
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.records import AgentRegistered, Record
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.state import AgentRules
+from trimast.agent.server.link_codec import message_to_protos, order_from_proto
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import DiskSpace, Hello, Inventory, LinkId, Pong, Stall, StatusReports
 from trimast.model.attributes import Attribute
 from trimast.model.resources import Resources
+from trimast.protos.trimast.v1 import agent_link_pb2
 
 RULES = AgentRules(resend_first_ms=1_000, resend_max_ms=4_000, link_timeout_ms=1_000)
 DISK_MS = (30, 30, 30, 600)

@@ -11,14 +11,12 @@ from typing import Any, Final
 
 import pytest
 
-CORES: Final = tuple(
-    f"master.{part}" for part in ("allocator", "jobs", "leader", "offers", "presence", "registry")
-)
+CORES: Final = tuple(f"trimast.master.{part}" for part in ("leader", "registry"))
 SPARED: Final = (
-    "master.leader.takeover",
-    "master.registry.apply",
-    "master.registry.epochs",
-    "master.registry.collections",
+    "trimast.master.leader.takeover",
+    "trimast.master.registry.apply",
+    "trimast.master.registry.epochs",
+    "trimast.master.registry.collections",
 )
 """What recovery itself relies on."""
 CALLS_MOST: Final = 30

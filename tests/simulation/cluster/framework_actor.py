@@ -6,8 +6,6 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.simulation.cluster.world import Pipe, World
 from trimast.mesos.codecs.offers import offer_from_proto
 from trimast.mesos.codecs.statuses import status_from_proto
@@ -19,6 +17,8 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 Call = scheduler_pb2.Call
 Event = scheduler_pb2.Event

@@ -3,17 +3,17 @@
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from agent.core.effects import StartProcess
-from master.leader.events import CommandRequested
-from master.registry.command import Command
-from master.registry.jobs.records import JobRecord
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.records import AgentState
-from master.registry.roles import RoleChange, SetRoles
-from master.registry.state import RegistryState
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.processes import TASK_MOST_MS
 from tests.simulation.cluster.story import TROUBLE_MS, Story
+from trimast.agent.core.effects import StartProcess
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.records import AgentState
+from trimast.master.registry.roles import RoleChange, SetRoles
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, FrameworkId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.jobs.parser import job_from_fields

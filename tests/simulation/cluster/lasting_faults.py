@@ -10,17 +10,17 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from agent.core.events import DiskSpaceChanged, StallChanged
-from agent.core.state import AgentRules
-from agent.server.stall_monitor import TEST_INTERVAL_S, TIMEOUT_S
-from master.leader.events import CommandRequested
-from master.leader.settings import LeaderSettings
-from master.registry.jobs.submission import SubmitJob
-from master.views.cluster_counts import agent_state_of
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.masters import Masters
 from tests.simulation.cluster.story import TOTAL, Connection, Story
 from tests.simulation.cluster.world import Gate
+from trimast.agent.core.events import DiskSpaceChanged, StallChanged
+from trimast.agent.core.state import AgentRules
+from trimast.agent.server.stall_monitor import TEST_INTERVAL_S, TIMEOUT_S
+from trimast.master.leader.events import CommandRequested
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.views.cluster_counts import agent_state_of
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.jobs.parser import job_from_fields

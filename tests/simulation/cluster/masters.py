@@ -5,19 +5,19 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from master.leader.dispatch import Leader
-from master.leader.effects import LeaderEffect, Propose
-from master.leader.events import CommandDecided, DeadlinePassed, LeaderEvent
-from master.leader.settings import LeaderSettings
-from master.leader.state import LeaderState
-from master.leader.takeover import take_over
-from master.registry.command import Entry
-from master.registry.epochs import BeginEpoch
-from master.registry.outcome import Applied
-from master.server.registry_codec import command_to_bytes
-from master.server.registry_log import RegistryLog
 from tests.simulation.cluster.bugs import Bug, Bugs, no_bugs
 from tests.simulation.cluster.world import World
+from trimast.master.leader.dispatch import Leader
+from trimast.master.leader.effects import LeaderEffect, Propose
+from trimast.master.leader.events import CommandDecided, DeadlinePassed, LeaderEvent
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.state import LeaderState
+from trimast.master.leader.takeover import take_over
+from trimast.master.registry.command import Entry
+from trimast.master.registry.epochs import BeginEpoch
+from trimast.master.registry.outcome import Applied
+from trimast.master.server.registry_codec import command_to_bytes
+from trimast.master.server.registry_log import RegistryLog
 from trimast.model.ids import MasterId
 from trimast.model.refusal import Refused
 

@@ -8,9 +8,9 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry
 
-from master.leader.events import CommandDecided, DeadlinePassed, LeaderEvent
-from master.server.deaf_time import PROBE_INTERVAL_MS, DeafTime
 from tests.simulation.cluster.masters import ActiveLeader, Masters
+from trimast.master.leader.events import CommandDecided, DeadlinePassed, LeaderEvent
+from trimast.master.server.deaf_time import PROBE_INTERVAL_MS, DeafTime
 
 STEP_MS: Final = (30, 300, 3_000, 30_000)
 """The longest time for one message, in overloads of different severity."""

@@ -5,9 +5,15 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from agent.core.effects import FindProcess, StartProcess
-from agent.core.events import AgentEvent, ProcessExited, ProcessMissing, ProcessStarted, StartFailed
 from tests.simulation.cluster.world import World
+from trimast.agent.core.effects import FindProcess, StartProcess
+from trimast.agent.core.events import (
+    AgentEvent,
+    ProcessExited,
+    ProcessMissing,
+    ProcessStarted,
+    StartFailed,
+)
 from trimast.model.ids import TaskKey
 from trimast.model.resources import NOTHING, Resources, total_of
 

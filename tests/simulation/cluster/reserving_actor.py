@@ -2,8 +2,6 @@
 
 from dataclasses import dataclass, field
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.world import Pipe
 from trimast.framework.operations import reserve, reserved_in, tracked, unreserve
@@ -16,6 +14,8 @@ from trimast.model.framework import Offer
 from trimast.model.ids import OperationId
 from trimast.model.operation import Operation, OperationKind, OperationState, OperationUpdate
 from trimast.model.resources import NOTHING, Resources
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 Call = scheduler_pb2.Call
 Event = scheduler_pb2.Event

@@ -4,22 +4,22 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 from random import Random
 
-from master.leader import effects as fx
-from master.leader.events import AgentDisconnected, FrameworkDisconnected, StreamDrained
-from master.leader.presence import StreamId
-from master.mesos.scheduler_codec import error_event, event_from_call, event_from_effect
-from master.server.agent_service import event_from_message, messages_from_orders
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
-from protos.trimast.v1 import agent_link_pb2
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.bugs import Bugs, no_bugs
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.masters import ActiveLeader, Masters
 from tests.simulation.cluster.world import Pipe, World
+from trimast.master.leader import effects as fx
+from trimast.master.leader.events import AgentDisconnected, FrameworkDisconnected, StreamDrained
+from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.scheduler_codec import error_event, event_from_call, event_from_effect
+from trimast.master.server.agent_service import event_from_message, messages_from_orders
 from trimast.model.agent_link import AgentRejected, LinkId, Order
 from trimast.model.ids import FrameworkId
 from trimast.model.resources import Resources
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2
 
 TOTAL = Resources.of({"cpus": 4_000, "mem": 4_096_000}, {"ports": [(1, 9)]})
 TROUBLE_MS = 25_000

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from master.leader.frameworks import accept_steps, paced_responses, subscription
 from tests.simulation.cluster.test_cluster_stories import (
     test_every_launch_finishes_once_and_all_resources_are_freed as story_holds,
 )
 from tests.simulation.cluster.test_cluster_stories import told
 from tests.simulation.seeds import with_long
+from trimast.master.leader.frameworks import accept_steps, paced_responses, subscription
 
 SEEDS = range(1_000, 1_015)
 

@@ -11,9 +11,9 @@ from hashlib import blake2b
 
 import pytest
 
-from master.server.registry_log import RegistryLog
 from tests.simulation.cluster.story import Story
 from tests.simulation.seeds import with_long
+from trimast.master.server.registry_log import RegistryLog
 
 SEEDS = range(8)
 RESTORED_EVERY = 23

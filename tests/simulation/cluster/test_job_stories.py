@@ -8,16 +8,6 @@ from functools import cache
 
 import pytest
 
-from master.leader.allocator.ledger import OfferLedger
-from master.leader.jobs import stops as stopping_by_leader
-from master.registry.command import Commit
-from master.registry.jobs import lifecycle, reports
-from master.registry.jobs.lifecycle import AttemptOutcome
-from master.registry.jobs.records import JobState
-from master.registry.jobs.starts import StartInstances
-from master.registry.outcome import Outcome
-from master.registry.records import Participant, TaskRecord
-from master.registry.state import RegistryState
 from tests.simulation.cluster.job_story import (
     FLAKY,
     GANG,
@@ -31,6 +21,16 @@ from tests.simulation.cluster.job_story import (
 )
 from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS
 from tests.simulation.seeds import with_long
+from trimast.master.leader.allocator.ledger import OfferLedger
+from trimast.master.leader.jobs import stops as stopping_by_leader
+from trimast.master.registry.command import Commit
+from trimast.master.registry.jobs import lifecycle, reports
+from trimast.master.registry.jobs.lifecycle import AttemptOutcome
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.starts import StartInstances
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import Participant, TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources, total_of

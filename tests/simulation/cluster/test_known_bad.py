@@ -5,24 +5,24 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from agent.core.effects import FindProcess, WriteRecords
-from agent.core.events import ProcessMissing, RecordsWritten
-from master.leader.agents import registration
-from master.leader.frameworks import status_updates, subscription
-from master.registry.apply import apply
-from master.registry.command import Commit, Entry
-from master.registry.epochs import BeginEpoch
-from master.registry.outcome import Outcome
-from master.registry.records import TaskRecord
-from master.registry.state import RegistryState
-from master.registry.tasks import UpdateTaskStatus
-from master.server import registry_log
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.processes import Processes
 from tests.simulation.cluster.test_cluster_stories import (
     test_every_launch_finishes_once_and_all_resources_are_freed as story_holds,
 )
 from tests.simulation.cluster.test_cluster_stories import told
+from trimast.agent.core.effects import FindProcess, WriteRecords
+from trimast.agent.core.events import ProcessMissing, RecordsWritten
+from trimast.master.leader.agents import registration
+from trimast.master.leader.frameworks import status_updates, subscription
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Commit, Entry
+from trimast.master.registry.epochs import BeginEpoch
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.master.registry.tasks import UpdateTaskStatus
+from trimast.master.server import registry_log
 from trimast.model.ids import TaskKey
 from trimast.model.task_lifecycle import TaskState
 

@@ -10,11 +10,6 @@ from typing import Final
 
 import pytest
 
-from master.leader.effects import LeaderEffect, LogAgentLoss
-from master.leader.events import CommandRequested
-from master.registry.jobs.submission import SubmitJob
-from master.registry.records import AgentState
-from master.server.deaf_time import DeafTime
 from tests.master.leader.jobs.random_jobs import parse
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.framework_actor import FrameworkActor
@@ -23,6 +18,11 @@ from tests.simulation.cluster.overload import OverloadedMasters
 from tests.simulation.cluster.story import TOTAL, TROUBLE_MS, Story
 from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS, assert_all_finished
 from tests.simulation.seeds import with_long
+from trimast.master.leader.effects import LeaderEffect, LogAgentLoss
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.records import AgentState
+from trimast.master.server.deaf_time import DeafTime
 from trimast.model.ids import FrameworkId
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState

@@ -7,7 +7,6 @@ import os
 
 import pytest
 
-from master.registry.records import AgentState
 from tests.simulation.cluster.lasting_faults import (
     ARRAY,
     LATER,
@@ -20,6 +19,7 @@ from tests.simulation.cluster.lasting_faults import (
     frozen_disk,
 )
 from tests.simulation.seeds import with_long
+from trimast.master.registry.records import AgentState
 
 _SEED = os.environ.get("SEED")
 _SEEDS = [int(_SEED)] if _SEED else range(int(os.environ.get("SEEDS", "4")))
@@ -82,9 +82,9 @@ def test_nothing_is_given_up_if_all_agents_stall(seed: int) -> None:
 @pytest.mark.parametrize(
     ("function", "result", "invariant"),
     [
-        ("master.leader.dispatch.on_stall_reported", [], "P2"),
-        ("master.leader.agents.brake.holds_stalled", True, "P1"),
-        ("master.leader.presence.AgentPresence.refuses_tasks", False, "P3"),
+        ("trimast.master.leader.dispatch.on_stall_reported", [], "P2"),
+        ("trimast.master.leader.agents.brake.holds_stalled", True, "P1"),
+        ("trimast.master.leader.presence.AgentPresence.refuses_tasks", False, "P3"),
     ],
 )
 def test_a_leader_that_mishandles_stalls_is_caught(

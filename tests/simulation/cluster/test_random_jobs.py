@@ -13,17 +13,6 @@ from zlib import crc32
 
 import pytest
 
-from agent.core.effects import StartProcess
-from master.leader.events import CommandRequested
-from master.registry.agents import DrainAgent
-from master.registry.command import Command
-from master.registry.jobs.records import StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.jobs.surges import SurgeInstances
-from master.registry.records import Drain
-from master.registry.roles import change_from_fields
-from master.server.registry_codec import command_from_bytes
 from tests.master.leader.jobs import invariants
 from tests.master.leader.jobs import test_invariants as variants
 from tests.master.leader.jobs.monitors import MonitoredLeader, RegistryMonitor, shorten_delays
@@ -40,6 +29,17 @@ from tests.simulation.cluster.masters import SETTINGS
 from tests.simulation.cluster.story import TROUBLE_MS, Story
 from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS
 from tests.simulation.seeds import with_long
+from trimast.agent.core.effects import StartProcess
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.jobs.surges import SurgeInstances
+from trimast.master.registry.records import Drain
+from trimast.master.registry.roles import change_from_fields
+from trimast.master.server.registry_codec import command_from_bytes
 from trimast.model.attributes import Attribute
 from trimast.model.ids import FrameworkId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId

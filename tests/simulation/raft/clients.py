@@ -3,19 +3,19 @@
 from dataclasses import replace
 from typing import Final
 
-from replication.replicated_log import (
-    Committed,
-    ProposalOutcome,
-    ProposalRefused,
-    ReadOutcome,
-    ReadReady,
-)
 from tests.simulation.linearizability.checker import Operation
 from tests.simulation.linearizability.models import Read, Write
 from tests.simulation.linearizability.zones import fits_some_order
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World
+from trimast.replication.replicated_log import (
+    Committed,
+    ProposalOutcome,
+    ProposalRefused,
+    ReadOutcome,
+    ReadReady,
+)
 
 KEYS: Final = 4
 

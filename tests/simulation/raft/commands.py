@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from replication.storage import entry
+from trimast.replication.storage import entry
 
 
 class CapturedCommands:

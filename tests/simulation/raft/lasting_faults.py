@@ -5,13 +5,13 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from master.server.health import validate_follower, validate_ready
-from replication.replicated_log import Committed, ProposalOutcome
 from tests.simulation.raft.disk import failing
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World
+from trimast.master.server.health import validate_follower, validate_ready
 from trimast.model.impairment import Impairment
+from trimast.replication.replicated_log import Committed, ProposalOutcome
 
 RECOVERY_S: Final = 10.0
 """The time after a fault from which writes are fast and the reported health is true."""

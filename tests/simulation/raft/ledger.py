@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass, field
 
-from replication.membership import Configuration
-from replication.node.fail_stop import Fatal
+from trimast.replication.membership import Configuration
+from trimast.replication.node.fail_stop import Fatal
 
 
 class Violation(AssertionError):

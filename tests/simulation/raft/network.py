@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Protocol
 
-from replication.transport.messages import ReplicaInfo
+from trimast.replication.transport.messages import ReplicaInfo
 
 SESSION_TIMEOUT_S = 3.0
 """After this time the kernel closes a session whose other side does not respond."""

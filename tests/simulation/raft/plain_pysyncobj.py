@@ -19,8 +19,12 @@ from pysyncobj import FAIL_REASON, SyncObjConf, replicated, syncobj
 from pysyncobj.journal import Journal
 from pysyncobj.transport import Transport
 
-from replication.raft.core import Voter
-from replication.replicated_log import (
+from tests.simulation.raft.disk import SimDisk
+from tests.simulation.raft.ledger import Violation
+from tests.simulation.raft.replica import Replica
+from tests.simulation.raft.world import World, simulated
+from trimast.replication.raft.core import Voter
+from trimast.replication.replicated_log import (
     Committed,
     LogStatus,
     OutcomeUnknown,
@@ -29,11 +33,7 @@ from replication.replicated_log import (
     ReadReady,
     TransferListener,
 )
-from replication.transport.messages import ReplicaInfo
-from tests.simulation.raft.disk import SimDisk
-from tests.simulation.raft.ledger import Violation
-from tests.simulation.raft.replica import Replica
-from tests.simulation.raft.world import World, simulated
+from trimast.replication.transport.messages import ReplicaInfo
 
 TICK_S = 0.05
 """The default of pysyncobj. Messages are handled at once."""

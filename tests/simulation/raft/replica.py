@@ -4,23 +4,23 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import TYPE_CHECKING
 
-from replication.config import PeerAddress, ReplicationConfig
-from replication.membership import ChangeListener, MembershipChange
-from replication.node import process_sampler
-from replication.node.engine import Engine
-from replication.node.fail_stop import FailStop, Fatal
-from replication.node.listening_clock import ListeningClock
-from replication.observer import NullObserver
-from replication.raft.health_monitor import ProcessSample
-from replication.reconfiguration.repair import open_log
-from replication.reconfiguration.store import MembershipStore
-from replication.replicated_log import ProposalOutcome, ReadListener, TransferListener
-from replication.storage.identity import IdentityFile
-from replication.storage.job_queue import Job
-from replication.storage.wal_segments import Flush
-from replication.transport.messages import ReplicaInfo
 from tests.simulation.raft.disk import PowerLoss, SimDisk
 from tests.simulation.raft.recorded_state import RecordedState
+from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.membership import ChangeListener, MembershipChange
+from trimast.replication.node import process_sampler
+from trimast.replication.node.engine import Engine
+from trimast.replication.node.fail_stop import FailStop, Fatal
+from trimast.replication.node.listening_clock import ListeningClock
+from trimast.replication.observer import NullObserver
+from trimast.replication.raft.health_monitor import ProcessSample
+from trimast.replication.reconfiguration.repair import open_log
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.replicated_log import ProposalOutcome, ReadListener, TransferListener
+from trimast.replication.storage.identity import IdentityFile
+from trimast.replication.storage.job_queue import Job
+from trimast.replication.storage.wal_segments import Flush
+from trimast.replication.transport.messages import ReplicaInfo
 
 if TYPE_CHECKING:
     from tests.simulation.raft.world import World

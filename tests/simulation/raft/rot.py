@@ -2,8 +2,8 @@
 
 from random import Random
 
-from replication.storage.wal_format import synced_positions_after
 from tests.simulation.raft.disk import SimDisk
+from trimast.replication.storage.wal_format import synced_positions_after
 
 
 def rot_a_promise(disk: SimDisk, random: Random) -> bool:

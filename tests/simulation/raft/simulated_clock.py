@@ -4,7 +4,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from replication.pinned import syncobj
+from trimast.replication.pinned import syncobj
 
 
 class _NoPoller:

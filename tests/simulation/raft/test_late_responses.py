@@ -9,11 +9,11 @@ from itertools import product
 
 import pytest
 
-from replication.reconfiguration.raft_instance import RaftInstance
-from replication.replicated_log import Committed, ProposalOutcome
-from replication.transport.messages import Envelope, Matched
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.reconfiguration.raft_instance import RaftInstance
+from trimast.replication.replicated_log import Committed, ProposalOutcome
+from trimast.replication.transport.messages import Envelope, Matched
 
 PRECIOUS = b"precious"
 

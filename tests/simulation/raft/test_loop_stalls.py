@@ -2,9 +2,9 @@
 
 import pytest
 
-from replication.node.listening_clock import ListeningClock
-from replication.raft.timeouts import ElectionTimeouts
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.node.listening_clock import ListeningClock
+from trimast.replication.raft.timeouts import ElectionTimeouts
 
 
 def leaderships(seed: int) -> list[str]:

@@ -5,16 +5,16 @@ from collections.abc import Callable
 
 import pytest
 
-from replication.membership import (
+from tests.simulation.raft import replica
+from tests.simulation.raft.replica import Replica
+from tests.simulation.raft.world import World, address_of, simulated
+from trimast.replication.membership import (
     ChangeOutcome,
     ChangeRefusalCause,
     ChangeRefused,
     MembershipChanged,
 )
-from replication.replicated_log import Committed
-from tests.simulation.raft import replica
-from tests.simulation.raft.replica import Replica
-from tests.simulation.raft.world import World, address_of, simulated
+from trimast.replication.replicated_log import Committed
 
 
 def wait_for(world: World, outcomes: list[ChangeOutcome], *, within_s: float = 60.0) -> object:

@@ -2,11 +2,6 @@
 
 import pytest
 
-from replication.health import ElectionCause
-from replication.raft.leader import Replicator
-from replication.raft.leadership_transfer import LeadershipTransfer
-from replication.raft.resignation import Resignation
-from replication.reconfiguration import raft_instance
 from tests.simulation.raft.lasting_faults import (
     LASTING_FAULTS,
     RECOVERY_S,
@@ -20,6 +15,11 @@ from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.replica import DISK_SYNC_S, Replica
 from tests.simulation.raft.world import World, simulated
 from trimast.model.impairment import Impairment
+from trimast.replication.health import ElectionCause
+from trimast.replication.raft.leader import Replicator
+from trimast.replication.raft.leadership_transfer import LeadershipTransfer
+from trimast.replication.raft.resignation import Resignation
+from trimast.replication.reconfiguration import raft_instance
 
 CLUSTERS = ["abc", pytest.param("abcde", marks=pytest.mark.long)]
 

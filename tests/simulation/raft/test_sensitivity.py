@@ -5,21 +5,6 @@ from typing import Any
 
 import pytest
 
-from replication.membership import Configuration
-from replication.node.engine import Engine
-from replication.node.fail_stop import FatalCause
-from replication.raft.applier import Applier
-from replication.raft.follower import Follower
-from replication.raft.leader import Replicator
-from replication.raft.snapshot_receiver import SnapshotReceiver
-from replication.raft.snapshot_sender import SnapshotSender
-from replication.reconfiguration.handshake import RollbackDetector
-from replication.reconfiguration.store import MembershipStore
-from replication.state_machine import Restoration
-from replication.storage import wal
-from replication.storage.snapshot_file import SnapshotInfo, SnapshotReader
-from replication.storage.snapshot_store import SnapshotStore
-from replication.storage.wal import Wal
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.nemesis import Story
 from tests.simulation.raft.profiles import PROFILES, Profile
@@ -28,6 +13,21 @@ from tests.simulation.raft.test_membership import (
 )
 from tests.simulation.raft.test_snapshots import SETTINGS
 from tests.simulation.raft.world import simulated
+from trimast.replication.membership import Configuration
+from trimast.replication.node.engine import Engine
+from trimast.replication.node.fail_stop import FatalCause
+from trimast.replication.raft.applier import Applier
+from trimast.replication.raft.follower import Follower
+from trimast.replication.raft.leader import Replicator
+from trimast.replication.raft.snapshot_receiver import SnapshotReceiver
+from trimast.replication.raft.snapshot_sender import SnapshotSender
+from trimast.replication.reconfiguration.handshake import RollbackDetector
+from trimast.replication.reconfiguration.store import MembershipStore
+from trimast.replication.state_machine import Restoration
+from trimast.replication.storage import wal
+from trimast.replication.storage.snapshot_file import SnapshotInfo, SnapshotReader
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.wal import Wal
 
 pytestmark = pytest.mark.long
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from replication.raft.health_monitor import HealthMonitor
-from replication.raft.resignation import Resignation
-from replication.reconfiguration.raft_instance import RaftInstance
-from replication.replicated_log import Committed
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.raft.health_monitor import HealthMonitor
+from trimast.replication.raft.resignation import Resignation
+from trimast.replication.reconfiguration.raft_instance import RaftInstance
+from trimast.replication.replicated_log import Committed
 
 ROOM_NEEDED = bytes(10_000)
 """A command larger than a leader short of space accepts."""

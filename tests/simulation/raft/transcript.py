@@ -21,12 +21,12 @@ An entry is written as index/term.
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from replication.replicated_log import Committed, ProposalOutcome, TransferOutcome
-from replication.storage import entry
-from replication.transport import messages as msg
-from replication.transport import wire
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.replicated_log import Committed, ProposalOutcome, TransferOutcome
+from trimast.replication.storage import entry
+from trimast.replication.transport import messages as msg
+from trimast.replication.transport import wire
 
 _SETTLES_S = 0.05
 """How long a cluster runs after each command but `run`."""

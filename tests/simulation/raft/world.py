@@ -12,13 +12,19 @@ from random import Random
 from typing import Any, Final
 from zlib import crc32
 
-from replication.config import PeerAddress, ReplicationConfig
-from replication.membership import ChangeOutcome, Configuration, Member, MembershipChange, NewMember
-from replication.replicated_log import Committed, ProposalOutcome, ProposalRefused
 from tests.simulation.raft.ledger import Ledger, Violation
 from tests.simulation.raft.network import Network
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.simulated_clock import simulated_clock
+from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.membership import (
+    ChangeOutcome,
+    Configuration,
+    Member,
+    MembershipChange,
+    NewMember,
+)
+from trimast.replication.replicated_log import Committed, ProposalOutcome, ProposalRefused
 
 START_S = 1000.0
 

@@ -8,9 +8,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from master.auth.certificates import Signer
 from trimast.auth.authority import Authority, NoAuthority, Seal, is_generated, key_to_pem, new_key
 from trimast.auth.intermediate import _check_handshake, import_authority
+from trimast.master.auth.certificates import Signer
 from trimast.model.identity import Identity, IdentityKind
 
 NOW = datetime.now(UTC)

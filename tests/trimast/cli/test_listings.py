@@ -1,9 +1,9 @@
 """Listings of masters, agents, frameworks, tasks and offers, as tables and JSON."""
 
-from master.views.rows import AgentRow, TaskRow
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, a_row, run
 from trimast.cli.cluster import frameworks
+from trimast.master.views.rows import AgentRow, TaskRow
 
 
 def test_masters_that_do_not_respond_are_listed_too() -> None:

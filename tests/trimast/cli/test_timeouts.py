@@ -9,10 +9,10 @@ from pathlib import Path
 import click
 import pytest
 
-from master.views.rows import AgentRow, TaskRow
 from tests.trimast.cli.command import CommandResult, trimast
 from tests.trimast.framework.fake_master import FakeMaster, a_row
 from trimast.cli.__main__ import cli
+from trimast.master.views.rows import AgentRow, TaskRow
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.net.errors import NO_EFFECT, UNKNOWN_EFFECT

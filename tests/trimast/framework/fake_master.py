@@ -6,10 +6,6 @@ from typing import Any, Self
 
 import grpc.aio
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, scheduler_link_pb2_grpc
-from protos.trimast.v1.scheduler_link_pb2 import Calls, Events, StateCheck
 from tests.trimast.net.fake_api import FakeApi
 from trimast.mesos.codecs.offers import offer_to_proto
 from trimast.mesos.codecs.statuses import status_to_proto
@@ -19,6 +15,10 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.clock import wall_ms
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, scheduler_link_pb2_grpc
+from trimast.protos.trimast.v1.scheduler_link_pb2 import Calls, Events, StateCheck
 
 WAIT_S = 5.0
 FRAMEWORK = FrameworkId("framework-1")

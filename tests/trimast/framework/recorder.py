@@ -5,7 +5,6 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from random import Random
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from tests.trimast.framework.fake_master import WAIT_S, FakeMaster, FakeStream
 from trimast.framework import (
     AgentId,
@@ -18,6 +17,7 @@ from trimast.framework import (
     StatusUpdate,
     command_task,
 )
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 QUICK = DriverSettings(reconcile_first_ms=20, reconcile_max_ms=40)
 

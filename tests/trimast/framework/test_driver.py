@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from tests.trimast.framework.fake_master import FRAMEWORK, FakeMaster, an_update, run, uuid
 from tests.trimast.framework.recorder import Recorder, driver_of, launch_one, subscribe, wait_in
 from trimast.framework import (
@@ -17,6 +16,7 @@ from trimast.framework import (
     command_task,
 )
 from trimast.net.leader_finder import NoLeader
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 
 def test_the_leader_is_found_through_any_master() -> None:

@@ -1,6 +1,5 @@
 """The driver during a failover: reconciliation, invalid offers, and callbacks."""
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from tests.trimast.framework.fake_master import (
     FRAMEWORK,
     FakeMaster,
@@ -12,6 +11,7 @@ from tests.trimast.framework.fake_master import (
 from tests.trimast.framework.recorder import Recorder, driver_of, launch_one, subscribe
 from trimast.framework import SchedulerDriver, TaskState
 from trimast.mesos.codecs.statuses import task_state_from_number
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 
 def test_a_framework_reconnects_with_its_id() -> None:

@@ -5,12 +5,12 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from agent.core.effects import CloseExecutorStream
-from agent.core.events import KillTasks, Order, OrderReceived
 from tests.agent.core.executors.one_executor import EXECUTOR
 from tests.agent.mesos.test_executor_api import Served, served
 from tests.agent.one_agent import EPOCH, KEY, LINK
 from tests.agent.server.conditions import until
+from trimast.agent.core.effects import CloseExecutorStream
+from trimast.agent.core.events import KillTasks, Order, OrderReceived
 from trimast.framework import Executor, ExecutorDriver, NoAgent, TaskId, TaskInfo, TaskState
 from trimast.model.agent_link import ExecutorMessage, KillTask, ReportsTaken, ShutDownExecutor
 

@@ -3,7 +3,6 @@
 import asyncio
 from dataclasses import replace
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from tests.trimast.framework.fake_master import FakeMaster, FakeStream, an_update, run, uuid
 from tests.trimast.framework.recorder import QUICK, Recorder, driver_of, launch_one, subscribe
 from trimast.framework import (
@@ -17,6 +16,7 @@ from trimast.framework import (
     reserve,
     tracked,
 )
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 RESERVE = tracked(reserve("db", cpus=1), "op-1")
 

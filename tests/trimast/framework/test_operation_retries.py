@@ -2,7 +2,6 @@
 
 import asyncio
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from tests.trimast.framework.fake_master import AGENT, FRAMEWORK, FakeMaster, FakeStream, run
 from trimast.framework import (
     Offer,
@@ -15,6 +14,7 @@ from trimast.framework import (
     tracked,
 )
 from trimast.mesos.codecs.offers import operation_update_to_proto
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 OPERATION = OperationId("op-1")
 RESERVE = tracked(reserve("db", cpus=1), OPERATION)

@@ -5,13 +5,13 @@ from typing import Any, cast
 
 import grpc.aio
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
-from protos.trimast.v1.scheduler_link_pb2 import Calls
 from trimast.framework import calls
 from trimast.framework.settings import DriverSettings
 from trimast.framework.subscription import Subscription
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.task_lifecycle import TaskState
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
+from trimast.protos.trimast.v1.scheduler_link_pb2 import Calls
 
 
 class SlowStream:

@@ -10,23 +10,23 @@ from aiohttp import web
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from agent.sandbox.collector.collector import Collector
-from agent.sandbox.collector.policy import Limits, Reason
-from agent.sandbox.job_files import add_job_files_route
-from agent.sandbox.sandboxes import Sandboxes
-from master.api.agent_routes import AgentRoutes
-from master.api.job_routes import JobRoutes
-from master.api.log_routes import LogRoutes
-from master.api.report_routes import ReportRoutes
-from master.api.router import Router
-from master.api.sandbox_routes import SandboxRoutes
-from master.api.task_routes import TaskRoutes
-from master.views.events import ClusterHistory
 from tests.master.api.job_api import JobEdge
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS, WALL_OFFSET_MS
+from trimast.agent.sandbox.collector.collector import Collector
+from trimast.agent.sandbox.collector.policy import Limits, Reason
+from trimast.agent.sandbox.job_files import add_job_files_route
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
+from trimast.master.api.agent_routes import AgentRoutes
+from trimast.master.api.job_routes import JobRoutes
+from trimast.master.api.log_routes import LogRoutes
+from trimast.master.api.report_routes import ReportRoutes
+from trimast.master.api.router import Router
+from trimast.master.api.sandbox_routes import SandboxRoutes
+from trimast.master.api.task_routes import TaskRoutes
+from trimast.master.views.events import ClusterHistory
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState

@@ -4,10 +4,10 @@ from functools import partial
 
 import pytest
 
-from master.api import log_routes
-from master.api.log_routes import LogLine, select_lines
 from tests.trimast.jobs.served_cluster import ServedCluster
 from tests.trimast.jobs.test_stored_files import EVE, get
+from trimast.master.api import log_routes
+from trimast.master.api.log_routes import LogLine, select_lines
 
 
 def test_a_search_ignores_case_and_colours_and_keeps_the_last_matches() -> None:

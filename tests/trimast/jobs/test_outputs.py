@@ -11,8 +11,6 @@ import pytest
 from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
-from master.registry.agents import RemoveAgent
-from master.registry.jobs.submission import JobAction
 from tests.simulation.seeds import with_long
 from tests.trimast.jobs.served_cluster import ServedCluster
 from trimast.auth.principal import Principal
@@ -28,6 +26,8 @@ from trimast.jobs import (
     ResultsMissing,
     submit,
 )
+from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName, TaskId

@@ -15,17 +15,17 @@ import pytest
 from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
-from agent.results.inputs import download_input
-from agent.results.transfer import Transfer
-from agent.sandbox.fetcher.sandbox_tree import SandboxTree
-from agent.sandbox.fetcher.settings import FetchFailed
-from agent.sandbox.fetcher.transfer import StopFlag
-from master.registry.jobs.dependencies import locate_input, validate_inputs
 from tests.trimast.jobs.served_cluster import ServedCluster
 from tests.trimast.jobs.test_outputs import A1, A2, JOB, NAME, run
+from trimast.agent.results.inputs import download_input
+from trimast.agent.results.transfer import Transfer
+from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.auth.principal import Principal
 from trimast.cli.task.commands import task
 from trimast.jobs import ResultsMissing
+from trimast.master.registry.jobs.dependencies import locate_input, validate_inputs
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskId

@@ -3,8 +3,8 @@
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.mesos.calls import JSON, PROTOBUF, Refusal, accepted_type, encoded
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,10 @@
 """Version and capabilities, which Mesos clients check first."""
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos import facts as subject
 from trimast.mesos.facts import AGENT_CAPABILITIES, version_document
 from trimast.mesos.json_parser import message_from_json
 from trimast.model.version import VERSION
+from trimast.protos.mesos.v1 import mesos_pb2
 
 
 def test_the_version_is_that_of_the_mesos_api() -> None:

@@ -9,10 +9,10 @@ from google.protobuf.message import Message
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.mesos.json_parser import DROPPED, FieldError, message_from_json, reader_of
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 INFO = {"user": "u", "name": "n"}
 

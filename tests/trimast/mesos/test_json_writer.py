@@ -7,14 +7,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.agent import agent_pb2
-from protos.mesos.v1.executor import executor_pb2
-from protos.mesos.v1.master import master_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.trimast.mesos.messages import messages, set_defaults
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.json_writer import json_pieces, message_to_json
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.agent import agent_pb2
+from trimast.protos.mesos.v1.executor import executor_pb2
+from trimast.protos.mesos.v1.master import master_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 
 def test_an_offer_is_written_as_clients_know_it() -> None:

@@ -8,9 +8,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
-from agent.config import AgentConfig
-from master.config import MasterConfig
 from tests.agent.server.http_routes import giving_way, showing
+from trimast.agent.config import AgentConfig
+from trimast.master.config import MasterConfig
 from trimast.mesos.calls import Refusal
 from trimast.mesos.facts import AGENT
 from trimast.mesos.json_pieces import json_pieces

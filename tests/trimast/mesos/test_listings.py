@@ -2,7 +2,6 @@
 
 from msgspec.structs import replace
 
-from protos.mesos.v1 import mesos_pb2
 from tests.master.led_cluster import a_report
 from trimast.mesos.codecs.resources import attributes_to_proto
 from trimast.mesos.codecs.statuses import status_to_proto
@@ -20,6 +19,7 @@ from trimast.model.ids import ExecutorId
 from trimast.model.resources import Resources
 from trimast.model.task import ExecutorInfo
 from trimast.model.task_lifecycle import TaskState
+from trimast.protos.mesos.v1 import mesos_pb2
 
 SECRET = "hunter2"
 COMMAND = CommandInfo(f"serve {SECRET}", environment=(("TOKEN", SECRET),))

@@ -5,11 +5,11 @@ import socket
 
 from aiohttp import web
 
-from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.mesos.calls import JSON
 from trimast.mesos.record_stream import NotRead, RecordStream
 from trimast.net.http_server import HttpServer, new_application
 from trimast.process.event_loop import Throttle
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 LONG = scheduler_pb2.Event(type=scheduler_pb2.Event.ERROR)
 LONG.error.message = "x" * 1_000_000

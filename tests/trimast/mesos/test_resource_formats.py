@@ -1,10 +1,10 @@
 """Each client finds reservations and roles where it looks for them."""
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.resources import allocated_to_proto
 from trimast.mesos.resource_formats import fit_resources
 from trimast.model.resource_kind import Kind
 from trimast.model.resources import Resources
+from trimast.protos.mesos.v1 import mesos_pb2
 
 RESERVED = Kind("cpus", "web", "ops").text
 

@@ -8,8 +8,8 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.net.grpc_server import new_grpc_server, start_grpc_server
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 
 class FakeClusterService(cluster_pb2_grpc.ClusterServicer):

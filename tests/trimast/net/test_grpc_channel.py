@@ -6,12 +6,12 @@ import grpc
 import grpc.aio
 import pytest
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.trimast.net.cluster_of_fakes import master
 from tests.virtual_time_loop import run_in_virtual_time
 from trimast.cli.errors import Failed, cli_errors
 from trimast.net.grpc_channel import batches, open_channel
 from trimast.process.clock import monotonic_ms
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 
 def test_a_channel_reconnects_soon_after_its_server_is_back() -> None:

@@ -4,11 +4,11 @@ import grpc
 import grpc.aio
 import pytest
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.trimast.net.cluster_of_fakes import master
 from trimast.net.errors import CannotListen
 from trimast.net.grpc_channel import open_channel
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX, new_grpc_server, start_grpc_server
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 
 class _Quiet(cluster_pb2_grpc.ClusterServicer):

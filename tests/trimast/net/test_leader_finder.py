@@ -6,12 +6,12 @@ from random import Random
 
 import pytest
 
-from protos.trimast.v1 import cluster_pb2
 from tests.trimast.net.cluster_of_fakes import master
 from trimast.model.ids import MasterId
 from trimast.net import leader_finder
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.process.clock import monotonic_ms
+from trimast.protos.trimast.v1 import cluster_pb2
 
 NOBODY = "127.0.0.1:1"
 

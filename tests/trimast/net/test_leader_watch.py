@@ -10,12 +10,12 @@ import grpc
 import grpc.aio
 import pytest
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.model.ids import MasterId
 from trimast.net import failover
 from trimast.net.failover import wait_for_later_epoch
 from trimast.net.grpc_server import new_grpc_server, start_grpc_server
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 
 @pytest.fixture(autouse=True)

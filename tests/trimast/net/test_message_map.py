@@ -2,12 +2,12 @@
 
 import pytest
 
-from protos.trimast.v1 import access_pb2, agent_link_pb2
 from trimast.model.access import Grant, Level
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.value import Value
 from trimast.net.message_map import Converter, MessageMap
+from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
 
 
 class Granted(Value):

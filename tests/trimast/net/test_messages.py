@@ -3,10 +3,10 @@
 import pytest
 from google.protobuf.message import Message
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.net import messages
 from trimast.net.messages import BadMessage, check_text, in_batches, missing_fields
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 
 def test_a_complete_message_has_no_missing_fields() -> None:

@@ -15,7 +15,7 @@ from trimast.process import logs
 logs.set_up_logs("info", as_json=True)
 log = structlog.get_logger().info
 """
-LAUNCHER = "import agent.launcher.log as logs; log = logs.log"
+LAUNCHER = "import trimast.agent.launcher.log as logs; log = logs.log"
 WRITE = """
 logs.LOG_BYTES_MAX = 1000
 for number in range(200):

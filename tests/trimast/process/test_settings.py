@@ -151,7 +151,7 @@ def test_missing_required_settings_are_named() -> None:
 
 def test_an_agent_exits_with_code_2_on_an_invalid_setting() -> None:
     done = subprocess.run(
-        [sys.executable, "-m", "agent", "--masters", "nowhere", "--work-dir", "/x"],
+        [sys.executable, "-m", "trimast.agent", "--masters", "nowhere", "--work-dir", "/x"],
         capture_output=True,
         text=True,
         timeout=60,

@@ -10,8 +10,6 @@ from typing import Final
 import aiohttp
 import click
 
-from protos.mesos.v1 import mesos_pb2
-from protos.mesos.v1.master import master_pb2
 from trimast.cli.auth.requests import revoke_identity, show_access
 from trimast.cli.cluster.frameworks import tear_down
 from trimast.cli.cluster.masters import master_rows
@@ -31,6 +29,8 @@ from trimast.model.resource_kind import (
 from trimast.model.resources import Resources
 from trimast.net.api_client import RESPONSE_MIN_S
 from trimast.net.http_peer import HttpPeer
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.mesos.v1.master import master_pb2
 
 RETRY_S: Final = 0.5
 BATCH: Final = 100

@@ -13,7 +13,6 @@ from typing import Final
 
 import click
 
-from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors, run_async
@@ -22,6 +21,7 @@ from trimast.cli.servers import exec_module
 from trimast.net.errors import NoLeader, OutcomeUnknown
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.durable_files import sync_directory
+from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 _MIB: Final = 1024 * 1024
 
@@ -104,7 +104,7 @@ def backup(
         if out or data_dir:
             raise click.UsageError("--check cannot be combined with --out or --data-dir")
         key = ("--key-file", key_file or "-")
-        exec_module("master.recovery", ("inspect", "--backup", *key, "--", str(checked)))
+        exec_module("trimast.master.recovery", ("inspect", "--backup", *key, "--", str(checked)))
     if out is None:
         raise click.UsageError(
             "--out is missing: name the output file, as in --out registry.backup"
@@ -113,7 +113,7 @@ def backup(
         replacing = ("--force",) if force else ()
         named = ("--identity", str(identity)) if identity else ()
         exec_module(
-            "master.recovery",
+            "trimast.master.recovery",
             ("backup", "--data-dir", str(data_dir), "--out", str(out), *replacing, *named),
         )
     if out.exists() and not force:

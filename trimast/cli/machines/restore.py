@@ -81,7 +81,7 @@ def restore_master(
     }
     arguments = [f"--{name}={value}" for name, value in options.items() if value is not None]
     done = subprocess.run(
-        [*module_command("master.recovery"), "first-master", *arguments, "--", str(backup)],
+        [*module_command("trimast.master.recovery"), "first-master", *arguments, "--", str(backup)],
         env=child_environment(os.environ),
         stdout=subprocess.PIPE,
         check=False,

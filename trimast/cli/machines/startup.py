@@ -53,7 +53,7 @@ def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
                     f"uid {account} owns {machine.directory}, so the {machine.kind} runs as that "
                     f"user, who cannot read {IMPORT_ROOT}; install Trimast for all users"
                 )
-            process = start_detached(machine.kind, arguments, machine.log)
+            process = start_detached(f"trimast.{machine.kind}", arguments, machine.log)
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:
         ready = _ready(machine)

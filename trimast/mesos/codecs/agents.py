@@ -2,9 +2,6 @@
 
 from typing import Any, Final
 
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import agent_link_pb2
-from protos.trimast.v1 import agent_link_pb2 as pb
 from trimast.mesos.codecs.frameworks import framework_info_from_proto, framework_info_to_proto
 from trimast.mesos.codecs.resources import (
     attributes_from_proto,
@@ -18,6 +15,9 @@ from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import validate_id
 from trimast.net.message_map import Converter, MessageMap
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 _PORT_MAX = 65_535
 

@@ -3,10 +3,10 @@
 import math
 from typing import Final, assert_never
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.commands import command_from_proto, command_to_proto
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 _PORT_MAX: Final = 65_535
 _SECONDS_MAX: Final = 365 * 24 * 60 * 60

@@ -3,10 +3,10 @@
 from collections.abc import Iterable
 from sys import intern
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.model.command import URIS_MAX, CommandInfo, Uri, validate_uri
 from trimast.model.strings import validate_argument
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 
 def command_from_proto(

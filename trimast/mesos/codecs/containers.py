@@ -6,7 +6,6 @@
 import re
 from typing import Final
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.model.container import (
     CAPABILITIES,
     ContainerInfo,
@@ -19,6 +18,7 @@ from trimast.model.container import (
 )
 from trimast.model.jobs.image_reference import parse_image_reference
 from trimast.net.messages import BadMessage, valid_text
+from trimast.protos.mesos.v1 import mesos_pb2
 
 _RLimit = mesos_pb2.RLimitInfo.RLimit
 _Capability = mesos_pb2.CapabilityInfo.Capability

@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 from typing import Final
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.model.task import DiscoveryInfo, NamedPort, Visibility
 from trimast.net.messages import valid_text
+from trimast.protos.mesos.v1 import mesos_pb2
 
 
 def labels_from_proto(message: mesos_pb2.Labels) -> tuple[tuple[str, str], ...]:

@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterable
 from functools import lru_cache
 from typing import Final
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.resources import (
     allocated_to_proto,
     attributes_from_proto,
@@ -23,6 +22,7 @@ from trimast.model.operation import (
 )
 from trimast.model.resources import Resources
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 AGENT_PATH = "/slave(1)"
 

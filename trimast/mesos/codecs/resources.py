@@ -6,13 +6,13 @@ from functools import lru_cache
 from itertools import chain
 from typing import Final
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.labels import labels_from_proto, labels_to_proto
 from trimast.model.attributes import Attribute
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.resource_kind import Kind, VolumeName, kind_of, validate_resource_name
 from trimast.model.resources import RANGE_END_MAX, SCALAR_MILLI_MAX, Resources, Span, milli_text
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 RESOURCES_MAX: Final = 1_000
 _CACHE_SIZE: Final = 1_024

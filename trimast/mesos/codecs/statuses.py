@@ -2,8 +2,6 @@
 
 from sys import intern
 
-from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import agent_link_pb2
 from trimast.mesos.codecs.checks import check_result_from_proto, check_result_to_proto
 from trimast.mesos.codecs.containers import container_status_from_proto, container_status_to_proto
 from trimast.mesos.codecs.labels import labels_from_proto, labels_to_proto
@@ -20,6 +18,8 @@ from trimast.model.status_update import (
 )
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage, valid_text
+from trimast.protos.mesos.v1 import mesos_pb2
+from trimast.protos.trimast.v1 import agent_link_pb2
 
 UUID_BYTES = 16
 _TIMESTAMP_MS_MAX = 2**53

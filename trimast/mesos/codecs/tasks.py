@@ -5,7 +5,6 @@ from collections.abc import Mapping, MutableMapping
 from sys import intern
 from typing import Final
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.checks import (
     check_from_proto,
     check_to_proto,
@@ -26,6 +25,7 @@ from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources, milli_text
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, Limits, TaskInfo
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 COMMAND_OR_EXECUTOR = (
     "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present"

@@ -12,9 +12,9 @@ from typing import Final
 
 import structlog
 
-from protos.mesos.v1.mesos_pb2 import FrameworkID, Offer, TaskStatus
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost
+from trimast.protos.mesos.v1.mesos_pb2 import FrameworkID, Offer, TaskStatus
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 log = structlog.get_logger()
 

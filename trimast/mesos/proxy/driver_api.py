@@ -12,9 +12,6 @@ from aiohttp import web
 from google.protobuf.message import DecodeError
 from yarl import URL
 
-from protos.mesos import driver_pb2
-from protos.mesos.v1.mesos_pb2 import MasterInfo
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from trimast.auth.local_users import LocalUsers
 from trimast.mesos.facts import MASTER, MESOS_VERSION
 from trimast.mesos.json_writer import message_to_json
@@ -27,6 +24,9 @@ from trimast.net.http_peer import HttpPeer
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Throttle
 from trimast.process.fatal import start_critical_task
+from trimast.protos.mesos import driver_pb2
+from trimast.protos.mesos.v1.mesos_pb2 import MasterInfo
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 EVENT: Final = "mesos.scheduler.Event"
 

@@ -10,12 +10,12 @@ from typing import Final, Protocol
 
 import structlog
 
-from protos.mesos.v1.mesos_pb2 import FrameworkInfo
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from trimast.mesos.codecs.frameworks import framework_info_from_proto
 from trimast.mesos.proxy.calls import CallQueue, CallResponse
 from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost
 from trimast.model.framework import FRAMEWORK_REMOVED_MESSAGE
+from trimast.protos.mesos.v1.mesos_pb2 import FrameworkInfo
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 log = structlog.get_logger()
 

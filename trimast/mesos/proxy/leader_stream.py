@@ -7,10 +7,10 @@ from typing import Final
 import aiohttp
 from google.protobuf.message import DecodeError
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from trimast.mesos.proxy.liveness import await_while_responsive
 from trimast.mesos.recordio import BadRecord, RecordReader
 from trimast.net.http_peer import HttpPeer
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 PATH: Final = "/api/v1/scheduler"
 STREAM_ID: Final = "Mesos-Stream-Id"

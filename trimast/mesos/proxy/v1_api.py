@@ -9,7 +9,6 @@ import aiohttp
 import structlog
 from aiohttp import web
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from trimast.mesos.calls import Refusal, accepted_type, encoded, read_call
 from trimast.mesos.legacy_routes import with_refusal_responses
 from trimast.mesos.proxy.framework import ClientGone, Framework
@@ -22,6 +21,7 @@ from trimast.mesos.proxy.leader_stream import (
 )
 from trimast.mesos.recordio import to_record
 from trimast.net.http_peer import HttpPeer
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 log = structlog.get_logger()
 

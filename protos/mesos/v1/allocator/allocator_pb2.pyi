@@ -6,7 +6,7 @@ What an allocator remembers about inverse offers."""
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
-from protos.mesos.v1 import mesos_pb2 as _mesos_pb2
+from trimast.protos.mesos.v1 import mesos_pb2 as _mesos_pb2
 import builtins as _builtins
 import sys
 import typing as _typing

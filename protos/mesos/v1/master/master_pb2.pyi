@@ -9,10 +9,10 @@ from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
-from protos.mesos.v1 import mesos_pb2 as _mesos_pb2
-from protos.mesos.v1.maintenance import maintenance_pb2 as _maintenance_pb2
-from protos.mesos.v1.quota import quota_pb2 as _quota_pb2
-from protos.mesos.v1.scheduler import scheduler_pb2 as _scheduler_pb2
+from trimast.protos.mesos.v1 import mesos_pb2 as _mesos_pb2
+from trimast.protos.mesos.v1.maintenance import maintenance_pb2 as _maintenance_pb2
+from trimast.protos.mesos.v1.quota import quota_pb2 as _quota_pb2
+from trimast.protos.mesos.v1.scheduler import scheduler_pb2 as _scheduler_pb2
 import builtins as _builtins
 import sys
 import typing as _typing

@@ -1,11 +1,11 @@
 """An agent with one executor, and short functions for its events."""
 
-from agent.core.dispatch import Agent
-from agent.core.effects import AgentEffect, SendToExecutor
-from agent.core.events import ExecutorReported, ExecutorSubscribed, ProcessStarted, RunTasks
-from agent.core.executor_messages import ExecutorMessage, ExecutorStatus
-from agent.core.executors.executor import ExecutorMetadata
 from tests.agent.one_agent import AGENT, FRAMEWORK, KEY, on_disk, said, uuid, welcomed_agent
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import AgentEffect, SendToExecutor
+from trimast.agent.core.events import ExecutorReported, ExecutorSubscribed, ProcessStarted, RunTasks
+from trimast.agent.core.executor_messages import ExecutorMessage, ExecutorStatus
+from trimast.agent.core.executors.executor import ExecutorMetadata
 from trimast.model.agent_link import RunTask
 from trimast.model.command import CommandInfo
 from trimast.model.framework import FrameworkInfo

@@ -2,28 +2,6 @@
 
 from dataclasses import replace
 
-from agent.core.dispatch import Agent
-from agent.core.effects import CloseExecutorStream, FindProcess
-from agent.core.events import (
-    DeadlinePassed,
-    ExecutorMessageReceived,
-    ExecutorReported,
-    ExecutorSubscribed,
-    ExecutorUnsubscribed,
-    KillTasks,
-    LinkClosed,
-    LinkOpened,
-)
-from agent.core.executor_messages import (
-    Acknowledged,
-    EndTask,
-    FrameworkMessage,
-    Launch,
-    Shutdown,
-    Subscribed,
-)
-from agent.core.recovery import recover
-from agent.core.write_ahead import records_of
 from tests.agent.core.executors.one_executor import (
     EXECUTOR,
     FENCE,
@@ -53,6 +31,28 @@ from tests.agent.one_agent import (
     uuid,
     welcome,
 )
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import CloseExecutorStream, FindProcess
+from trimast.agent.core.events import (
+    DeadlinePassed,
+    ExecutorMessageReceived,
+    ExecutorReported,
+    ExecutorSubscribed,
+    ExecutorUnsubscribed,
+    KillTasks,
+    LinkClosed,
+    LinkOpened,
+)
+from trimast.agent.core.executor_messages import (
+    Acknowledged,
+    EndTask,
+    FrameworkMessage,
+    Launch,
+    Shutdown,
+    Subscribed,
+)
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import (
     ExecutorMessage,
     KillTask,

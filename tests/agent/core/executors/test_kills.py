@@ -1,10 +1,10 @@
 """Killing tasks that an executor runs."""
 
-from agent.core.effects import KillProcess, TerminateProcess
-from agent.core.events import KillTasks
-from agent.core.executor_messages import EndTask
 from tests.agent.core.executors.one_executor import agent_with_executor, told
 from tests.agent.one_agent import KEY, of_type, said
+from trimast.agent.core.effects import KillProcess, TerminateProcess
+from trimast.agent.core.events import KillTasks
+from trimast.agent.core.executor_messages import EndTask
 from trimast.model.agent_link import KillTask
 
 

@@ -3,12 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core.dispatch import Agent
-from agent.core.effects import StartProcess, WriteRecords
-from agent.core.events import KillTasks, RunTasks
-from agent.core.executor_messages import ExecutorMessage, Launch, LaunchGroup
-from agent.core.records import ExecutorAccepted, ProcessSpawned, TaskAccepted
-from agent.core.tasks.task import Phase
 from tests.agent.core.executors.one_executor import (
     EXECUTOR,
     FENCE,
@@ -24,6 +18,12 @@ from tests.agent.core.executors.one_executor import (
     told,
 )
 from tests.agent.one_agent import KEY, OTHER, of_type, on_disk, records_in, said, welcomed_agent
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import StartProcess, WriteRecords
+from trimast.agent.core.events import KillTasks, RunTasks
+from trimast.agent.core.executor_messages import ExecutorMessage, Launch, LaunchGroup
+from trimast.agent.core.records import ExecutorAccepted, ProcessSpawned, TaskAccepted
+from trimast.agent.core.tasks.task import Phase
 from trimast.model.agent_link import KillTask, ReportsTaken
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.status_update import StatusReason

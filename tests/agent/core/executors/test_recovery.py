@@ -1,10 +1,5 @@
 """An agent starts again whichever records about an executor and its tasks have reached the disk."""
 
-from agent.core.dispatch import Agent
-from agent.core.events import ProcessExited, ProcessMissing
-from agent.core.recovery import recover
-from agent.core.tasks.reports import BUSY_REPORTS
-from agent.core.write_ahead import records_of
 from tests.agent.core.executors.one_executor import (
     EXECUTOR,
     FENCE,
@@ -13,6 +8,11 @@ from tests.agent.core.executors.one_executor import (
     run_by,
 )
 from tests.agent.one_agent import INFO, KEY, RULES, CountedStamps, records_in, said, welcomed_agent
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.events import ProcessExited, ProcessMissing
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.tasks.reports import BUSY_REPORTS
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.task_lifecycle import TaskState
 
 

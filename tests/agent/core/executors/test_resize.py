@@ -3,12 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core.dispatch import Agent
-from agent.core.effects import ResizeProcess, SendToExecutor, StartProcess
-from agent.core.events import MemoryExceeded, ProcessExited, RunTasks
-from agent.core.executor_messages import Launch
-from agent.core.recovery import recover
-from agent.core.write_ahead import records_of
 from tests.agent.core.executors.one_executor import (
     EXECUTOR,
     FENCE,
@@ -30,6 +24,12 @@ from tests.agent.one_agent import (
     said,
     welcomed_agent,
 )
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import ResizeProcess, SendToExecutor, StartProcess
+from trimast.agent.core.events import MemoryExceeded, ProcessExited, RunTasks
+from trimast.agent.core.executor_messages import Launch
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import TaskKey
 from trimast.model.resources import Resources

@@ -2,13 +2,6 @@
 
 import pytest
 
-from agent.core import events as ev
-from agent.core.dispatch import Agent
-from agent.core.effects import KillProcess, ReleaseSandbox, TerminateProcess
-from agent.core.events import ExecutorUnsubscribed
-from agent.core.executor_messages import Launch, Shutdown
-from agent.core.executors.shutdown import ProcessOutcome, duration_text, executor_environment
-from agent.core.records import ExecutorEnded
 from tests.agent.core.executors.one_executor import (
     EXECUTOR,
     FENCE,
@@ -31,6 +24,17 @@ from tests.agent.one_agent import (
     said,
     welcomed_agent,
 )
+from trimast.agent.core import events as ev
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import KillProcess, ReleaseSandbox, TerminateProcess
+from trimast.agent.core.events import ExecutorUnsubscribed
+from trimast.agent.core.executor_messages import Launch, Shutdown
+from trimast.agent.core.executors.shutdown import (
+    ProcessOutcome,
+    duration_text,
+    executor_environment,
+)
+from trimast.agent.core.records import ExecutorEnded
 from trimast.model import agent_link
 from trimast.model.agent_link import KillTask, ShutDownExecutor
 from trimast.model.status_update import StatusReason, StatusSource

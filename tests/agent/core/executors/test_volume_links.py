@@ -3,10 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core.dispatch import Agent
-from agent.core.effects import AgentEffect, LinkVolumes, StartProcess
-from agent.core.events import KillTasks, RunTasks, VolumesLinked
-from agent.core.executor_messages import Launch, LaunchGroup
 from tests.agent.core.executors.one_executor import (
     EXECUTOR,
     FENCE,
@@ -17,6 +13,10 @@ from tests.agent.core.executors.one_executor import (
     told,
 )
 from tests.agent.one_agent import AGENT, KEY, OTHER, of_type, on_disk, said, welcomed_agent
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import AgentEffect, LinkVolumes, StartProcess
+from trimast.agent.core.events import KillTasks, RunTasks, VolumesLinked
+from trimast.agent.core.executor_messages import Launch, LaunchGroup
 from trimast.framework.operations import create_volume
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import TaskId, TaskKey

@@ -2,13 +2,6 @@
 
 from msgspec.structs import replace
 
-from agent.core import events as ev
-from agent.core.dispatch import Agent
-from agent.core.effects import AgentEffect, KillProcess, RunProbe, TerminateProcess
-from agent.core.events import ProbeCompleted
-from agent.core.recovery import recover
-from agent.core.tasks.task import ProbePurpose
-from agent.core.write_ahead import records_of
 from tests.agent.one_agent import (
     AGENT,
     INFO,
@@ -24,6 +17,13 @@ from tests.agent.one_agent import (
     welcome,
     welcomed_agent,
 )
+from trimast.agent.core import events as ev
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import AgentEffect, KillProcess, RunProbe, TerminateProcess
+from trimast.agent.core.events import ProbeCompleted
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.tasks.task import ProbePurpose
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import RunTask
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo

@@ -2,10 +2,6 @@
 
 from msgspec.structs import replace
 
-from agent.core.dispatch import Agent
-from agent.core.events import ProcessExited
-from agent.core.tasks.completed import EXECUTORS_MAX, FRAMEWORKS_MAX, Completed, CompletedExecutor
-from agent.core.tasks.task import Phase, Task, TaskMetadata
 from tests.agent.core.executors.one_executor import EXECUTOR, FENCE, agent_with_executor, reports
 from tests.agent.one_agent import (
     FRAMEWORK,
@@ -16,6 +12,15 @@ from tests.agent.one_agent import (
     said,
     uuid,
 )
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.events import ProcessExited
+from trimast.agent.core.tasks.completed import (
+    EXECUTORS_MAX,
+    FRAMEWORKS_MAX,
+    Completed,
+    CompletedExecutor,
+)
+from trimast.agent.core.tasks.task import Phase, Task, TaskMetadata
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.ids import FrameworkId, TaskId, TaskKey

@@ -1,12 +1,12 @@
 """Tasks that exceed their disk are killed, and fail for that reason."""
 
-from agent.core.effects import KillProcess
-from agent.core.events import DiskExceeded, KillTasks, ProcessExited
-from agent.core.log_effects import LogTaskFinished
-from agent.core.records import StatusReported
-from agent.core.tasks.exceeded_limits import disk_limitation
-from agent.core.tasks.task import OverDisk
 from tests.agent.one_agent import KEY, OTHER, agent_with_running_task, records_in, said
+from trimast.agent.core.effects import KillProcess
+from trimast.agent.core.events import DiskExceeded, KillTasks, ProcessExited
+from trimast.agent.core.log_effects import LogTaskFinished
+from trimast.agent.core.records import StatusReported
+from trimast.agent.core.tasks.exceeded_limits import disk_limitation
+from trimast.agent.core.tasks.task import OverDisk
 from trimast.model.agent_link import KillTask
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState

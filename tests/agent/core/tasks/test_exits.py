@@ -2,10 +2,6 @@
 
 import pytest
 
-from agent.core.effects import WriteRecords
-from agent.core.events import KillTasks, MemoryExceeded, ProcessExited, StopRequested
-from agent.core.log_effects import LogTaskFinished
-from agent.core.records import StatusReported
 from tests.agent.one_agent import (
     FINISHED,
     KEY,
@@ -16,6 +12,10 @@ from tests.agent.one_agent import (
     report,
     said,
 )
+from trimast.agent.core.effects import WriteRecords
+from trimast.agent.core.events import KillTasks, MemoryExceeded, ProcessExited, StopRequested
+from trimast.agent.core.log_effects import LogTaskFinished
+from trimast.agent.core.records import StatusReported
 from trimast.model.agent_link import KillTask, StatusReports
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason

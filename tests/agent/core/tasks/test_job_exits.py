@@ -6,10 +6,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.core.dispatch import Agent
-from agent.core.effects import KillProcess, TerminateProcess
-from agent.core.events import DeadlinePassed, MemoryExceeded, ProcessExited, RunTasks, StopRequested
 from tests.agent.one_agent import AGENT, on_disk, said, started, welcomed_agent
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import KillProcess, TerminateProcess
+from trimast.agent.core.events import (
+    DeadlinePassed,
+    MemoryExceeded,
+    ProcessExited,
+    RunTasks,
+    StopRequested,
+)
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
 from trimast.model.jobs.info import run_info, task_of

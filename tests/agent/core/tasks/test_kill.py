@@ -3,23 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core import effects as fx
-from agent.core import events as ev
-from agent.core.dispatch import Agent
-from agent.core.effects import PauseProcess, ReleaseSandbox, StartProcess, TerminateProcess
-from agent.core.events import (
-    DeadlinePassed,
-    KillTasks,
-    PauseTasks,
-    ProcessExited,
-    ProcessPaused,
-    StartFailed,
-)
-from agent.core.log_effects import LogTaskFinished, OrderRefusal, RefuseOrder
-from agent.core.records import StatusReported
-from agent.core.recovery import recover
-from agent.core.timers import Timer, TimerKind
-from agent.core.write_ahead import records_of
 from tests.agent.one_agent import (
     EPOCH,
     FRAMEWORK,
@@ -40,6 +23,23 @@ from tests.agent.one_agent import (
     task_info,
     welcomed_agent,
 )
+from trimast.agent.core import effects as fx
+from trimast.agent.core import events as ev
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import PauseProcess, ReleaseSandbox, StartProcess, TerminateProcess
+from trimast.agent.core.events import (
+    DeadlinePassed,
+    KillTasks,
+    PauseTasks,
+    ProcessExited,
+    ProcessPaused,
+    StartFailed,
+)
+from trimast.agent.core.log_effects import LogTaskFinished, OrderRefusal, RefuseOrder
+from trimast.agent.core.records import StatusReported
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.timers import Timer, TimerKind
+from trimast.agent.core.write_ahead import records_of
 from trimast.model import agent_link
 from trimast.model.agent_link import KillTask, PauseTask, ReportsTaken, RunTask, StatusReports
 from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey

@@ -3,17 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core import effects as fx
-from agent.core import events as ev
-from agent.core.dispatch import Agent
-from agent.core.effects import StartProcess
-from agent.core.events import RunTasks
-from agent.core.log_effects import LogTaskFinished, OrderRefusal, RefuseOrder
-from agent.core.records import ProcessSpawned, StatusReported
-from agent.core.recovery import recover
-from agent.core.tasks.launch import task_environment
-from agent.core.tasks.reports import STARTING_DELAY_MS
-from agent.core.write_ahead import records_of
 from tests.agent.one_agent import (
     ADDRESS,
     AGENT,
@@ -40,6 +29,17 @@ from tests.agent.one_agent import (
     welcome,
     welcomed_agent,
 )
+from trimast.agent.core import effects as fx
+from trimast.agent.core import events as ev
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.events import RunTasks
+from trimast.agent.core.log_effects import LogTaskFinished, OrderRefusal, RefuseOrder
+from trimast.agent.core.records import ProcessSpawned, StatusReported
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.tasks.launch import task_environment
+from trimast.agent.core.tasks.reports import STARTING_DELAY_MS
+from trimast.agent.core.write_ahead import records_of
 from trimast.model import agent_link
 from trimast.model.agent_link import ReportsTaken, RunTask
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind

@@ -3,24 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.core import events as ev
-from agent.core.container_ids import container_id
-from agent.core.dispatch import Agent
-from agent.core.effects import ReleaseSandbox, RunProbe, WriteRecords
-from agent.core.events import DeadlinePassed, LinkClosed, LinkOpened, ProcessExited, RunTasks
-from agent.core.log_effects import LogReportsAcknowledged
-from agent.core.records import Record, ReportsAcknowledged, StatusReported
-from agent.core.state import AgentRules
-from agent.core.tasks.reports import (
-    ACK_DELAY_MS,
-    BUSY_REPORTS,
-    ROUND_MS,
-    ROUNDS_MAX,
-    STARTING_DELAY_BUSY_MS,
-    STARTING_DELAY_MS,
-    status_of_executor,
-    status_of_task,
-)
 from tests.agent.core.executors.one_executor import EXECUTOR, agent_with_executor
 from tests.agent.one_agent import (
     ADDRESS,
@@ -41,6 +23,30 @@ from tests.agent.one_agent import (
     uuid,
     welcome,
     welcomed_agent,
+)
+from trimast.agent.core import events as ev
+from trimast.agent.core.container_ids import container_id
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import ReleaseSandbox, RunProbe, WriteRecords
+from trimast.agent.core.events import (
+    DeadlinePassed,
+    LinkClosed,
+    LinkOpened,
+    ProcessExited,
+    RunTasks,
+)
+from trimast.agent.core.log_effects import LogReportsAcknowledged
+from trimast.agent.core.records import Record, ReportsAcknowledged, StatusReported
+from trimast.agent.core.state import AgentRules
+from trimast.agent.core.tasks.reports import (
+    ACK_DELAY_MS,
+    BUSY_REPORTS,
+    ROUND_MS,
+    ROUNDS_MAX,
+    STARTING_DELAY_BUSY_MS,
+    STARTING_DELAY_MS,
+    status_of_executor,
+    status_of_task,
 )
 from trimast.model.agent_link import LinkId, Ping, ReportsTaken, StatusReports
 from trimast.model.checks import Check, Probe, ProbeKind

@@ -1,7 +1,7 @@
 import pytest
 
-from agent.core.tasks.task import ACKNOWLEDGED_MAX, Phase, Task, UpdateStream
 from tests.agent.one_agent import FINISHED, KEY, RUNNING, STARTING, uuid
+from trimast.agent.core.tasks.task import ACKNOWLEDGED_MAX, Phase, Task, UpdateStream
 
 
 @pytest.mark.parametrize("phase", list(Phase))

@@ -1,7 +1,7 @@
 """The reports about one task stay in order and leave in one message."""
 
-from agent.core.tasks.unsent_reports import UnsentReports
 from tests.agent.one_agent import FINISHED, OTHER, RUNNING, STARTING, report
+from trimast.agent.core.tasks.unsent_reports import UnsentReports
 from trimast.model.task_lifecycle import TaskState
 
 OTHERS = report(4, TaskState.STARTING, key=OTHER, sequence=1)

@@ -2,13 +2,19 @@
 
 import pytest
 
-from agent.core.dispatch import Agent
-from agent.core.effects import LimitUpload, UploadResults
-from agent.core.events import DeadlinePassed, KillTasks, ProcessExited, RunTasks, UploadEnded
-from agent.core.recovery import recover
-from agent.core.tasks.uploads import STOPPED_UPLOAD_MS
-from agent.core.write_ahead import records_of
 from tests.agent.one_agent import AGENT, feed, on_disk, said, started, task_info, welcomed_agent
+from trimast.agent.core.dispatch import Agent
+from trimast.agent.core.effects import LimitUpload, UploadResults
+from trimast.agent.core.events import (
+    DeadlinePassed,
+    KillTasks,
+    ProcessExited,
+    RunTasks,
+    UploadEnded,
+)
+from trimast.agent.core.recovery import recover
+from trimast.agent.core.tasks.uploads import STOPPED_UPLOAD_MS
+from trimast.agent.core.write_ahead import records_of
 from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
 from trimast.model.jobs.results import ResultPlan

@@ -8,8 +8,8 @@ from typing import Final
 
 import pytest
 
-from agent.launcher.cgroups import files, v2
-from agent.launcher.processes import process_facts
+from trimast.agent.launcher.cgroups import files, v2
+from trimast.agent.launcher.processes import process_facts
 
 CONTROLLERS: Final = "cpu io memory pids"
 _FILES: Final = {

@@ -5,15 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups import detection
-from agent.launcher.cgroups.detection import (
+from trimast.agent.launcher.cgroups import detection
+from trimast.agent.launcher.cgroups.detection import (
     cgroup_mounts,
     drop_abandoned,
     find_groups,
     hierarchies,
     lock_mount,
 )
-from agent.launcher.cgroups.interface import PROCESS
+from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.process.mounts import parse_mounts
 
 HYBRID = """\

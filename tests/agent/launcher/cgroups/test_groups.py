@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.detection import NoGroups, cgroup_mounts
-from agent.launcher.cgroups.interface import PROCESS, Bounds, Groups
-from agent.launcher.cgroups.v1 import V1Groups
-from agent.launcher.cgroups.v2 import V2Groups
 from tests.agent.cgroup_root import cgroup_root
 from tests.agent.launcher.cgroups.fake_cgroup2 import FakeCgroup2
 from tests.agent.launcher.rig import await_that
+from trimast.agent.launcher.cgroups.detection import NoGroups, cgroup_mounts
+from trimast.agent.launcher.cgroups.interface import PROCESS, Bounds, Groups
+from trimast.agent.launcher.cgroups.v1 import V1Groups
+from trimast.agent.launcher.cgroups.v2 import V2Groups
 from trimast.process.mounts import read_mounts
 
 BOUNDS = Bounds(102, 50_000, 64 << 20, 32 << 20, 50)

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.detection import cgroup_mounts
-from agent.launcher.cgroups.interface import Bounds
-from agent.launcher.cgroups.v1 import NEEDED, WITH_SWAP, V1Groups
 from tests.agent.cgroup_root import cgroup_root
+from trimast.agent.launcher.cgroups.detection import cgroup_mounts
+from trimast.agent.launcher.cgroups.interface import Bounds
+from trimast.agent.launcher.cgroups.v1 import NEEDED, WITH_SWAP, V1Groups
 from trimast.process.mounts import read_mounts
 
 MIB = 1 << 20

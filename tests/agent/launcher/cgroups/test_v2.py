@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.files import open_directory
-from agent.launcher.cgroups.interface import Bounds
-from agent.launcher.cgroups.v2 import V2Groups, close_devices, weight_of
 from tests.agent.launcher.cgroups.fake_cgroup2 import FakeCgroup2
+from trimast.agent.launcher.cgroups.files import open_directory
+from trimast.agent.launcher.cgroups.interface import Bounds
+from trimast.agent.launcher.cgroups.v2 import V2Groups, close_devices, weight_of
 
 
 @pytest.fixture

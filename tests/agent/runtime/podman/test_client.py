@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from agent.core.limits import ImagePull
-from agent.runtime.podman.client import Podman, PodmanFailed
-from agent.runtime.podman.images import Images
-from agent.runtime.podman.settings import PodmanRules
 from tests.agent.runtime.container_node import fake_rules
 from tests.agent.server.conditions import until
+from trimast.agent.core.limits import ImagePull
+from trimast.agent.runtime.podman.client import Podman, PodmanFailed
+from trimast.agent.runtime.podman.images import Images
+from trimast.agent.runtime.podman.settings import PodmanRules
 
 
 @pytest.fixture

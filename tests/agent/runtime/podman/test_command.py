@@ -8,20 +8,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.core.effects import StartProcess
-from agent.core.gpus import gpu_variables
-from agent.launcher.cgroups.interface import Bounds
-from agent.runtime.command_line import CannotStart
-from agent.runtime.podman.command import (
+from tests.agent.launcher.rig import launch_id
+from tests.agent.one_agent import AGENT, KEY, task_info
+from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.gpus import gpu_variables
+from trimast.agent.launcher.cgroups.interface import Bounds
+from trimast.agent.runtime.command_line import CannotStart
+from trimast.agent.runtime.podman.command import (
     IMAGE_ID,
     ContainerLayout,
     env_file_of,
     locate_volumes,
     run_arguments,
 )
-from agent.runtime.podman.settings import PodmanRules
-from tests.agent.launcher.rig import launch_id
-from tests.agent.one_agent import AGENT, KEY, task_info
+from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.framework.operations import create_volume
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network, Rlimit, Volume

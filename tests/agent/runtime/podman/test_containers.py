@@ -13,12 +13,6 @@ from random import Random
 
 import pytest
 
-from agent.core import events as ev
-from agent.core.limits import Isolation
-from agent.runtime.containerizer import ContainerEvent
-from agent.runtime.podman.client import ContainerState, Podman
-from agent.runtime.podman.containers import clean_up_leftovers, events_after_exit
-from agent.runtime.podman.settings import PodmanRules
 from tests.agent.launcher.rig import is_alive
 from tests.agent.one_agent import KEY, OTHER
 from tests.agent.runtime.container_node import (
@@ -32,6 +26,12 @@ from tests.agent.runtime.container_node import (
 )
 from tests.agent.server.conditions import until
 from tests.other_user import own_name
+from trimast.agent.core import events as ev
+from trimast.agent.core.limits import Isolation
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.podman.client import ContainerState, Podman
+from trimast.agent.runtime.podman.containers import clean_up_leftovers, events_after_exit
+from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.local.lifecycle import free_ports
 from trimast.model.container import PortMapping
 from trimast.model.ids import LaunchId

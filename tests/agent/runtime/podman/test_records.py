@@ -3,13 +3,13 @@
 import stat
 from pathlib import Path
 
-from agent.runtime.podman.records import (
+from tests.agent.launcher.rig import launch_id
+from trimast.agent.runtime.podman.records import (
     ContainerRecord,
     ContainerRecords,
     container_name,
     read_last_error,
 )
-from tests.agent.launcher.rig import launch_id
 
 RECORD = ContainerRecord(
     container_name(launch_id("t"), "owner"),

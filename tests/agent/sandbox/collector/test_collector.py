@@ -11,17 +11,17 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
-from agent.sandbox import file_routes
-from agent.sandbox.collector import collector as collector_module
-from agent.sandbox.collector import policy, trash
-from agent.sandbox.collector.collector import UNLIMITED, Collector
-from agent.sandbox.collector.deletions import DeletionRecord
-from agent.sandbox.collector.policy import READ_GRACE_MS, Limits
-from agent.sandbox.contents import Size, record_input, record_outputs
-from agent.sandbox.job_files import add_job_files_route, read_results
-from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT
 from tests.agent.sandbox.test_job_files import get_file
+from trimast.agent.sandbox import file_routes
+from trimast.agent.sandbox.collector import collector as collector_module
+from trimast.agent.sandbox.collector import policy, trash
+from trimast.agent.sandbox.collector.collector import UNLIMITED, Collector
+from trimast.agent.sandbox.collector.deletions import DeletionRecord
+from trimast.agent.sandbox.collector.policy import READ_GRACE_MS, Limits
+from trimast.agent.sandbox.contents import Size, record_input, record_outputs
+from trimast.agent.sandbox.job_files import add_job_files_route, read_results
+from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.process.clock import wall_ms

@@ -10,9 +10,9 @@ from typing import Any
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from agent.sandbox.fetcher.fetcher import Fetcher
-from agent.sandbox.fetcher.metrics import FetchMetrics
-from agent.sandbox.fetcher.settings import FetchRules
+from trimast.agent.sandbox.fetcher.fetcher import Fetcher
+from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
+from trimast.agent.sandbox.fetcher.settings import FetchRules
 from trimast.model.command import Uri
 from trimast.net.content import ContentMissing
 from trimast.net.http_server import HttpServer

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from agent.sandbox.fetcher.archives import unpack
-from agent.sandbox.fetcher.sandbox_tree import SandboxTree
-from agent.sandbox.fetcher.settings import FetchFailed, FetchRules
-from agent.sandbox.fetcher.transfer import StopFlag, Stopped
 from tests.agent.sandbox.fetcher.hostile import TARS, ZIPS, a_file, hard, sym, tar, zipped
+from trimast.agent.sandbox.fetcher.archives import unpack
+from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
+from trimast.agent.sandbox.fetcher.transfer import StopFlag, Stopped
 from trimast.model.command import ArchiveKind
 
 RULES = FetchRules(unpacked_bytes_max=200_000, entries_max=50)

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from agent.sandbox.fetcher.cache import FetchCache, Fill
-from agent.sandbox.fetcher.metrics import FetchMetrics
+from trimast.agent.sandbox.fetcher.cache import FetchCache, Fill
+from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 
 
 class Rig:

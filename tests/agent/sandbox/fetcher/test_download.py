@@ -4,7 +4,7 @@ import socket
 import psutil
 import pytest
 
-from agent.sandbox.fetcher.download import (
+from trimast.agent.sandbox.fetcher.download import (
     AddressRefused,
     GuardedResolver,
     check_address,

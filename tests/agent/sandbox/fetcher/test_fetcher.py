@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from agent.sandbox.fetcher.settings import FetchFailed
 from tests.agent.sandbox.fetcher.hostile import a_file, tar
 from tests.agent.sandbox.fetcher.rig import Rig, fetching
+from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.auth.authority import Authority
 from trimast.jobs.bundle import bundle
 from trimast.model.command import Uri

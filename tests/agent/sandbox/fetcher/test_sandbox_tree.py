@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.sandbox.fetcher.sandbox_tree import SandboxTree
-from agent.sandbox.fetcher.settings import FetchFailed
+from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchFailed
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from agent.sandbox.fetcher.transfer import StopFlag, Stopped, run_stoppable
+from trimast.agent.sandbox.fetcher.transfer import StopFlag, Stopped, run_stoppable
 
 
 def test_the_work_has_stopped_when_the_cancelled_caller_returns() -> None:

@@ -9,16 +9,16 @@ from typing import Any
 
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
-import master.api
-from master.api.openapi.document import OpenApiRoutes
-from master.api.router import routes_of
-from master.auth.join import JoinRoutes
-from master.discovery.routes import ServiceRoutes
+import trimast.master.api
+from trimast.master.api.openapi.document import OpenApiRoutes
+from trimast.master.api.router import routes_of
+from trimast.master.auth.join import JoinRoutes
+from trimast.master.discovery.routes import ServiceRoutes
 
 
 @cache
 def document() -> Any:
-    modules = pkgutil.iter_modules(master.api.__path__, f"{master.api.__name__}.")
+    modules = pkgutil.iter_modules(trimast.master.api.__path__, "trimast.master.api.")
     members = (
         each for found in modules for each in vars(importlib.import_module(found.name)).values()
     )

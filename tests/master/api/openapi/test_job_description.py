@@ -8,8 +8,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from master.api.openapi.document import Schema
-from master.api.openapi.job_description import JOB_SCHEMAS
+from trimast.master.api.openapi.document import Schema
+from trimast.master.api.openapi.job_description import JOB_SCHEMAS
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.jobs.parser import job_from_fields

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from aiohttp.test_utils import TestClient, TestServer, make_mocked_request
 
-from master.api.web import routes
-from master.api.web.routes import CONTENT_TYPES, is_from_web_ui, web_ui_addresses
-from master.server.peers import MasterAddress, PeerDirectory
-from replication.membership import Configuration
+from trimast.master.api.web import routes
+from trimast.master.api.web.routes import CONTENT_TYPES, is_from_web_ui, web_ui_addresses
+from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
 from trimast.net.http_server import new_application
+from trimast.replication.membership import Configuration
 
 DIRECTORY = Path(routes.__file__).parent / "page"
 FILES = sorted(DIRECTORY.iterdir())

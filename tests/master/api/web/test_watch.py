@@ -8,19 +8,19 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
-from master.api.web import watch
-from master.api.web.watch_hub import WatchHub
-from master.leader.settings import LeaderSettings
-from master.metrics.counters import MasterMetrics
-from master.server.leader_check import LeaderCheck
-from master.server.leadership import Leadership
-from master.server.peers import MasterAddress, PeerDirectory
-from master.server.registry_log import RegistryLog
-from master.views.events import LogEvent, Subject
-from replication.membership import Configuration
 from tests.replication.in_memory import InMemoryLog
+from trimast.master.api.web import watch
+from trimast.master.api.web.watch_hub import WatchHub
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.leadership import Leadership
+from trimast.master.server.peers import MasterAddress, PeerDirectory
+from trimast.master.server.registry_log import RegistryLog
+from trimast.master.views.events import LogEvent, Subject
 from trimast.model.ids import MasterId
 from trimast.net.http_server import new_application
+from trimast.replication.membership import Configuration
 
 OWN = MasterId("m1")
 Client = TestClient[Any, Any]

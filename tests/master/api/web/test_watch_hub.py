@@ -6,10 +6,10 @@ from typing import Any, cast
 
 import pytest
 
-from master.api.web import watch_hub
-from master.api.web.watch_hub import TICK_S, WAKEUPS_PER_ITERATION, WatchHub, tick_s
-from master.server.registry_log import RegistryLog
-from master.views.events import LogEvent, Subject
+from trimast.master.api.web import watch_hub
+from trimast.master.api.web.watch_hub import TICK_S, WAKEUPS_PER_ITERATION, WatchHub, tick_s
+from trimast.master.server.registry_log import RegistryLog
+from trimast.master.views.events import LogEvent, Subject
 
 
 def new_hub(registry_log: RegistryLog) -> WatchHub:

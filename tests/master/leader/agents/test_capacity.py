@@ -2,7 +2,6 @@
 
 from msgspec.structs import replace
 
-from master.leader.effects import RescindOffer
 from tests.master.api.listed import agent_rows
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import (
@@ -13,6 +12,7 @@ from tests.master.led_cluster import (
     LedCluster,
     a_cluster_with_agent_and_framework,
 )
+from trimast.master.leader.effects import RescindOffer
 from trimast.model.agent import BrokenGpu, inventory_digest
 from trimast.model.agent_link import BrokenGpus, DiskSpace, Hello, LinkId, Pong
 from trimast.model.ids import AgentId, TaskId, TaskKey

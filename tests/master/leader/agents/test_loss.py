@@ -3,15 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader import effects as fx
-from master.leader.agents import loss
-from master.leader.agents.loss import MARKED_AGAIN_MS, MARKED_AGENTS_MAX
-from master.leader.agents.missing_tasks import report_task_removed
-from master.leader.events import AgentDisconnected, CommandRequested
-from master.registry.agents import RemoveAgent
-from master.registry.jobs.records import JobState
-from master.registry.records import AgentState
-from master.registry.tasks import MarkTaskGone
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import (
     AGENT,
@@ -27,6 +18,15 @@ from tests.master.led_cluster import (
     a_task,
     updates_in,
 )
+from trimast.master.leader import effects as fx
+from trimast.master.leader.agents import loss
+from trimast.master.leader.agents.loss import MARKED_AGAIN_MS, MARKED_AGENTS_MAX
+from trimast.master.leader.agents.missing_tasks import report_task_removed
+from trimast.master.leader.events import AgentDisconnected, CommandRequested
+from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.records import AgentState
+from trimast.master.registry.tasks import MarkTaskGone
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import LinkId, Ping, Pong
 from trimast.model.command import CommandInfo

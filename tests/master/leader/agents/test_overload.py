@@ -2,11 +2,6 @@
 
 import pytest
 
-from master.leader import effects as fx
-from master.leader.agents import brake, loss
-from master.leader.events import BrakeReleased, FrameworkDisconnected
-from master.leader.settings import MS_PER_AGENT
-from master.registry.records import AgentState
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import (
     FRAMEWORK,
@@ -16,6 +11,11 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     orders_in,
 )
+from trimast.master.leader import effects as fx
+from trimast.master.leader.agents import brake, loss
+from trimast.master.leader.events import BrakeReleased, FrameworkDisconnected
+from trimast.master.leader.settings import MS_PER_AGENT
+from trimast.master.registry.records import AgentState
 from trimast.model.agent_link import LinkId, Ping
 from trimast.model.ids import AgentId
 

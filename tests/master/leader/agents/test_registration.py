@@ -3,10 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import CloseAgentLink, RescindOffer, SendOrder, SendUpdate
-from master.leader.events import AgentDisconnected, CommandRequested, KillRequested
-from master.registry.agents import TrustAgent
-from master.registry.records import AgentState
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -24,6 +20,10 @@ from tests.master.led_cluster import (
     orders_in,
     updates_in,
 )
+from trimast.master.leader.effects import CloseAgentLink, RescindOffer, SendOrder, SendUpdate
+from trimast.master.leader.events import AgentDisconnected, CommandRequested, KillRequested
+from trimast.master.registry.agents import TrustAgent
+from trimast.master.registry.records import AgentState
 from trimast.model.access import IdentityRecord
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import AgentRejected, Inventory, KillTask, LinkId, RunTask, Welcome

@@ -5,11 +5,6 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import CloseAgentLink, Propose, SendOrder, SendUpdate
-from master.leader.events import CommandRequested, FrameworkDisconnected, ReportAcknowledged
-from master.leader.presence import StreamId
-from master.registry.agents import DrainAgent
-from master.registry.records import Drain
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -21,6 +16,11 @@ from tests.master.led_cluster import (
     a_task,
     updates_in,
 )
+from trimast.master.leader.effects import CloseAgentLink, Propose, SendOrder, SendUpdate
+from trimast.master.leader.events import CommandRequested, FrameworkDisconnected, ReportAcknowledged
+from trimast.master.leader.presence import StreamId
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.records import Drain
 from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, TaskId, TaskKey

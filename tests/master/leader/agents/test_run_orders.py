@@ -2,8 +2,8 @@
 
 import pytest
 
-from master.leader.agents.run_orders import peers_of
 from tests.master.job_cluster import JobCluster, an_agent
+from trimast.master.leader.agents.run_orders import peers_of
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 

@@ -1,8 +1,5 @@
 """A stalled agent gets no work, and loses its work like a lost one unless all agents stall."""
 
-from master.leader.effects import CloseAgentLink, LeaderEffect, RescindOffer
-from master.registry.agents import RemoveAgent
-from master.registry.records import AgentState
 from tests.master.api.listed import agent_rows
 from tests.master.job_cluster import JobCluster
 from tests.master.led_cluster import (
@@ -13,6 +10,9 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     updates_in,
 )
+from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, RescindOffer
+from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.records import AgentState
 from trimast.model.agent_link import DiskSpace, Stall
 from trimast.model.ids import AgentId
 

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.agents.usable_resources import usable_free, usable_total
 from tests.master.led_cluster import AGENT, AGENT_INFO, LINK, LedCluster
+from trimast.master.leader.agents.usable_resources import usable_free, usable_total
 from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import BrokenGpus
 from trimast.model.resources import Resources

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
-from master.leader.allocator.allocator import Allocation, Allocator
-from master.registry.records import Participant
+from trimast.master.leader.allocator.allocator import Allocation, Allocator
+from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING, Resources

@@ -5,8 +5,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
-from master.registry.records import Participant
+from trimast.master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
+from trimast.master.registry.records import Participant
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId
 from trimast.model.resources import NOTHING, Resources, total_of

@@ -1,7 +1,7 @@
 """Offer filters: declined resources are not offered again for a while."""
 
-from master.leader.allocator.allocator import OfferFilters
-from master.registry.records import Participant
+from trimast.master.leader.allocator.allocator import OfferFilters
+from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resources import Resources
 

@@ -7,8 +7,8 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from master.leader.allocator.role_tree import RoleTree
-from master.registry.records import Participant, RoleRecord
+from trimast.master.leader.allocator.role_tree import RoleTree
+from trimast.master.registry.records import Participant, RoleRecord
 from trimast.model.ids import FrameworkId
 from trimast.model.jobs.info import JOBS
 from trimast.model.resource_syntax import Quantities, Quantity

@@ -1,6 +1,6 @@
 """Dominant share: the largest fraction of any one resource."""
 
-from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
+from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 
 CLUSTER = {"cpus": 9_000, "mem": 18_000_000}
 

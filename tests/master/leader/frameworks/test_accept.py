@@ -3,21 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import CountOffers, Propose, SendOrder, SendUpdate
-from master.leader.events import (
-    CommandDecided,
-    CommandRequested,
-    FrameworkSubscribed,
-    OffersAccepted,
-    ReportAcknowledged,
-)
-from master.leader.frameworks import accept_steps
-from master.leader.presence import StreamId
-from master.leader.settings import LeaderSettings
-from master.leader.steps import InvalidTask, TaskGroup
-from master.registry.auth import GrantAccess
-from master.registry.outcome import refused
-from master.registry.tasks import LaunchTask
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -35,6 +20,21 @@ from tests.master.led_cluster import (
     updates_in,
 )
 from tests.master.registry.commands import FOUND
+from trimast.master.leader.effects import CountOffers, Propose, SendOrder, SendUpdate
+from trimast.master.leader.events import (
+    CommandDecided,
+    CommandRequested,
+    FrameworkSubscribed,
+    OffersAccepted,
+    ReportAcknowledged,
+)
+from trimast.master.leader.frameworks import accept_steps
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.steps import InvalidTask, TaskGroup
+from trimast.master.registry.auth import GrantAccess
+from trimast.master.registry.outcome import refused
+from trimast.master.registry.tasks import LaunchTask
 from trimast.model.access import Grant, Level
 from trimast.model.agent_link import LinkId, RunTask
 from trimast.model.command import CommandInfo

@@ -3,17 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import LogOperation, Propose, SendOrder
-from master.leader.events import (
-    AgentDisconnected,
-    CommandRequested,
-    FrameworkSubscribed,
-    OffersAccepted,
-)
-from master.leader.frameworks.accept_steps import KINDS_MAX
-from master.leader.presence import StreamId
-from master.leader.settings import LeaderSettings
-from master.registry.auth import GrantAccess
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -30,6 +19,17 @@ from tests.master.led_cluster import (
 )
 from tests.master.registry.commands import FOUND
 from trimast.framework.operations import create_volume, destroy_volumes, reserve, unreserve
+from trimast.master.leader.effects import LogOperation, Propose, SendOrder
+from trimast.master.leader.events import (
+    AgentDisconnected,
+    CommandRequested,
+    FrameworkSubscribed,
+    OffersAccepted,
+)
+from trimast.master.leader.frameworks.accept_steps import KINDS_MAX
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.registry.auth import GrantAccess
 from trimast.model.access import Grant, Level
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.agent_link import Inventory, KeepVolumes, LinkId, RunTask, VolumesDestroyed

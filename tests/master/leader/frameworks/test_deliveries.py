@@ -1,6 +1,6 @@
 """Each delivery has its own time of repetition."""
 
-from master.leader.frameworks.deliveries import Deliveries, Delivery
+from trimast.master.leader.frameworks.deliveries import Deliveries, Delivery
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 
 KEY = TaskKey(FrameworkId("f1"), TaskId("t1"))

@@ -5,8 +5,6 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import AnnounceExecutorExit, SendExecutorMessage, SendOrder
-from master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -17,6 +15,8 @@ from tests.master.led_cluster import (
     a_task,
     orders_in,
 )
+from trimast.master.leader.effects import AnnounceExecutorExit, SendExecutorMessage, SendOrder
+from trimast.master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
 from trimast.model.agent_link import (
     ExecutorExited,
     ExecutorMessage,

@@ -5,13 +5,6 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import RescindOffer, RespondToOperator, SendUpdate
-from master.leader.events import AgentDisconnected, KillRequested, OffersAccepted, OffersDeclined
-from master.leader.presence import StreamId
-from master.leader.settings import LeaderSettings
-from master.leader.state import LeaderState
-from master.registry.outcome import APPLIED
-from master.registry.records import Participant
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -29,6 +22,18 @@ from tests.master.led_cluster import (
     updates_in,
 )
 from trimast.framework.operations import reserve
+from trimast.master.leader.effects import RescindOffer, RespondToOperator, SendUpdate
+from trimast.master.leader.events import (
+    AgentDisconnected,
+    KillRequested,
+    OffersAccepted,
+    OffersDeclined,
+)
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.outcome import APPLIED
+from trimast.master.registry.records import Participant
 from trimast.model.agent_link import Inventory, KillTask, LinkId, RunTask
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
 from trimast.model.resources import Resources

@@ -3,8 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.events import OffersAccepted
-from master.leader.takeover import take_over
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -16,6 +14,8 @@ from tests.master.led_cluster import (
     a_task,
     updates_in,
 )
+from trimast.master.leader.events import OffersAccepted
+from trimast.master.leader.takeover import take_over
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, FrameworkId, TaskId, TaskKey
 from trimast.model.resources import Resources

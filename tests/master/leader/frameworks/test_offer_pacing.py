@@ -6,12 +6,12 @@ from typing import Final
 
 import pytest
 
-from master.leader import events as ev
-from master.leader.allocator import pacing
-from master.leader.presence import StreamId
-from master.registry.jobs.submission import SubmitJob
 from tests.bench.crowded import agent_id_of, framework_id_of
 from tests.master.led_cluster import TWO_CORES, LedCluster, a_report, a_task
+from trimast.master.leader import events as ev
+from trimast.master.leader.allocator import pacing
+from trimast.master.leader.presence import StreamId
+from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.agent_link import LinkId
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, TaskId

@@ -2,10 +2,6 @@
 
 from msgspec.structs import replace
 
-from master.leader.effects import RescindOffer
-from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
-from master.leader.frameworks.unanswered_offers import FIRST_WAIT_MS
-from master.leader.presence import StreamId
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -16,6 +12,10 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
+from trimast.master.leader.effects import RescindOffer
+from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
+from trimast.master.leader.frameworks.unanswered_offers import FIRST_WAIT_MS
+from trimast.master.leader.presence import StreamId
 from trimast.model.agent_link import LinkId
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resources import Resources

@@ -4,13 +4,17 @@ from dataclasses import replace
 
 import pytest
 
-from master.leader.effects import LeaderEffect, SendOperationUpdate
-from master.leader.events import FrameworkDisconnected, OffersAccepted, OperationAcknowledged
-from master.leader.presence import StreamId
-from master.leader.steps import InvalidOperation
 from tests.master.leader.frameworks.test_accept_steps import DATABASE, a_cluster, accepted
 from tests.master.led_cluster import AGENT, FRAMEWORK, SETTINGS, STREAM, LedCluster
 from trimast.framework.operations import reserve, tracked
+from trimast.master.leader.effects import LeaderEffect, SendOperationUpdate
+from trimast.master.leader.events import (
+    FrameworkDisconnected,
+    OffersAccepted,
+    OperationAcknowledged,
+)
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.steps import InvalidOperation
 from trimast.model.ids import AgentId, OfferId, OperationId
 from trimast.model.operation import OperationState, OperationUpdate
 

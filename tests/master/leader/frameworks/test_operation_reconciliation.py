@@ -1,6 +1,5 @@
 """Reconciliation of operations."""
 
-from master.leader.events import AgentDisconnected, OperationStatesRequested
 from tests.master.leader.frameworks.test_accept_steps import a_cluster, accepted
 from tests.master.leader.frameworks.test_operation_feedback import (
     OPERATION,
@@ -10,6 +9,7 @@ from tests.master.leader.frameworks.test_operation_feedback import (
 )
 from tests.master.led_cluster import AGENT, LINK, STREAM, LedCluster
 from trimast.framework.operations import reserve, tracked
+from trimast.master.leader.events import AgentDisconnected, OperationStatesRequested
 from trimast.model.ids import AgentId, OperationId
 from trimast.model.operation import OperationState
 

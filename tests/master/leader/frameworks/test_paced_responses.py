@@ -2,10 +2,6 @@
 
 import pytest
 
-from master.leader.effects import CloseFrameworkStream, NotifyWhenDrained, SendUpdate
-from master.leader.events import FrameworkDisconnected, ReconciliationRequested, StreamDrained
-from master.leader.frameworks import paced_responses
-from master.leader.presence import StreamId
 from tests.master.led_cluster import (
     FRAMEWORK,
     STREAM,
@@ -15,6 +11,14 @@ from tests.master.led_cluster import (
     a_task,
     updates_in,
 )
+from trimast.master.leader.effects import CloseFrameworkStream, NotifyWhenDrained, SendUpdate
+from trimast.master.leader.events import (
+    FrameworkDisconnected,
+    ReconciliationRequested,
+    StreamDrained,
+)
+from trimast.master.leader.frameworks import paced_responses
+from trimast.master.leader.presence import StreamId
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState

@@ -2,18 +2,6 @@
 
 from msgspec.structs import replace
 
-from master.leader.effects import ConfirmStates, RespondToOperator, SendOrder
-from master.leader.events import (
-    AgentDisconnected,
-    CommandRequested,
-    KillRequested,
-    ReconciliationRequested,
-    StateCheckRequested,
-)
-from master.leader.presence import StreamId
-from master.leader.requests import NOT_SUBSCRIBED
-from master.registry.outcome import APPLIED, Applied
-from master.registry.tasks import RequestKill
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -26,6 +14,18 @@ from tests.master.led_cluster import (
     a_task,
     updates_in,
 )
+from trimast.master.leader.effects import ConfirmStates, RespondToOperator, SendOrder
+from trimast.master.leader.events import (
+    AgentDisconnected,
+    CommandRequested,
+    KillRequested,
+    ReconciliationRequested,
+    StateCheckRequested,
+)
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.requests import NOT_SUBSCRIBED
+from trimast.master.registry.outcome import APPLIED, Applied
+from trimast.master.registry.tasks import RequestKill
 from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, TaskId

@@ -3,23 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader import effects as fx
-from master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator
-from master.leader.events import (
-    CommandRequested,
-    FrameworkDisconnected,
-    FrameworkSubscribed,
-    FrameworkUpdateRequested,
-    OffersDeclined,
-    OffersRevived,
-    TeardownRequested,
-)
-from master.leader.presence import StreamId
-from master.leader.settings import LeaderSettings
-from master.registry.auth import GrantAccess
-from master.registry.outcome import APPLIED
-from master.registry.records import FrameworkState
-from master.views.offer_reasons import Verdict, reasons, verdicts
 from tests.master.led_cluster import (
     FRAMEWORK,
     FRAMEWORK_INFO,
@@ -32,6 +15,23 @@ from tests.master.led_cluster import (
     orders_in,
 )
 from tests.master.registry.commands import FOUND
+from trimast.master.leader import effects as fx
+from trimast.master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator
+from trimast.master.leader.events import (
+    CommandRequested,
+    FrameworkDisconnected,
+    FrameworkSubscribed,
+    FrameworkUpdateRequested,
+    OffersDeclined,
+    OffersRevived,
+    TeardownRequested,
+)
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.registry.auth import GrantAccess
+from trimast.master.registry.outcome import APPLIED
+from trimast.master.registry.records import FrameworkState
+from trimast.master.views.offer_reasons import Verdict, reasons, verdicts
 from trimast.model.access import Grant, Level
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import FrameworkChanged, KillTask, LinkId

@@ -1,15 +1,15 @@
 """The leader backs off exponentially from a framework that ignores its offers."""
 
-from master.leader.events import (
+from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, STREAM, LedCluster, a_task
+from trimast.master.leader.events import (
     FrameworkDisconnected,
     FrameworkSubscribed,
     OffersDeclined,
     OffersRevived,
 )
-from master.leader.frameworks.unanswered_offers import FIRST_WAIT_MS, LONGEST_WAIT_MS
-from master.leader.presence import StreamId
-from master.leader.settings import LeaderSettings
-from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, STREAM, LedCluster, a_task
+from trimast.master.leader.frameworks.unanswered_offers import FIRST_WAIT_MS, LONGEST_WAIT_MS
+from trimast.master.leader.presence import StreamId
+from trimast.master.leader.settings import LeaderSettings
 from trimast.model.agent_link import LinkId
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId

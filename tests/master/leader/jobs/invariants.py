@@ -7,13 +7,13 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from master.leader.jobs import starts as scheduling
-from master.leader.state import LeaderState
-from master.registry.jobs.records import JobRecord, JobState, StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.starts import StartInstances
-from master.registry.records import AgentState, TaskRecord
-from master.registry.state import RegistryState
+from trimast.master.leader.jobs import starts as scheduling
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.starts import StartInstances
+from trimast.master.registry.records import AgentState, TaskRecord
+from trimast.master.registry.state import RegistryState
 from trimast.model.container import Network
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.choices import Strategy

@@ -5,17 +5,17 @@ from typing import Final
 
 import pytest
 
-from master.leader.dispatch import Leader
-from master.leader.effects import LeaderEffect, Propose
-from master.leader.events import CommandDecided, LeaderEvent
-from master.leader.jobs import preemption, reservations, starts
-from master.leader.state import LeaderState
-from master.registry.command import Command
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.starts import StartInstances
-from master.registry.records import AgentState
-from master.registry.state import RegistryState
 from tests.master.leader.jobs import invariants
+from trimast.master.leader.dispatch import Leader
+from trimast.master.leader.effects import LeaderEffect, Propose
+from trimast.master.leader.events import CommandDecided, LeaderEvent
+from trimast.master.leader.jobs import preemption, reservations, starts
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.starts import StartInstances
+from trimast.master.registry.records import AgentState
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS
 

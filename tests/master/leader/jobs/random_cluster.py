@@ -6,14 +6,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from master.leader import events as ev
-from master.registry.agents import DrainAgent
-from master.registry.command import Command, Entry
-from master.registry.jobs.records import StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
-from master.registry.outcome import Outcome
-from master.registry.records import Drain
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.leader.jobs import invariants
 from tests.master.leader.jobs.monitors import MonitoredLeader, RegistryMonitor
@@ -25,6 +17,14 @@ from tests.master.leader.jobs.random_jobs import (
     parse,
 )
 from tests.master.led_cluster import FRAMEWORK_INFO, SETTINGS, STREAM
+from trimast.master.leader import events as ev
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import Drain
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import RunTask
 from trimast.model.attributes import Attribute

@@ -5,9 +5,9 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-from master.api.job_parser import check_launchable
-from master.registry.records import SecretKey
-from master.registry.secrets import SetSecret
+from trimast.master.api.job_parser import check_launchable
+from trimast.master.registry.records import SecretKey
+from trimast.master.registry.secrets import SetSecret
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 

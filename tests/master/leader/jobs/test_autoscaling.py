@@ -6,11 +6,11 @@ from itertools import pairwise
 
 import pytest
 
-from master.leader.effects import LeaderEffect
-from master.registry.jobs.submission import ScaleJob
-from master.views.job_rows import explanation
 from tests.master.job_cluster import an_agent
 from tests.master.leader.jobs.test_rolling_updates import Service
+from trimast.master.leader.effects import LeaderEffect
+from trimast.master.registry.jobs.submission import ScaleJob
+from trimast.master.views.job_rows import explanation
 from trimast.model.agent_link import LinkId, Pong, TaskSample
 from trimast.model.ids import JobName, TaskId
 from trimast.model.jobs.parser import job_from_fields

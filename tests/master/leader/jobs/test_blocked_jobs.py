@@ -4,18 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from master.leader.jobs.preemption import PREEMPT_AFTER_MS
-from master.leader.jobs.reservations import RESERVE_AFTER_MS
-from master.registry.agents import DrainAgent
-from master.registry.command import Entry
-from master.registry.jobs.records import JobState
-from master.registry.jobs.submission import ControlJob, JobAction
-from master.registry.records import Drain
-from master.registry.snapshot import capture
-from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from master.views.job_rows import explanation
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
+from trimast.master.leader.jobs.preemption import PREEMPT_AFTER_MS
+from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.command import Entry
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.records import Drain
+from trimast.master.registry.snapshot import capture
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
+from trimast.master.views.job_rows import explanation
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 
@@ -81,7 +81,7 @@ def test_a_job_that_has_succeeded_can_be_forgotten_before_others_start() -> None
 def test_the_result_of_a_job_outlives_its_place_in_the_list(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("master.registry.jobs.state.FINISHED_JOBS_MAX", 2)
+    monkeypatch.setattr("trimast.master.registry.jobs.state.FINISHED_JOBS_MAX", 2)
     cluster = JobCluster()
     cluster.connect("a1")
     for name in ("first", "second", "third", "fourth"):

@@ -7,19 +7,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import RespondToOperator
-from master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS
-from master.leader.jobs.replacements import can_move
-from master.leader.jobs.reservations import RESERVE_AFTER_MS
-from master.registry.agents import DrainAgent
-from master.registry.command import Command
-from master.registry.jobs.records import JobState, StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction
-from master.registry.records import Drain
-from master.views.job_rows import explanation, warnings_about
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
+from trimast.master.leader.effects import RespondToOperator
+from trimast.master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS
+from trimast.master.leader.jobs.replacements import can_move
+from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.records import JobState, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.records import Drain
+from trimast.master.views.job_rows import explanation, warnings_about
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusReason

@@ -6,17 +6,17 @@ from typing import Any
 
 import pytest
 
-from master.leader.effects import RespondToOperator
-from master.leader.events import CommandRequested
-from master.leader.jobs.cron import CHECKED_EVERY_MS, budget_for
-from master.leader.settings import LeaderSettings
-from master.registry.jobs.cron import RUNS_MAX, RunCronJob
-from master.registry.jobs.limits import JobBudget
-from master.registry.jobs.records import JobState
-from master.registry.jobs.submission import JobAction, SubmitJob
-from master.views.job_rows import explanation, job_row
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import WALL_OFFSET_MS
+from trimast.master.leader.effects import RespondToOperator
+from trimast.master.leader.events import CommandRequested
+from trimast.master.leader.jobs.cron import CHECKED_EVERY_MS, budget_for
+from trimast.master.leader.settings import LeaderSettings
+from trimast.master.registry.jobs.cron import RUNS_MAX, RunCronJob
+from trimast.master.registry.jobs.limits import JobBudget
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.submission import JobAction, SubmitJob
+from trimast.master.views.job_rows import explanation, job_row
 from trimast.model.access import FULL_ACCESS, Grant, Level
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
@@ -203,7 +203,7 @@ def test_a_schedule_in_a_zone_that_this_master_does_not_know_does_no_harm(
     def unknown(*_: object, **__: object) -> None:
         raise ValueError
 
-    monkeypatch.setattr("master.leader.jobs.cron.next_due_ms", unknown)
+    monkeypatch.setattr("trimast.master.leader.jobs.cron.next_due_ms", unknown)
     pass_time(cluster, 11)
     assert runs(cluster) == []
     lines = explanation(cluster.leader.state, cluster.job("nightly"))

@@ -2,11 +2,11 @@
 
 from msgspec.structs import replace
 
-from master.leader.jobs.explanations import Queue, explain, explain_unschedulable
-from master.leader.jobs.feasibility import Room
-from master.registry.jobs.records import JobRecord
-from master.registry.records import AgentRecord, AgentState, Drain
 from tests.master.job_cluster import an_agent
+from trimast.master.leader.jobs.explanations import Queue, explain, explain_unschedulable
+from trimast.master.leader.jobs.feasibility import Room
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import AgentRecord, AgentState, Drain
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.ports import as_resources

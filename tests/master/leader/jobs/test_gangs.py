@@ -4,12 +4,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from master.leader.jobs.reservations import RESERVE_AFTER_MS
-from master.registry.jobs.records import JobState
-from master.registry.jobs.submission import JobAction
-from master.views.job_rows import explanation
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
+from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.views.job_rows import explanation
 from trimast.model.ids import JobName
 from trimast.model.task_lifecycle import TaskState
 

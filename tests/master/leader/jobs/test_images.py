@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from master.api.job_parser import check_launchable
-from master.views.job_rows import warnings_about
-from master.views.service_addresses import address_of
 from tests.master.job_cluster import an_agent
 from tests.master.leader.jobs.test_rolling_updates import HEALTHY_MS, Service
+from trimast.master.api.job_parser import check_launchable
+from trimast.master.views.job_rows import warnings_about
+from trimast.master.views.service_addresses import address_of
 from trimast.model.agent import AgentInfo
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields

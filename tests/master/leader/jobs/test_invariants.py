@@ -11,16 +11,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.leader.jobs import feasibility, placement, queue_updates, replacements, starts
-from master.leader.state import LeaderState
-from master.registry.jobs import lifecycle, reports
-from master.registry.jobs import starts as start_commands
-from master.registry.jobs.lifecycle import AttemptOutcome
 from tests.master.leader.jobs.invariants import Violation, require
 from tests.master.leader.jobs.monitors import shorten_delays
 from tests.master.leader.jobs.random_cluster import RandomRun, place_beside_rivals
 from tests.master.leader.jobs.random_jobs import CHOICES, DRAWN_SEPARATELY
 from tests.simulation.seeds import with_long
+from trimast.master.leader.jobs import feasibility, placement, queue_updates, replacements, starts
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs import lifecycle, reports
+from trimast.master.registry.jobs import starts as start_commands
+from trimast.master.registry.jobs.lifecycle import AttemptOutcome
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
@@ -77,7 +77,7 @@ def stop_without_room(patch: pytest.MonkeyPatch) -> None:
 
 
 def miss_freed_resources(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("master.leader.allocator.ledger.OfferLedger.take_freed", lambda _: [])
+    patch.setattr("trimast.master.leader.allocator.ledger.OfferLedger.take_freed", lambda _: [])
 
 
 def queue_unschedulable_jobs(patch: pytest.MonkeyPatch) -> None:

@@ -4,10 +4,10 @@ from collections.abc import Callable
 
 import pytest
 
-from master.leader import events as ev
-from master.leader.presence import StreamId
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import a_task
+from trimast.master.leader import events as ev
+from trimast.master.leader.presence import StreamId
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.resources import Resources

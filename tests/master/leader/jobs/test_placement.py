@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from master.leader.jobs.feasibility import Room
-from master.leader.jobs.placement import Placer
-from master.registry.records import AgentRecord, AgentState, Drain
 from tests.master.job_cluster import an_agent
+from trimast.master.leader.jobs.feasibility import Room
+from trimast.master.leader.jobs.placement import Placer
+from trimast.master.registry.records import AgentRecord, AgentState, Drain
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields

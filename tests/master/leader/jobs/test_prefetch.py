@@ -1,10 +1,10 @@
 """Short instances wait on their agent for the end of others, and start there at once."""
 
-from master.leader.jobs.prefetch import WAIT_MAX_MS
-from master.registry.jobs.records import JobState
-from master.registry.jobs.submission import JobAction
-from master.views.job_rows import explanation
 from tests.master.job_cluster import JobCluster, an_agent
+from trimast.master.leader.jobs.prefetch import WAIT_MAX_MS
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.views.job_rows import explanation
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.task_lifecycle import TaskState
 

@@ -2,11 +2,11 @@
 
 from msgspec.structs import replace
 
-from master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
-from master.registry.jobs.records import JobState
-from master.registry.tasks import RequestKill
-from master.views.job_rows import explanation
 from tests.master.job_cluster import JobCluster
+from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.tasks import RequestKill
+from trimast.master.views.job_rows import explanation
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState

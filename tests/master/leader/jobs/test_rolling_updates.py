@@ -4,14 +4,14 @@ from typing import Any
 
 import pytest
 
-from master.registry.agents import DrainAgent
-from master.registry.jobs.records import JobState
-from master.registry.jobs.starts import StartInstances
-from master.registry.jobs.submission import JobAction
-from master.registry.records import Drain
-from master.views.job_rows import explanation, job_row
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import a_report
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.starts import StartInstances
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.registry.records import Drain
+from trimast.master.views.job_rows import explanation, job_row
 from trimast.model.ids import AgentId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState

@@ -2,10 +2,10 @@
 
 import pytest
 
-from master.registry.jobs.records import JobState, StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import JobAction
 from tests.master.job_cluster import JobCluster, an_agent
+from trimast.master.registry.jobs.records import JobState, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.ids import AgentId
 from trimast.model.task_lifecycle import TaskState
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from master.leader.jobs.scheduler import (
+from trimast.master.leader.jobs.scheduler import (
     BACKOFF_INITIAL_MS,
     BACKOFF_MAX_MS,
     FAILURES_MAX,
@@ -12,7 +12,7 @@ from master.leader.jobs.scheduler import (
     Pace,
     PendingPrefetches,
 )
-from master.registry.jobs.starts import PrefetchInstances, PrefetchQueue
+from trimast.master.registry.jobs.starts import PrefetchInstances, PrefetchQueue
 from trimast.model.ids import AgentId, JobName, TaskId
 
 JOB = JobName("job")

@@ -5,17 +5,17 @@ from typing import Any
 
 import pytest
 
-from master.auth.secret_cipher import NoSecretsKey, SecretCipher
-from master.leader.agents.run_orders import run_task
-from master.leader.events import CommandRequested
-from master.registry.auth import GrantAccess
-from master.registry.command import Command
-from master.registry.jobs.submission import SubmitJob
-from master.registry.records import SecretKey
-from master.registry.secrets import DeleteSecret, SetSecret
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.registry.commands import FOUND
 from tests.master.registry.test_ownership import Cluster
+from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
+from trimast.master.leader.agents.run_orders import run_task
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.auth import GrantAccess
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.records import SecretKey
+from trimast.master.registry.secrets import DeleteSecret, SetSecret
 from trimast.model.access import Grant, Level
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.jobs.info import JOBS, SecretUse

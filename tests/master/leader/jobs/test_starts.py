@@ -2,15 +2,15 @@
 
 import pytest
 
-from master.leader.effects import LeaderEffect, propose
-from master.leader.jobs import starts
-from master.leader.state import LeaderState
-from master.registry.command import Command
-from master.registry.jobs.records import JobState
-from master.registry.jobs.submission import JobAction
-from master.views.job_rows import open_instances
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import a_task
+from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.jobs import starts
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.views.job_rows import open_instances
 from trimast.model.task_lifecycle import TaskState
 
 

@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from master.registry.jobs.lifecycle import stop_task
-from master.registry.jobs.records import JobState, StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction
 from tests.master.job_cluster import JobCluster, an_agent
+from trimast.master.registry.jobs.lifecycle import stop_task
+from trimast.master.registry.jobs.records import JobState, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.task_lifecycle import TaskState
 

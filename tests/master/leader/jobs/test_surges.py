@@ -5,16 +5,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.leader.jobs.surges import NO_ROOM_MS
-from master.registry.agents import DrainAgent
-from master.registry.jobs.records import JobState
-from master.registry.jobs.submission import JobAction, ScaleJob
-from master.registry.records import Drain
-from master.views.rollouts import describe_rollout
-from master.views.service_addresses import serving_task
 from tests.master.job_cluster import an_agent
 from tests.master.leader.jobs.test_rolling_updates import HEALTHY_MS, Service
 from tests.master.led_cluster import WALL_OFFSET_MS
+from trimast.master.leader.jobs.surges import NO_ROOM_MS
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.submission import JobAction, ScaleJob
+from trimast.master.registry.records import Drain
+from trimast.master.views.rollouts import describe_rollout
+from trimast.master.views.service_addresses import serving_task
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.task_lifecycle import TaskState
 

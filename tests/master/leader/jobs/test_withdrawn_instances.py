@@ -3,11 +3,11 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from master.registry.jobs.records import JobState, StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import JobAction
-from master.views.job_rows import instance_row, job_row
 from tests.master.job_cluster import JobCluster
+from trimast.master.registry.jobs.records import JobState, StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.views.job_rows import instance_row, job_row
 from trimast.model.task_lifecycle import TaskState
 
 COUNT = 6

@@ -8,17 +8,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.api.pool_routes import PoolSettings, change_pool
-from master.leader.effects import LeaderEffect, RunHook
-from master.leader.events import HookFinished
-from master.registry.jobs.submission import JobAction
-from master.registry.pool_records import Stage
-from master.registry.pools import RemovePool, SetPool
-from master.registry.snapshot import capture
-from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from master.views.job_rows import explanation, warnings_about
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
+from trimast.master.api.pool_routes import PoolSettings, change_pool
+from trimast.master.leader.effects import LeaderEffect, RunHook
+from trimast.master.leader.events import HookFinished
+from trimast.master.registry.jobs.submission import JobAction
+from trimast.master.registry.pool_records import Stage
+from trimast.master.registry.pools import RemovePool, SetPool
+from trimast.master.registry.snapshot import capture
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
+from trimast.master.views.job_rows import explanation, warnings_about
 from trimast.model.ids import AgentId
 from trimast.model.task_lifecycle import TaskState
 

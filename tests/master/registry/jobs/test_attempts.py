@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.registry.jobs import state as jobs_state
-from master.registry.jobs.attempts import (
+from tests.master.job_cluster import JobCluster
+from trimast.master.registry.jobs import state as jobs_state
+from trimast.master.registry.jobs.attempts import (
     BYTES_PER_INSTANCE,
     EARLIER_MAX,
     TEXTS_MAX,
@@ -15,11 +16,10 @@ from master.registry.jobs.attempts import (
     AttemptTable,
     EndReason,
 )
-from master.registry.jobs.records import StopReason
-from master.registry.jobs.reports import StopInstances
-from master.registry.jobs.submission import ControlJob, JobAction
-from master.views.attempts import attempt_rows
-from tests.master.job_cluster import JobCluster
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.views.attempts import attempt_rows
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.status_update import RunSummary, StatusReason, Upload
 from trimast.model.task_lifecycle import TaskState

@@ -2,7 +2,7 @@
 
 import pytest
 
-from master.registry.jobs.lifecycle import (
+from trimast.master.registry.jobs.lifecycle import (
     HEALTHY_MS,
     LONGEST_DELAY_MS,
     AttemptOutcome,
@@ -11,7 +11,7 @@ from master.registry.jobs.lifecycle import (
     backoff_ms,
     next_step,
 )
-from master.registry.jobs.records import Instance, StopReason
+from trimast.master.registry.jobs.records import Instance, StopReason
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields

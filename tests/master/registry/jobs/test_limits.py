@@ -2,21 +2,21 @@
 
 from msgspec.structs import replace
 
-from master.registry.apply import apply
-from master.registry.command import Entry
-from master.registry.jobs.cron import RunCronJob
-from master.registry.jobs.limits import JobBudget
-from master.registry.jobs.records import JobState, size_of_info
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.outcome import Outcome
-from master.registry.snapshot import capture
-from master.server.registry_codec import (
+from tests.master.registry.test_ownership import Cluster
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Entry
+from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.limits import JobBudget
+from trimast.master.registry.jobs.records import JobState, size_of_info
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.snapshot import capture
+from trimast.master.server.registry_codec import (
     SnapshotDecoder,
     command_from_bytes,
     command_to_bytes,
     snapshot_chunks,
 )
-from tests.master.registry.test_ownership import Cluster
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields

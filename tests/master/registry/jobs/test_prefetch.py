@@ -2,16 +2,16 @@
 
 import pytest
 
-from master.registry.agents import DrainAgent
-from master.registry.jobs.records import JobState
-from master.registry.jobs.reports import UpdateInstanceStatuses
-from master.registry.jobs.starts import PrefetchInstances, PrefetchQueue, can_prefetch
-from master.registry.jobs.submission import ControlJob, JobAction
-from master.registry.outcome import Applied
-from master.registry.records import Drain
 from tests.master.led_cluster import a_report
 from tests.master.registry.jobs.test_starts import A1, JOB, started, story
 from tests.master.registry.test_apply import Story
+from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.jobs.records import JobState
+from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.jobs.starts import PrefetchInstances, PrefetchQueue, can_prefetch
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.outcome import Applied
+from trimast.master.registry.records import Drain
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields

@@ -1,6 +1,6 @@
 """The size of a job counts all texts, also many small ones."""
 
-from master.registry.jobs.records import size_of_info
+from trimast.master.registry.jobs.records import size_of_info
 from trimast.model.jobs.parser import job_from_fields
 
 

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.command import Commit, Entry
-from master.registry.jobs.routes import validate_routes
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.snapshot import capture
-from master.registry.state import RegistryState
-from master.server.registry_codec import SnapshotDecoder, command_to_bytes, snapshot_chunks
-from master.server.registry_log import RegistryLog
+from trimast.master.registry.command import Commit, Entry
+from trimast.master.registry.jobs.routes import validate_routes
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.snapshot import capture
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.registry_codec import SnapshotDecoder, command_to_bytes, snapshot_chunks
+from trimast.master.server.registry_log import RegistryLog
 from trimast.model.access import Grant, Level
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields

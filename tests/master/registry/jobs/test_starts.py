@@ -1,11 +1,11 @@
 """Starts are checked against the free resources of each agent, whatever the leader assumed."""
 
-from master.registry.agents import AdmitAgent
-from master.registry.jobs.starts import AgentAssignment, StartInstances
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.outcome import Applied
 from tests.master.job_cluster import an_agent
 from tests.master.registry.test_apply import Story
+from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.outcome import Applied
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import Refused

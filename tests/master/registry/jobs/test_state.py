@@ -2,18 +2,18 @@
 
 import pytest
 
-from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from master.registry.snapshot import capture
-from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from tests.master.registry.test_ownership import JOB, Cluster
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.snapshot import capture
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
 
 
 @pytest.fixture(autouse=True)
 def few_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("master.registry.jobs.state.FINISHED_JOBS_MAX", 3)
-    monkeypatch.setattr("master.registry.jobs.state.PAST_JOBS_MAX", 4)
+    monkeypatch.setattr("trimast.master.registry.jobs.state.FINISHED_JOBS_MAX", 3)
+    monkeypatch.setattr("trimast.master.registry.jobs.state.PAST_JOBS_MAX", 4)
 
 
 def finish_jobs(cluster: Cluster, client: str, number: int) -> None:

@@ -3,9 +3,9 @@
 import hashlib
 from pathlib import Path
 
-from protos.trimast.v1 import cluster_pb2
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
+from trimast.protos.trimast.v1 import cluster_pb2
 
 HEAD = cluster_pb2.BackupHead(
     cluster_id="prod", master_id="m1", leading=True, index=9, agents=2, frameworks=1, tasks=3

@@ -1,8 +1,8 @@
 """`trimast role ...` shows and changes the share of roles."""
 
-from master.api.role_routes import Role
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, a_row, run
+from trimast.master.api.role_routes import Role
 
 
 def test_roles_are_listed_as_a_tree() -> None:

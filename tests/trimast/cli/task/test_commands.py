@@ -3,9 +3,9 @@
 import json
 from typing import Any
 
-from master.views.rows import AgentRow, TaskRow
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, a_row, run
+from trimast.master.views.rows import AgentRow, TaskRow
 
 
 def a_task(framework: str, state: str, fence: int = 1) -> dict[str, Any]:

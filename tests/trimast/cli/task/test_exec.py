@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
-from agent.launcher.terminal import set_size
 from tests.trimast.cli.command import ROOT
+from trimast.agent.launcher.terminal import set_size
 from trimast.net.http_server import HttpServer, new_application
 
 CLIENT = (

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from agent.sandbox.call_counts import read_call_counts
+from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.jobs import CallFailed
 from trimast.jobs.calls import payload
 from trimast.jobs.calls.payload import (

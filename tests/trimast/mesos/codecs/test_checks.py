@@ -2,7 +2,6 @@
 
 import pytest
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.checks import (
     check_from_proto,
     check_result_from_proto,
@@ -14,6 +13,7 @@ from trimast.mesos.codecs.checks import (
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 PROBES = [
     Probe(ProbeKind.COMMAND, CommandInfo("true")),

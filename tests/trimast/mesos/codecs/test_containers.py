@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.containers import (
     container_from_proto,
     container_to_proto,
@@ -23,6 +22,7 @@ from trimast.model.container import (
     Volume,
 )
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 Container = mesos_pb2.ContainerInfo
 Capability = mesos_pb2.CapabilityInfo.Capability

@@ -4,13 +4,13 @@ from collections.abc import Callable
 
 import pytest
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.tasks import executor_info_from_proto, executor_info_to_proto
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, FrameworkId
 from trimast.model.resources import Resources
 from trimast.model.task import ExecutorInfo, ExecutorKind
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 FULL = ExecutorInfo(
     ExecutorId("x"),

@@ -2,10 +2,10 @@
 
 import pytest
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.frameworks import framework_info_from_proto, framework_info_to_proto
 from trimast.model.framework import FrameworkInfo
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 ONE_ROLE = FrameworkInfo(
     name="n",

@@ -2,7 +2,6 @@
 
 from msgspec.structs import replace
 
-from protos.mesos.v1 import mesos_pb2
 from tests.master.led_cluster import a_task
 from trimast.mesos.codecs.labels import discovery_from_proto, discovery_to_proto
 from trimast.mesos.codecs.tasks import (
@@ -14,6 +13,7 @@ from trimast.mesos.codecs.tasks import (
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId
 from trimast.model.task import NO_COMMAND, DiscoveryInfo, ExecutorInfo, NamedPort, Visibility
+from trimast.protos.mesos.v1 import mesos_pb2
 
 LABELS = (("tier", "back"),)
 DISCOVERY = DiscoveryInfo(

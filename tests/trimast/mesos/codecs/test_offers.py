@@ -1,6 +1,5 @@
 import pytest
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.framework.operations import create_volume, destroy_volumes, reserve, tracked, unreserve
 from trimast.mesos.codecs.offers import (
     operation_from_number,
@@ -12,6 +11,7 @@ from trimast.mesos.codecs.offers import (
 from trimast.model.ids import AgentId, FrameworkId, OperationId
 from trimast.model.operation import Operation, OperationState, OperationUpdate
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 VOLUME = create_volume("db", "files", "data", disk_mib=64, principal="me")
 

@@ -6,7 +6,6 @@ import pytest
 from hypothesis import given
 from msgspec.structs import replace
 
-from protos.mesos.v1 import mesos_pb2
 from tests.trimast.model.test_resource_kind import kinds
 from tests.trimast.model.test_resources import amounts
 from trimast.mesos.codecs.resources import (
@@ -21,6 +20,7 @@ from trimast.model.attributes import Attribute
 from trimast.model.resource_kind import Kind, VolumeName
 from trimast.model.resources import Resources
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 
 def scalar(name: str, value: float) -> mesos_pb2.Resource:

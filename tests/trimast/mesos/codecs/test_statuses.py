@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.statuses import (
     status_from_proto,
     status_report_from_proto,
@@ -17,6 +16,7 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import RunSummary, StatusReason, StatusSource, StatusUpdate, Upload
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 FRAMEWORK = FrameworkId("f1")
 

@@ -6,7 +6,6 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.codecs.tasks import (
     limits_from_proto,
     limits_to_proto,
@@ -19,6 +18,7 @@ from trimast.model.ids import AgentId, TaskId
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo
 from trimast.net.messages import BadMessage
+from trimast.protos.mesos.v1 import mesos_pb2
 
 FULL = TaskInfo(
     task_id=TaskId("t1"),

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from trimast.mesos.proxy.framework import ClientGone
 from trimast.mesos.proxy.leader_stream import CallRefused, StreamLost
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 
 class FakeStream:

@@ -1,7 +1,7 @@
 """Calls of frameworks, and events of masters."""
 
-from protos.mesos.v1.mesos_pb2 import Offer
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
+from trimast.protos.mesos.v1.mesos_pb2 import Offer
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 
 def launch(*task_ids: str, as_group: bool = False) -> Call:

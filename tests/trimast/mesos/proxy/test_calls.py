@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
-from protos.mesos.v1.mesos_pb2 import FrameworkID
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from tests.trimast.mesos.proxy.fakes import FakeStream, as_any
 from tests.trimast.mesos.proxy.messages import launch, update
 from trimast.mesos.proxy import calls as subject
 from trimast.mesos.proxy.calls import CallQueue, UnconfirmedLaunches
+from trimast.protos.mesos.v1.mesos_pb2 import FrameworkID
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 F1 = FrameworkID(value="f1")
 KILL, MESSAGE = Call(type=Call.KILL), Call(type=Call.MESSAGE)

@@ -7,9 +7,6 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from protos.mesos import driver_pb2
-from protos.mesos.v1.mesos_pb2 import AgentID, ExecutorID, FrameworkID
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from tests.trimast.mesos.proxy.fakes import FakeStream
 from tests.trimast.mesos.proxy.messages import offers, subscribed
 from trimast.mesos.proxy import driver_api as subject
@@ -17,6 +14,9 @@ from trimast.mesos.proxy.driver_api import Driver, DriverAddress, DriverApi, own
 from trimast.mesos.proxy.framework import ClientGone
 from trimast.mesos.zookeeper.nodes import GROUP
 from trimast.net.http_server import HttpServer, new_application
+from trimast.protos.mesos import driver_pb2
+from trimast.protos.mesos.v1.mesos_pb2 import AgentID, ExecutorID, FrameworkID
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 HEAD = (
     "POST {path} HTTP/1.1\r\nUser-Agent: libprocess/{sender}\r\nLibprocess-From: {sender}\r\n"

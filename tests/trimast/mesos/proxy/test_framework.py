@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from tests.trimast.mesos.proxy.fakes import FakeDriver, FakeStream, as_any
 from tests.trimast.mesos.proxy.messages import launch, offers, subscribed
 from trimast.mesos.proxy import framework as subject
 from trimast.mesos.proxy.framework import Framework
 from trimast.mesos.proxy.leader_stream import CallRefused
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 
 class Cluster:

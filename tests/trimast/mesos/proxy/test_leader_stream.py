@@ -7,7 +7,6 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from tests.trimast.mesos.proxy.messages import subscribed
 from trimast.mesos.proxy.leader_stream import (
     STREAM_ID,
@@ -19,6 +18,7 @@ from trimast.mesos.proxy.leader_stream import (
 from trimast.mesos.recordio import to_record
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, new_application
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 SUBSCRIBE, KILL = Call(type=Call.SUBSCRIBE), Call(type=Call.KILL)
 

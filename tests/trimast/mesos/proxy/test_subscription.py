@@ -2,12 +2,12 @@
 
 import pytest
 
-from master.leader.events import FrameworkSubscribed
-from master.leader.presence import StreamId
-from master.mesos.scheduler_codec import event_from_call
-from protos.mesos.v1.mesos_pb2 import FrameworkInfo
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
+from trimast.master.leader.events import FrameworkSubscribed
+from trimast.master.leader.presence import StreamId
+from trimast.master.mesos.scheduler_codec import event_from_call
 from trimast.mesos.proxy.framework import update_subscription
+from trimast.protos.mesos.v1.mesos_pb2 import FrameworkInfo
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 
 def info(roles: str) -> FrameworkInfo:

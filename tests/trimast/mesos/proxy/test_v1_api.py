@@ -8,13 +8,13 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from tests.trimast.mesos.proxy.fakes import FakeStream
 from tests.trimast.mesos.proxy.messages import subscribed
 from trimast.mesos.proxy import framework, v1_api
 from trimast.mesos.proxy.leader_stream import STREAM_ID, CallRefused, StreamLost
 from trimast.mesos.proxy.v1_api import V1Api
 from trimast.net.http_server import HttpServer, new_application
+from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 SUBSCRIBE = {"type": "SUBSCRIBE", "subscribe": {"framework_info": {"user": "u", "name": "n"}}}
 
