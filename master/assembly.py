@@ -13,17 +13,8 @@ from prometheus_client import CollectorRegistry
 from trimast.master.api.access_routes import AccessRoutes
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.backup_routes import BackupRoutes
-from trimast.master.api.backups import (
-    BackupScheduler,
-    BackupSender,
-    BackupSource,
-    LogPosition,
-    add_backup_metrics,
-)
 from trimast.master.api.cluster_service import ClusterService
-from trimast.master.api.content_replicator import ContentReplicator
-from trimast.master.api.content_service import ContentService
-from trimast.master.api.content_store import ContentStore
+from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.api.drill_routes import DrillRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
 from trimast.master.api.job_routes import JobRoutes
@@ -47,8 +38,10 @@ from trimast.master.auth.guard import MasterAccess
 from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.auth.secret_cipher import SecretCipher
 from trimast.master.config import MasterConfig
+from trimast.master.content.replicator import ContentReplicator
+from trimast.master.content.service import ContentService
+from trimast.master.content.store import ContentStore
 from trimast.master.discovery.catalog import AddressReader
-from trimast.master.discovery.routes import ServiceRoutes
 from trimast.master.effects import EffectPerformer
 from trimast.master.leader.state import LeaderState
 from trimast.master.mesos.forwarder import CallForwarder
@@ -61,6 +54,13 @@ from trimast.master.mesos.zookeeper import LeaderPublisher
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.metrics.gauges import QuorumCollector, StateCollector
 from trimast.master.recovery.archive import CONTENT_DIRECTORY
+from trimast.master.recovery.online_backups import (
+    BackupScheduler,
+    BackupSender,
+    BackupSource,
+    LogPosition,
+    add_backup_metrics,
+)
 from trimast.master.server.admission import Admission
 from trimast.master.server.agent_service import AgentService
 from trimast.master.server.deaf_time import DeafTime
@@ -329,7 +329,7 @@ async def run_master(config: MasterConfig) -> None:
         services,
     ]
     if access.identity is not None:
-        from trimast.master.auth.join import JoinRoutes  # See `master/auth/guard.py`.
+        from trimast.master.api.join_routes import JoinRoutes  # See `master/auth/guard.py`.
 
         route_owners.append(
             JoinRoutes(

@@ -22,7 +22,7 @@ _LAUNCHER_VALUES = ("trimast.agent.launcher.cgroups.interface", "trimast.agent.l
 """Pure modules that the agent's core shares with the launcher."""
 _SHARED = {
     "trimast.protos",
-    *(f"trimast.{name}" for name in ("model", "process", "net", "auth", "mesos")),
+    *(f"trimast.{name}" for name in ("model", "process", "net", "auth", "mesos", "stores")),
 }
 _STORAGE = _SHARED | {
     f"trimast.replication.{name}"
@@ -71,7 +71,8 @@ MAY_IMPORT = {
     "trimast/plugins": {"trimast.jobs", "trimast.snakemake", "trimast.submitit"},
     "trimast/dask": {"trimast.dask", "trimast.jobs"},
     "trimast/examples": _CLIENTS | {"trimast.examples"},
-    "trimast/cli": _CLIENTS | {"trimast.cli", "trimast.examples", "trimast.hooks"},
+    "trimast/cli": _CLIENTS
+    | {"trimast.cli", "trimast.examples", "trimast.hooks", "trimast.monitoring"},
 }
 """The modules of this project that each directory may import. The longest matching path counts."""
 
@@ -234,6 +235,17 @@ def test_a_file_imports_only_what_its_place_allows() -> None:
             yield f"{sorted(leaks)} may not be imported by a core"
 
     assert problems_in(sources(), problems_of) == []
+
+
+def test_the_api_of_a_master_is_imported_only_to_assemble_it() -> None:
+    importers = {
+        name_of(path)
+        for path in sources()
+        if any(module.startswith("trimast.master.api") for module in imported_modules(path))
+    }
+    assert {name for name in importers if not name.startswith("master/api/")} == {
+        "master/assembly.py"
+    }
 
 
 def test_no_imports_run_in_a_circle() -> None:

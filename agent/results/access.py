@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from urllib.parse import unquote, urlsplit
 
 from trimast.model.jobs.results import BUCKET_SCHEMES, owner_directory, owners_in
-from trimast.net.result_store import FILE_SCHEME, StoreError
+from trimast.stores.result_store import FILE_SCHEME, StoreError
 
 
 def find_listed(url: str, stores: Sequence[str]) -> str | None:

@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 
 from trimast.agent.results.syncfs import can_sync_whole, sync_whole
 from trimast.model.accounts import is_login_account
-from trimast.net.result_store import StoreError
 from trimast.process.durable_files import write_all
 from trimast.process.user_paths import make_directory, open_below_root, open_beneath
+from trimast.stores.result_store import StoreError
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC

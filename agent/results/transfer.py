@@ -17,7 +17,7 @@ from trimast.agent.sandbox.job_files import read_results
 from trimast.agent.sandbox.log_rotation import NAMES
 from trimast.model.jobs.patterns import matches_output
 from trimast.model.jobs.results import ResultPlan
-from trimast.net.result_store import (
+from trimast.stores.result_store import (
     FILE_SCHEME,
     MANIFEST_SUFFIX,
     Bucket,

@@ -29,8 +29,8 @@ from trimast.agent.results.transfer import Transfer, store_batch
 from trimast.agent.runtime.errors import report_internal_error
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import LaunchId
-from trimast.net.result_store import FILE_SCHEME, StoreError
 from trimast.process.fair_slots import FairSlots
+from trimast.stores.result_store import FILE_SCHEME, StoreError
 
 log = structlog.get_logger()
 

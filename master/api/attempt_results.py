@@ -19,8 +19,9 @@ from trimast.master.views.attempts import OutputLocation, locate_attempt
 from trimast.model.access import Verb
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import JOBS, InstanceId
-from trimast.net.confined_store import open_confined
-from trimast.net.result_store import (
+from trimast.process.disk_threads import DiskThreads
+from trimast.stores.confined_store import open_confined
+from trimast.stores.result_store import (
     Manifest,
     NotStored,
     ObjectLost,
@@ -31,7 +32,6 @@ from trimast.net.result_store import (
     read_manifest,
     read_verified,
 )
-from trimast.process.disk_threads import DiskThreads
 
 TIMEOUT_S: Final = 30.0
 VERIFIED_BYTES_MAX: Final = 256 * 1024 * 1024

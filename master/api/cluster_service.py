@@ -12,8 +12,8 @@ import grpc.aio
 
 from trimast.auth.access_log import record_read
 from trimast.auth.principal import current_principal
-from trimast.master.api.backups import BackupSender
 from trimast.master.leader.events import CommandRequested
+from trimast.master.recovery.online_backups import BackupSender
 from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.server.admission import Admission
 from trimast.master.server.grpc_status import abort, status_of

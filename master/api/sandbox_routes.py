@@ -39,8 +39,8 @@ from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.file_range import FileRange
 from trimast.net.http_peer import HttpPeer, detail_in
-from trimast.net.result_store import NotStored, list_stored
 from trimast.process.fair_slots import NoFreeSlot
+from trimast.stores.result_store import NotStored, list_stored
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from trimast.auth.principal import current_principal
-from trimast.master.api.backups import backup_error
 from trimast.master.api.drill_routes import is_owner
 from trimast.master.api.redaction import redact_summary
 from trimast.master.api.router import ApiError, Call, route
 from trimast.master.config import MasterConfig
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.leader.agents import brake
+from trimast.master.recovery.online_backups import backup_error
 from trimast.master.registry.records import AgentRecord
 from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth

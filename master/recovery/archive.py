@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import msgpack
 
-from trimast.master.api.content_store import content_of
+from trimast.master.content.store import content_of
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.master.server.registry_codec import snapshot_chunks

@@ -14,8 +14,8 @@ import click
 
 from trimast.auth.authority import Authority, NoAuthority, Seal
 from trimast.auth.identity_directory import TlsFilesRefused
-from trimast.master.api.content_store import is_name_of
 from trimast.master.auth.secret_cipher import SecretCipher
+from trimast.master.content.store import is_name_of
 from trimast.master.recovery.archive import (
     ArchiveWriter,
     FilePiece,

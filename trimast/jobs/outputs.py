@@ -27,7 +27,7 @@ from trimast.jobs.stored_files import Consumer, find_lost, read_from_store
 from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError
-from trimast.net.result_store import is_agent_asked
+from trimast.stores.result_store import is_agent_asked
 
 PARALLEL_AGENTS_MAX: Final = 16
 STALE_SHOWN: Final = 3

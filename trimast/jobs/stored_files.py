@@ -8,7 +8,7 @@ from typing import Final
 from trimast.jobs.agent_files import JobFile
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, JobRow, Location
 from trimast.model.jobs.patterns import is_within_outputs
-from trimast.net.result_store import (
+from trimast.stores.result_store import (
     FILE_SCHEME,
     Manifest,
     ObjectLost,

@@ -31,9 +31,9 @@ from trimast.agent.sandbox.fetcher.transfer import (
 from trimast.model.command import Uri, redact_uri
 from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
-from trimast.net.result_store import StoreError
 from trimast.process.fair_slots import FairSlots
 from trimast.process.user_paths import open_below_root
+from trimast.stores.result_store import StoreError
 
 log = structlog.get_logger()
 

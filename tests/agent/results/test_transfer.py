@@ -29,8 +29,8 @@ from trimast.agent.results.transfer import (
 )
 from trimast.agent.results.uploader import THREADS_PER_QUEUE, Uploader
 from trimast.model.jobs.results import ResultPlan, normalize_store, owner_directory
-from trimast.net.confined_store import ConfinedReader
-from trimast.net.result_store import Bucket, StoreError, open_store, read_manifest, read_verified
+from trimast.stores.confined_store import ConfinedReader
+from trimast.stores.result_store import Bucket, StoreError, open_store, read_manifest, read_verified
 
 JOB = "j.5.1700000000000"
 PREFIX = f"ann/{JOB}/0/0"

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import click
 
+from trimast import monitoring
 from trimast.auth.authority import key_to_pem
 from trimast.auth.enrollment import CannotEnroll, EnrollmentRefused, join, load_or_create_key, renew
 from trimast.auth.identity_directory import (
@@ -27,7 +28,7 @@ from trimast.model.identity import MEMBER_HOST, IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.model.status import TARGETS_PATH
 
-RULES: Final = Path(__file__).with_name("alerts.yml").resolve()
+RULES: Final = Path(monitoring.__file__).with_name("alerts.yml").resolve()
 """The alerting rules of `deploy/prometheus/`, which every installation includes."""
 RUNBOOK: Final = "docs/runbook.md"
 """The location of the runbook in the `runbook_url` of each rule."""

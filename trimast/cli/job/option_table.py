@@ -1,6 +1,6 @@
 """The options of `trimast submit` and `trimast run`.
 
-Generated from `JobSpec` by `python -m tests.job_reference`. Do not edit.
+Generated from `JobSpec` by `python -m trimast.cli.job.option_generator`. Do not edit.
 """
 
 from typing import Final

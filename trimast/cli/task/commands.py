@@ -32,7 +32,7 @@ from trimast.cli.task.stored import StoredTask, read_task
 from trimast.jobs.locations import TRUNCATED
 from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.api_client import ApiClient, Document, quote_name
-from trimast.net.result_store import find_file, read_verified
+from trimast.stores.result_store import find_file, read_verified
 
 FOLLOW_POLL_S: Final = 0.25
 STATE_POLL_S: Final = 1.0

@@ -18,7 +18,13 @@ from trimast.cli.task.agent_http import open_from_agent
 from trimast.cli.task.lookup import framework_option, locate_task
 from trimast.cli.task.stored import StoredTask, read_task
 from trimast.jobs.locations import TRUNCATED
-from trimast.net.result_store import CHUNK_BYTES, StoredFile, find_file, list_stored, read_verified
+from trimast.stores.result_store import (
+    CHUNK_BYTES,
+    StoredFile,
+    find_file,
+    list_stored,
+    read_verified,
+)
 
 COLUMNS: Final = ("mode", "uid", "gid", "size", "mtime", "name")
 OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"

@@ -8,7 +8,7 @@ from trimast.cli.errors import Failed
 from trimast.cli.task.lookup import locate_attempt
 from trimast.jobs.locations import JobRow, Location
 from trimast.jobs.stored_files import open_attempt
-from trimast.net.result_store import (
+from trimast.stores.result_store import (
     Manifest,
     ObjectLost,
     StoreError,

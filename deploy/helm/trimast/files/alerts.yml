@@ -1,1 +1,1 @@
-../../../../trimast/cli/cluster/alerts.yml
+../../../../trimast/monitoring/alerts.yml

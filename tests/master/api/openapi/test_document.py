@@ -10,10 +10,10 @@ from typing import Any
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
 import trimast.master.api
+from trimast.master.api.discovery_routes import ServiceRoutes
+from trimast.master.api.join_routes import JoinRoutes
 from trimast.master.api.openapi.document import OpenApiRoutes
 from trimast.master.api.router import routes_of
-from trimast.master.auth.join import JoinRoutes
-from trimast.master.discovery.routes import ServiceRoutes
 
 
 @cache

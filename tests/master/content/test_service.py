@@ -13,9 +13,9 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.master.job_cluster import JobCluster
-from trimast.master.api.content_replicator import ContentReplicator
-from trimast.master.api.content_service import ContentService
-from trimast.master.api.content_store import ContentStore
+from trimast.master.content.replicator import ContentReplicator
+from trimast.master.content.service import ContentService
+from trimast.master.content.store import ContentStore
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
 from trimast.master.server.peers import MasterAddress, PeerDirectory

@@ -12,9 +12,9 @@ from prometheus_client import CollectorRegistry
 
 from tests.master.job_cluster import JobCluster
 from trimast.auth.principal import Principal, acting_for, unrestricted
-from trimast.master.api import content_store
-from trimast.master.api.content_service import ContentService
-from trimast.master.api.content_store import (
+from trimast.master.content import store as content_store
+from trimast.master.content.service import ContentService
+from trimast.master.content.store import (
     ALL_BYTES_MAX,
     ContentBudget,
     ContentStore,

@@ -10,7 +10,7 @@ import pytest
 from tests.master.server.fake_context import Aborted, FakeContext
 from tests.virtual_time_loop import run_in_virtual_time
 from trimast.auth.principal import Principal, acting_for
-from trimast.master.api.streamed_replies import READ_TIMEOUT_S, StreamedReplies, write
+from trimast.master.server.streamed_replies import READ_TIMEOUT_S, StreamedReplies, write
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.protos.trimast.v1 import cluster_pb2

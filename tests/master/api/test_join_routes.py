@@ -14,8 +14,8 @@ from trimast.auth.authority import KEY_BYTES, Seal, new_key
 from trimast.auth.enrollment import request_for
 from trimast.auth.own_identity import identity_in
 from trimast.auth.paths import JOIN_PATH, RENEW_PATH
+from trimast.master.api.join_routes import JoinRoutes
 from trimast.master.auth.certificates import Signer
-from trimast.master.auth.join import JoinRoutes
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.auth import AccessCommand, CreateAuthority, CreateToken

@@ -1,9 +1,9 @@
 """The files that are generated from `JobSpec` are up to date."""
 
-from tests.job_reference import PAGE, derive_options, render_page
+from trimast.cli.job.option_generator import PAGE, derive_options, render_page
 from trimast.cli.job.option_table import JOB_OPTIONS
 
-REMEDY = "run python -m tests.job_reference, and commit the result"
+REMEDY = "run python -m trimast.cli.job.option_generator, and commit the result"
 
 
 def test_the_field_lists_of_the_guide_are_current() -> None:

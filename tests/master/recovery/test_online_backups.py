@@ -13,19 +13,20 @@ from tests.master.led_cluster import AGENT, AGENT_INFO
 from tests.master.recovery.stored_cluster import THREE
 from tests.master.server.fake_context import Aborted, FakeContext
 from trimast.auth.recovery_key import new_recovery_key
-from trimast.master.api import backups, streamed_replies
-from trimast.master.api.backups import (
+from trimast.master.config import MasterConfig
+from trimast.master.leader.events import CommandRequested
+from trimast.master.recovery import online_backups as backups
+from trimast.master.recovery.online_backups import (
     BACKUPS_MAX,
     BackupScheduler,
     BackupSender,
     BackupSource,
     LogPosition,
 )
-from trimast.master.config import MasterConfig
-from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
 from trimast.master.registry.command import Commit
 from trimast.master.registry.state import RegistryState
+from trimast.master.server import streamed_replies
 from trimast.master.server.registry_log import RegistryLog
 from trimast.model.ids import AgentId, MasterId
 from trimast.protos.trimast.v1 import cluster_pb2

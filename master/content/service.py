@@ -9,7 +9,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
-from trimast.master.api.content_store import ContentStore, NoSpace, budget_for
+from trimast.master.content.store import ContentStore, NoSpace, budget_for
 from trimast.net.content import NOT_COPIED_YET
 from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 

@@ -15,7 +15,6 @@ import grpc.aio
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from trimast.master.api.streamed_replies import StreamedReplies, write
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested
 from trimast.master.recovery.archive import ArchiveWriter, format_incomplete
@@ -26,6 +25,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.registry.summary import count
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leadership import Leadership
+from trimast.master.server.streamed_replies import StreamedReplies, write
 from trimast.model.ids import MasterId
 from trimast.model.strings import printable
 from trimast.process.clock import monotonic_ms, wall_ms

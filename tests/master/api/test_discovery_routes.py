@@ -11,8 +11,8 @@ from tests.master.api.served import application
 from tests.master.discovery.applied_log import FakeAppliedLog
 from tests.master.job_cluster import JobCluster
 from tests.master.views.test_service_addresses import a_service, report
+from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.discovery.catalog import AddressReader
-from trimast.master.discovery.routes import ServiceRoutes
 
 _Client = TestClient[web.Request, web.Application]
 

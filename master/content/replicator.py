@@ -10,7 +10,7 @@ from urllib.parse import unquote
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from trimast.master.api.content_store import ContentStore, NoSpace, files_of, find_references
+from trimast.master.content.store import ContentStore, NoSpace, files_of, find_references
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import SubmitJob

@@ -3,14 +3,14 @@
 import os
 import stat
 
-from trimast.net.result_store import (
+from trimast.process.user_paths import open_beneath
+from trimast.stores.result_store import (
     FILE_SCHEME,
     DirectoryReader,
     StoreError,
     StoreReader,
     open_bucket,
 )
-from trimast.process.user_paths import open_beneath
 
 
 def open_confined(url: str) -> StoreReader:

@@ -1,7 +1,7 @@
 """Generates the options of `trimast submit` and the field lists of docs/jobs.md from `JobSpec`.
 
-Run `python -m tests.job_reference` after changing a field. The options are generated, and not
-derived at run time, because importing msgspec would slow `trimast submit` down by a sixth.
+Run `python -m trimast.cli.job.option_generator` after changing a field. The options are generated,
+and not derived at run time, because importing msgspec would slow `trimast submit` down by a sixth.
 """
 
 import json
@@ -27,7 +27,7 @@ from trimast.model.jobs.spec import (
 )
 from trimast.model.specs import Field, Spec, fields_of
 
-PAGE: Final = Path(__file__).parent.parent / "docs" / "jobs.md"
+PAGE: Final = Path(__file__).parents[3] / "docs" / "jobs.md"
 _FIELD_LIST: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _SPECS: Final[dict[str, type[Spec]]] = {
     "job": ClientJobSpec,
@@ -40,7 +40,7 @@ _SPECS: Final[dict[str, type[Spec]]] = {
 }
 _HEADER: Final = '''"""The options of `trimast submit` and `trimast run`.
 
-Generated from `JobSpec` by `python -m tests.job_reference`. Do not edit.
+Generated from `JobSpec` by `python -m trimast.cli.job.option_generator`. Do not edit.
 """
 
 from typing import Final

@@ -1,0 +1,1 @@
+"""Result stores: directories and buckets to which agents upload the results of jobs."""
