@@ -29,7 +29,7 @@ from hypothesis import HealthCheck, settings
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
-from tests.wheel import install_wheel
+from tests.harness.wheel import install_wheel
 from trimast.auth.principal import ANYBODY, set_current_principal
 
 settings.register_profile(

@@ -1,27 +1,10 @@
 """The messages in the troubleshooting table of `docs/operating.md` are those that users see."""
 
-import ast
 import re
-from collections.abc import Iterator
-from pathlib import Path
 
-ROOT = Path(__file__).parent.parent
+from tests.harness.sources import ROOT, texts_of
+
 PRODUCT = ("agent", "master", "replication", "trimast")
-
-
-def texts_of(path: Path) -> Iterator[str]:
-    """All strings in a file but docstrings, with … for the values in them."""
-    nodes = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
-    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
-    for node in nodes:
-        if node in docstrings:
-            continue
-        if isinstance(node, ast.JoinedStr):
-            yield "".join(
-                str(part.value) if isinstance(part, ast.Constant) else "…" for part in node.values
-            )
-        elif isinstance(node, ast.Constant) and isinstance(node.value, str):
-            yield node.value
 
 
 def quoted_messages() -> list[str]:

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
 
-ROOT = Path(__file__).parent.parent
+from tests.harness.sources import ROOT, name_of, sources
+
 LINES_MAX = 700
 FILES_PER_DIRECTORY_MAX = 35
 
@@ -119,22 +120,11 @@ SAYS_NOT_WHAT_IT_IS = re.compile(r'"{3}(Args|Attributes):')
 BANNED_NAMES = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
 
 
-def sources() -> list[Path]:
-    """All Python files of the project, without generated ones and tests."""
-    tops = ("agent", "master", "protos", "replication", "trimast")
-    paths = (path for top in tops for path in (ROOT / top).rglob("*.py"))
-    return sorted(p for p in paths if not p.stem.endswith(("_pb2", "_pb2_grpc")))
-
-
 def test_sources() -> list[Path]:
     return sorted((ROOT / "tests").rglob("*.py"))
 
 
 test_sources.__test__ = False  # type: ignore[attr-defined]
-
-
-def name_of(path: Path) -> str:
-    return str(path.relative_to(ROOT))
 
 
 def module_of(path: Path) -> str:
@@ -246,6 +236,15 @@ def test_the_api_of_a_master_is_imported_only_to_assemble_it() -> None:
     assert {name for name in importers if not name.startswith("master/api/")} == {
         "master/assembly.py"
     }
+
+
+def test_no_test_imports_another_test_file() -> None:
+    def problems_of(path: Path) -> Iterator[str]:
+        imports = r"^ *(?:from|import) tests\S*(?:\.| import )(test_\w+)"
+        for name in re.findall(imports, path.read_text(encoding="utf-8"), re.MULTILINE):
+            yield f"move what it needs from {name} into tests/harness/"
+
+    assert problems_in(test_sources(), problems_of) == []
 
 
 def test_no_imports_run_in_a_circle() -> None:

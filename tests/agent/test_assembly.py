@@ -1,40 +1,18 @@
 """A complete agent with real processes, and a master in this process."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
 
 import aiohttp
 import pytest
 
-from tests.agent.fake_master import FakeMaster, run_task
+from tests.harness.agent.fake_master import FakeMaster, run_task
+from tests.harness.agent.whole_agent import tell
 from trimast.agent.assembly import RunningAgent
-from trimast.agent.config import AgentConfig
 from trimast.agent.core.events import StopRequested
-from trimast.agent.server.work_dir import open_work_dir
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.protos.trimast.v1 import agent_link_pb2
-
-Story = Callable[[FakeMaster, RunningAgent], Awaitable[None]]
-
-
-def tell(work_dir: Path, story: Story, master: FakeMaster | None = None, **settings: Any) -> None:
-    async def main() -> None:
-        async with master or FakeMaster() as leader:
-            config = AgentConfig(
-                masters=(leader.address,), work_dir=work_dir, http_port=0, **settings
-            )
-            agent = RunningAgent(config, open_work_dir(work_dir))
-            await agent.start()
-            try:
-                await leader.until_welcomed()
-                await story(leader, agent)
-            finally:
-                await agent.close()
-
-    asyncio.run(main())
 
 
 def states_of(master: FakeMaster, task_id: str) -> list[TaskState]:

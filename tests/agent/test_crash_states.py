@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     INFO,
     KEY,
     LINK,

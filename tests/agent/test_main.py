@@ -1,89 +1,22 @@
 """`python -m trimast.agent` as a process: start, stop, crash and restart."""
 
 import asyncio
-import contextlib
-import json
 import os
 import signal
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
 
 import psutil
 import pytest
 
-from tests.agent.fake_master import FakeMaster
-from tests.agent.leftover_cgroups import remove_left_groups
-from tests.agent.server.conditions import until
-from trimast.agent.core.limits import Isolation
+from tests.harness.agent.fake_master import FakeMaster
+from tests.harness.agent.whole_agent import AgentProcess
+from tests.harness.conditions import until
 from trimast.agent.launcher.processes import process_facts
-from trimast.agent.runtime.isolation import IsolationSettings
-from trimast.local.processes import LAUNCHER_NAME
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
-
-
-class AgentProcess:
-    def __init__(
-        self,
-        directory: Path,
-        masters: str,
-        *more: str,
-        program: tuple[str, ...] = (),
-    ) -> None:
-        program = program or ("-m", "trimast.agent")
-        self.ready_file = directory / "ready"
-        self.log = directory / "log"
-        self.ready_file.unlink(missing_ok=True)
-        with self.log.open("a") as log:
-            self.process = subprocess.Popen(
-                [
-                    *(sys.executable, *program, "--masters", masters),
-                    *("--work-dir", str(directory / "work"), "--http-port", "0"),
-                    *("--ready-file", str(self.ready_file), *more),
-                ],
-                stderr=log,
-            )
-
-    def ready(self) -> dict[str, Any]:
-        found: dict[str, Any] = json.loads(self.ready_file.read_text())
-        return found
-
-    async def until_ready(self) -> dict[str, Any]:
-        await until(lambda: self.ready_file.exists() or self.process.poll() is not None)
-        return self.ready()
-
-    async def exit_code(self) -> int:
-        return await asyncio.to_thread(self.process.wait, 20)
-
-    def launchers(self) -> list[psutil.Process]:
-        """The running launchers of this directory."""
-        place = str(self.ready_file.with_name("work") / "launcher")
-        found = []
-        for process in psutil.process_iter():
-            with contextlib.suppress(psutil.Error):
-                if place in process.cmdline() and process.name() == LAUNCHER_NAME:
-                    found.append(process)
-        return found
-
-    async def stop_all(self) -> None:
-        """Stop the agent, its tasks and its launcher."""
-        if self.process.poll() is None:
-            self.process.send_signal(signal.SIGUSR1)
-            await self.exit_code()
-        self.end()
-
-    def end(self) -> None:
-        if self.process.poll() is None:
-            self.process.kill()
-        self.process.wait()
-        for launcher in self.launchers():
-            launcher.kill()
-            launcher.wait()
-        directory = self.ready_file.with_name("work") / "launcher"
-        remove_left_groups(IsolationSettings(Isolation.AUTO).root_for(directory))
 
 
 def tell(story: Callable[[FakeMaster], Awaitable[None]]) -> None:

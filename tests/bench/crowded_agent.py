@@ -9,7 +9,7 @@ import sys
 from statistics import median
 from typing import Final
 
-from tests.integration.shared_agent import USER_A, USER_B, SharedAgent, start_shared_agent
+from tests.harness.cluster.shared_agent import USER_A, USER_B, SharedAgent, start_shared_agent
 
 ROUNDS: Final = 5
 RATIO_MAX: Final = 2.0

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.bench.spread import Median
-from tests.integration.dead_machine import kill_machine
+from tests.harness.faults.dead_machine import kill_machine
 from trimast.jobs import submit
 from trimast.local.lifecycle import bring_down, bring_up
 

@@ -20,10 +20,10 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from tests.agent.fake_master import AGENT_ID, FakeMaster
 from tests.bench.other_build import AGAINST, checkouts, figures_in
 from tests.bench.processes import cpu_s
 from tests.bench.spread import Median
+from tests.harness.agent.fake_master import AGENT_ID, FakeMaster
 from trimast.agent.launcher.wire import SOCKET_NAME
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.model.resources import Resources

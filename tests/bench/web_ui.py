@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from playwright.async_api import Browser, Page, WebSocket, async_playwright
 
 from tests.bench.pauses import restore_all, write_registry
-from tests.master.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.jobs.connections import connect
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up

@@ -8,8 +8,8 @@ import pytest
 
 from tests.conformance.scenarios import Served, leader_and_follower
 from tests.conformance.strict_client import Client
-from tests.integration.conftest import RESOURCES, start_cluster, stop_cluster
-from tests.wheel import run_from
+from tests.harness.cluster.local_cluster import RESOURCES, start_cluster, stop_cluster
+from tests.harness.wheel import run_from
 from trimast.local.lifecycle import bring_up
 
 __all__ = ["start_cluster"]

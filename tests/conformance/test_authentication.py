@@ -10,8 +10,8 @@ import pytest
 
 from tests.conformance.scenarios import FRAMEWORK, OPERATOR, SCHEDULER
 from tests.conformance.strict_client import JSON, Client, Response, as_json
-from tests.integration.conftest import RESOURCES
-from tests.integration.joined_cluster import until
+from tests.harness.cluster.joined_cluster import until
+from tests.harness.cluster.local_cluster import RESOURCES
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in
 from trimast.net.api_client import ApiClient

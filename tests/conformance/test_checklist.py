@@ -22,7 +22,7 @@ from tests.conformance.scenarios import (
     subscribe,
 )
 from tests.conformance.strict_client import JSON, Client, StreamClosed, as_json
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.lifecycle import kill_member
 from trimast.protos.mesos.v1.master import master_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2

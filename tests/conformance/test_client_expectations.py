@@ -21,8 +21,7 @@ from tests.conformance.scenarios import (
     with_running_task,
 )
 from tests.conformance.strict_client import JSON, Client, StreamClosed, as_json
-from tests.integration.conftest import StartCluster
-from tests.integration.test_jobs import trimast
+from tests.harness.cluster.local_cluster import StartCluster, trimast
 from trimast.local.lifecycle import kill_member
 
 

@@ -20,7 +20,7 @@ from tests.conformance.scenarios import (
     subscribe,
 )
 from tests.conformance.strict_client import JSON, Client, StreamClosed, as_json
-from tests.integration.task_ports import TASK_PORTS
+from tests.harness.cluster.task_ports import TASK_PORTS
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
 AWARE = {"capabilities": [{"type": "PARTITION_AWARE"}]}

@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.conformance.outages import LEADER_WITHIN_S
 from tests.conformance.strict_client import Client, Response
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import kill_member
 

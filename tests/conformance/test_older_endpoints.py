@@ -18,8 +18,8 @@ from tests.conformance.scenarios import (
     with_running_task,
 )
 from tests.conformance.strict_client import JSON, Client, Response, as_json
-from tests.integration.conftest import StartCluster
-from tests.integration.task_ports import TASK_PORTS
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.task_ports import TASK_PORTS
 from trimast.local.lifecycle import kill_member
 from trimast.master.mesos.operator_api import NO_FILES, WITHOUT_FILES
 

@@ -5,9 +5,9 @@ import base64
 import getpass
 
 from tests.conformance.scenarios import Served
+from tests.conformance.scheduler_stories import PATH, first_response, told
 from tests.conformance.strict_client import JSON, Client, Response, as_json
-from tests.conformance.test_scheduler_api import PATH, first_response, told
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import kill_member, start_one
 

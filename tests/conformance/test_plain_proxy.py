@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 from tests.conformance.outages import LEADER_WITHIN_S, proxy_to
 from tests.conformance.scenarios import Framework, Served, a_task, subscribe
 from tests.conformance.strict_client import Client
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import kill_member
 

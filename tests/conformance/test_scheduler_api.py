@@ -2,14 +2,13 @@
 
 import asyncio
 import getpass
-import itertools
 import json
-from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 import pytest
 
-from tests.conformance.scenarios import Served, a_task, leader_and_follower, subscribe
+from tests.conformance.scenarios import Served, a_task, subscribe
+from tests.conformance.scheduler_stories import PATH, first_response, told
 from tests.conformance.strict_client import (
     JSON,
     Client,
@@ -18,13 +17,12 @@ from tests.conformance.strict_client import (
     StreamClosed,
     as_json,
 )
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import kill_member
 from trimast.local.startup import SETTINGS_NAME
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 
-PATH = "/api/v1/scheduler"
 PROTOBUF = "application/x-protobuf"
 FRAMEWORK = {
     "name": "strict",
@@ -33,19 +31,6 @@ FRAMEWORK = {
     "checkpoint": True,
 }
 SUBSCRIBE = as_json({"type": "SUBSCRIBE", "subscribe": {"framework_info": FRAMEWORK}})
-
-
-Story = Callable[[Client, ClusterFile, str, str], Awaitable[None]]
-
-
-def told(start_cluster: StartCluster, story: Story) -> None:
-    cluster = start_cluster(masters=3, agents=1)
-
-    async def tell() -> None:
-        async with Client() as client:
-            await story(client, cluster, *await leader_and_follower(client, cluster))
-
-    asyncio.run(tell())
 
 
 async def subscribed(client: Client, address: str, **headers: str) -> tuple[Connection, str, str]:
@@ -207,18 +192,6 @@ def test_protobuf_is_supported(served: Served) -> None:
         assert event.type in {scheduler_pb2.Event.HEARTBEAT, scheduler_pb2.Event.OFFERS}
 
     served.run(story)
-
-
-async def first_response(client: Client, addresses: Sequence[str], call: bytes) -> Connection:
-    """The response of the first master that does not redirect."""
-    async with asyncio.timeout(30):
-        for address in itertools.cycle(addresses):
-            connection = await client.open(address)
-            status, _ = await connection.begin(PATH, call, Content_Type=JSON)
-            if status == 200:
-                return connection
-            await asyncio.sleep(0.1)
-    raise AssertionError("nobody leads")
 
 
 def test_a_framework_keeps_its_id_after_a_failover(start_cluster: StartCluster) -> None:

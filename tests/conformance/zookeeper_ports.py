@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.startup import SETTINGS_NAME, log_of
 

@@ -10,7 +10,16 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.deploy.chart import CHART, HELM, NO_HELM, Object, is_selected, render, run_helm, select
+from tests.harness.programs.chart import (
+    CHART,
+    HELM,
+    NO_HELM,
+    Object,
+    is_selected,
+    render,
+    run_helm,
+    select,
+)
 from trimast.cli.cluster.prometheus import RULES
 from trimast.model.version import VERSION
 

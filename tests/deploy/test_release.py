@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from deploy.release import ARCHITECTURE, IMAGE
+from tests.harness.programs.containers import Podman, what_is_missing
 from tests.incident.documents import section
-from tests.integration.containers import Podman, what_is_missing
 from trimast.model.version import VERSION
 
 pytestmark = [

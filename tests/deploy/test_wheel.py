@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from setup import PLUGINS
-from tests.wheel import install_wheel, site_packages
+from tests.harness.wheel import install_wheel, site_packages
 from trimast.model.version import VERSION
 
 IMPORT_ALL = """

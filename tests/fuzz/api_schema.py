@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from tests.integration.conftest import stop_cluster
+from tests.harness.cluster.local_cluster import stop_cluster
 from trimast.jobs import submit
 from trimast.local.lifecycle import bring_up
 

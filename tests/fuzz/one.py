@@ -11,7 +11,7 @@ BYTES_MAX: Final = 65_536
 
 with atheris.instrument_imports(include=["agent", "master", "replication", "trimast"]):
     from tests.fuzz.targets import TARGETS
-    from tests.fuzz.test_targets import SOUND
+    from tests.fuzz.valid_inputs import SOUND
 
 
 def main() -> None:

@@ -11,7 +11,7 @@ from dns.message import from_wire
 from google.protobuf.message import DecodeError, Message
 
 from tests.fuzz.cpu_budget import cpu_budget
-from tests.master.discovery.applied_log import FakeAppliedLog
+from tests.harness.master.applied_log import FakeAppliedLog
 from trimast.agent.core.records import records_from_bytes
 from trimast.agent.launcher.journal_format import JournalDamagedError, read_frames
 from trimast.agent.launcher.json_codec import DecodeError as AgentDecodeError

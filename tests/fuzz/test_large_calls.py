@@ -3,7 +3,7 @@
 import pytest
 
 from tests.fuzz.cpu_budget import cpu_budget
-from tests.master.led_cluster import STREAM, LedCluster, a_task, updates_in
+from tests.harness.leader.led_cluster import STREAM, LedCluster, a_task, updates_in
 from trimast.master.leader import events as ev
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
 from trimast.master.leader.steps import InvalidGroup, InvalidOperation, TaskGroup

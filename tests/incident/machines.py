@@ -15,7 +15,7 @@ from typing import Final
 import psutil
 import pytest
 
-from tests.integration.clocks import Clocks, needs_clocks
+from tests.harness.faults.clocks import Clocks, needs_clocks
 
 NETWORK: Final = "10.45.0"
 SHARED: Final = "/mnt"

@@ -13,14 +13,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN
+from tests.harness.wheel import site_packages
 from tests.incident.conftest import Sites
 from tests.incident.documents import fill_in, remedy, section
 from tests.incident.load import INSTANCES
 from tests.incident.machines import SHARED, Machine, needs_machines, say
 from tests.incident.site import MASTERS, SETUP, Site, id_of, in_parallel
 from tests.incident.waiting import wait_until
-from tests.integration.joined_cluster import RECOVERY_KEY, TOKEN
-from tests.wheel import site_packages
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), *needs_machines]
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration import joined_cluster
-from tests.integration.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.cluster import joined_cluster
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 
 pytestmark = pytest.mark.long
 

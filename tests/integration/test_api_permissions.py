@@ -7,7 +7,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.integration.joined_cluster import JoinedCluster
+from tests.harness.cluster.joined_cluster import JoinedCluster
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.identity import IdentityKind

@@ -11,9 +11,9 @@ import grpc
 import grpc.aio
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.joined_cluster import until
-from tests.integration.registry_client import subscription
+from tests.harness.cluster.joined_cluster import until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.registry_client import subscription
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
 from trimast.net.grpc_channel import open_channel

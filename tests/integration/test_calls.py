@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.joined_cluster import until
+from tests.harness.cluster.joined_cluster import until
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast import jobs
 from trimast.jobs import CallFailed, Calls, JobFailed
 from trimast.local.cluster_file import ClusterFile

@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 
-from tests.integration.registry_client import RegistryClient
+from tests.harness.cluster.registry_client import RegistryClient
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import free_ports
 

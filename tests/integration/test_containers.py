@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.chart import HELM, NO_HELM
-from tests.integration.containers import IMAGE, Podman, what_is_missing
-from tests.integration.kubernetes_pods import Release
+from tests.harness.programs.chart import HELM, NO_HELM
+from tests.harness.programs.containers import IMAGE, Podman, what_is_missing
+from tests.harness.programs.kubernetes_pods import Release
 from trimast.model.accounts import CLUSTER_UIDS
 
 pytestmark = [

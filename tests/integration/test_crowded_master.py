@@ -12,7 +12,7 @@ import grpc.aio
 import pytest
 
 from tests.bench.crowded import agent_id_of, agent_info
-from tests.integration.lone_processes import running_master
+from tests.harness.cluster.lone_processes import running_master
 from trimast.agent.core.events import LinkClosed, LinkOpened
 from trimast.agent.server.link_codec import message_to_protos
 from trimast.agent.server.master_link import LinkEvent, MasterLink

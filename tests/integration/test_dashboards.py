@@ -22,8 +22,8 @@ import pytest
 
 from deploy.grafana.generate import of_one_cluster
 from deploy.grafana.panels import DASHBOARDS
-from tests.integration.conftest import StartCluster
-from tests.integration.test_provisioned_cluster import CERTIFICATE_EXPIRY
+from tests.harness.cluster.joined_cluster import CERTIFICATE_EXPIRY
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.lifecycle import free_ports, kill_member
 
 RULES = Path(__file__).parents[2] / "deploy" / "prometheus" / "rules.yml"

@@ -17,9 +17,9 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.dead_machine import kill_machine
-from tests.integration.joined_cluster import JoinedCluster, until
+from tests.harness.cluster.joined_cluster import JoinedCluster, until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.faults.dead_machine import kill_machine
 from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of

@@ -3,36 +3,19 @@
 import asyncio
 import dataclasses
 import json
-import shutil
-import subprocess
-import sys
 import time
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.long_task import WatchedHolder, all_started, driver_for
+from tests.harness.cluster.disasters import lose, recover, trimast
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
 from trimast.local.cluster_file import ClusterFile, save
-from trimast.local.lifecycle import cluster_in, kill_member, revive
+from trimast.local.lifecycle import cluster_in, revive
 from trimast.local.processes import ProcessIdentity, is_alive
 
 pytestmark = pytest.mark.long
-
-
-def trimast(*arguments: str) -> "subprocess.CompletedProcess[str]":
-    command = [sys.executable, "-m", "trimast.cli", *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
-    return done
-
-
-def lose(cluster: ClusterFile, master_ids: Sequence[str], *, data: bool = True) -> None:
-    for master_id in master_ids:
-        kill_member(cluster_in(cluster.directory), master_id)
-        if data:
-            shutil.rmtree(cluster.directory / master_id)
 
 
 def restore(cluster: ClusterFile, backup: Path) -> None:
@@ -42,11 +25,6 @@ def restore(cluster: ClusterFile, backup: Path) -> None:
         data_dir = cluster.directory / master.id
         flags = ["--data-dir", str(data_dir), "--id", master.id, "--peers", peers]
         trimast("restore", str(backup), *flags, "--started-at", started_at)
-
-
-def recover(data_dir: Path, plan: Path) -> None:
-    trimast("recover", "plan", str(data_dir), "--out", str(plan))
-    trimast("recover", "apply", "--data-dir", str(data_dir), "--plan", str(plan), "--yes")
 
 
 async def all_gone(processes: dict[str, list[ProcessIdentity]]) -> None:

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.registry_client import RegistryClient, until_all_have
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.registry_client import RegistryClient, until_all_have
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive, start_one

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.joined_cluster import JoinedCluster, until
+from tests.harness.cluster.joined_cluster import JoinedCluster, until
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.lifecycle import cluster_in
 from trimast.model.drill import DRILL_PATH, TimedFault
 from trimast.net.api_client import ApiClient

@@ -6,7 +6,7 @@ from typing import Any
 
 import aiohttp
 
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.cli.cluster.events import RETRY_S
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile

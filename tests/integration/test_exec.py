@@ -9,10 +9,10 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.agent.server import conditions
-from tests.integration.conftest import StartCluster
-from tests.integration.launches import Launches
-from tests.trimast.cli.command import trimast
+from tests.harness import conditions
+from tests.harness.clients.command import trimast
+from tests.harness.cluster.launches import Launches
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.agent.launcher.terminal import set_size
 from trimast.framework import SchedulerDriver, TaskState
 from trimast.local.cluster_file import ClusterFile

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import psutil
 
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.examples.run_by_executor import ECHO
 from trimast.framework import (
     AgentId,

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from tests.agent.sandbox.fetcher.hostile import a_file, tar
-from tests.agent.sandbox.fetcher.rig import Server
-from tests.integration.conftest import StartCluster
-from tests.integration.launches import Launches
+from tests.harness.agent.fetcher_rig import Server
+from tests.harness.agent.hostile_archives import a_file, tar
+from tests.harness.cluster.launches import Launches
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.framework import SchedulerDriver, StatusReason, TaskId, TaskState
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member, revive

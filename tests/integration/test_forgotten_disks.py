@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.membership_changes import members_by, start, voters
-from tests.integration.registry_client import RegistryClient, until_all_have
-from tests.integration.test_disaster import trimast
+from tests.harness.cluster.disasters import trimast
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.membership_changes import members_by, start, voters
+from tests.harness.cluster.registry_client import RegistryClient, until_all_have
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
 from trimast.local.startup import log_of

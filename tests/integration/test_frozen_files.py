@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration import joined_cluster
-from tests.integration.joined_cluster import JoinedCluster, until
-from tests.integration.loop_disk import LoopDisk, loop_disk, needs_loop_disks
+from tests.harness.cluster import joined_cluster
+from tests.harness.cluster.joined_cluster import JoinedCluster, until
+from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
 from trimast.auth.client_context import ClientCertificate
 from trimast.model.identity import IdentityKind
 from trimast.net.http_peer import HttpPeer

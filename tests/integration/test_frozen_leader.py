@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.framework import (
     Offer,
     Scheduler,

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
-from tests.integration.small_disks import fill_up, free_space, needs_small_disks, small_disk
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.faults.small_disks import fill_up, free_space, needs_small_disks, small_disk
 
 pytestmark = [pytest.mark.long, needs_small_disks]
 

@@ -8,11 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.runtime.machines import NvidiaSmi, row
-from tests.integration.browser import a_page, needs_browser, open_view
-from tests.integration.conftest import StartCluster, stop_cluster
-from tests.integration.test_jobs import trimast
-from tests.integration.test_services import until
+from tests.harness.agent.gpu_machines import NvidiaSmi, row
+from tests.harness.cluster.local_cluster import StartCluster, stop_cluster, trimast
+from tests.harness.cluster.services import until
+from tests.harness.programs.browser import a_page, needs_browser, open_view
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of

@@ -22,9 +22,9 @@ import psutil
 import pytest
 from playwright.sync_api import sync_playwright
 
-from tests.integration import joined_cluster
-from tests.integration.browser import CHROMIUM, needs_browser, open_view
-from tests.integration.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
+from tests.harness.cluster import joined_cluster
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
+from tests.harness.programs.browser import CHROMIUM, needs_browser, open_view
 from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import read_authorities, write_private
 from trimast.auth.own_identity import OwnIdentity

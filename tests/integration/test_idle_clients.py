@@ -14,7 +14,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from tests.integration.lone_processes import LoneProcess, running_agent, running_master
+from tests.harness.cluster.lone_processes import LoneProcess, running_agent, running_master
 from trimast.net.api_client import ApiClient
 from trimast.net.grpc_channel import open_channel
 from trimast.net.leader_finder import LeaderFinder

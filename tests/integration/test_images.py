@@ -11,8 +11,8 @@ from typing import Final
 
 import pytest
 
-from tests.integration.containers import ROOT, Podman, what_is_missing
-from tests.integration.joined_cluster import until
+from tests.harness.cluster.joined_cluster import until
+from tests.harness.programs.containers import ROOT, Podman, what_is_missing
 
 pytestmark = [
     pytest.mark.containers,

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from typing import Any
 from urllib.request import urlopen
 
-from tests.agent.leftover_cgroups import leftover_cgroups
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.launcher.leftover_cgroups import leftover_cgroups
 from trimast.agent.core.limits import Isolation
 from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.framework import Offer, Scheduler, SchedulerDriver, StatusUpdate, command_task

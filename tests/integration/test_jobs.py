@@ -16,28 +16,13 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster, trimast
 from trimast.jobs import ClusterError, Conflict, Job, JobFailed, Progress, submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 COUNT = 120
-
-
-def trimast(
-    cluster: ClusterFile, *arguments: str, cwd: Path | None = None
-) -> "subprocess.CompletedProcess[str]":
-    command, *rest = arguments
-    return subprocess.run(
-        [sys.executable, "-m", "trimast.cli", command, *rest],
-        env={"TRIMAST_MASTERS": ",".join(cluster.master_addresses)},
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=60,
-        cwd=cwd,
-    )
 
 
 def test_an_array_survives_killed_leaders_and_agents(start_cluster: StartCluster) -> None:

@@ -17,13 +17,11 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to, until
 from trimast.auth.authority import new_key
 from trimast.auth.enrollment import request_for
 from trimast.auth.own_identity import OwnIdentity
 from trimast.local.processes import start_detached
-from trimast.model.identity import IdentityKind
-from trimast.net.http_peer import HttpPeer
 
 FROM_PYTHON = """
 import trimast.jobs
@@ -191,22 +189,6 @@ def test_strangers_do_not_reach_the_audit_log_and_changes_of_it_show(
     log.write_bytes(before.replace(b"enroll", b"revoke", 1))
     assert "m2: CHANGED: audit.jsonl, line " in cluster.run("audit", "--verify", code=1)
     log.write_bytes(before)
-
-
-def response_to(
-    cluster: JoinedCluster, user: str, url: str, body: dict[str, object] | None = None
-) -> tuple[int, str]:
-    """Return the status and body of the response to this user."""
-    kind, address, path = url.split(" ")
-    identity = OwnIdentity(cluster.directory / "users" / user / "prod")
-    peer = HttpPeer(address, identity, IdentityKind(kind))
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(str(peer.url(path)), data)
-    try:
-        with peer.opener().open(request, timeout=60) as response:
-            return response.status, response.read().decode()
-    except urllib.error.HTTPError as error:
-        return error.code, error.read().decode()
 
 
 @pytest.mark.long

@@ -13,8 +13,8 @@ from random import Random
 import pytest
 import structlog
 
-from tests.integration.conftest import StartCluster
-from tests.integration.ledger_tasks import Writer, check, driver_for, ledger_of
+from tests.harness.cluster.ledger_tasks import Writer, check, driver_for, ledger_of
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member, revive, start_one
 from trimast.local.processes import is_alive, launchers_under, send, tasks_left_under

@@ -4,8 +4,8 @@ import asyncio
 import itertools
 from random import Random
 
-from tests.integration.conftest import StartCluster
-from tests.integration.registry_client import RegistryClient, until_all_have
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.registry_client import RegistryClient, until_all_have
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member, revive, start_one
 from trimast.local.processes import is_alive

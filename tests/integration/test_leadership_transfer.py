@@ -5,8 +5,8 @@ import os
 import signal
 import time
 
-from tests.integration.conftest import StartCluster
-from tests.integration.registry_client import RegistryClient
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.registry_client import RegistryClient
 from trimast.cli.connection import Masters
 from trimast.local.failover import leader_of
 from trimast.local.processes import is_alive

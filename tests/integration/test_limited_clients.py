@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import aiohttp
 import pytest
 
-from tests.integration.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind
 from trimast.net.http_peer import HttpPeer

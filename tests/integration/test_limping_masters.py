@@ -15,9 +15,9 @@ import pytest
 from tests.bench.limping.faults import FAULTS
 from tests.bench.limping.quorums import Masters, Member
 from tests.bench.replication import processes
-from tests.integration import joined_cluster
-from tests.integration.joined_cluster import JoinedCluster, until
-from tests.integration.loop_disk import LoopDisk, loop_disk, needs_loop_disks
+from tests.harness.cluster import joined_cluster
+from tests.harness.cluster.joined_cluster import JoinedCluster, until
+from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
 from trimast import jobs
 from trimast.model.status import CANNOT_COMMIT
 from trimast.process.modules import IMPORT_ROOT, module_command

@@ -5,8 +5,8 @@ import time
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.trimast.cli.command import trimast
+from tests.harness.clients.command import trimast
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member, revive
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.joined_cluster import TOKEN, JoinedCluster
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 SUBMIT = """

@@ -11,8 +11,8 @@ from random import Random
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.ledger_tasks import Run, Writer, driver_for, ledger_of
+from tests.harness.cluster.ledger_tasks import Run, Writer, driver_for, ledger_of
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.framework import SchedulerDriver, StatusUpdate, TaskState
 from trimast.local.lifecycle import cluster_in, kill_member, revive
 

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.long_task import WatchedHolder, all_started, driver_for
-from tests.integration.membership_changes import (
+from tests.harness.cluster.disasters import lose, recover, trimast
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
+from tests.harness.cluster.membership_changes import (
     change,
     members_by,
     only,
@@ -20,8 +21,7 @@ from tests.integration.membership_changes import (
     with_more,
     writing,
 )
-from tests.integration.registry_client import until_all_have
-from tests.integration.test_disaster import lose, recover, trimast
+from tests.harness.cluster.registry_client import until_all_have
 from trimast.local.cluster_file import Master, save
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member, revive

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.test_jobs import trimast
+from tests.harness.cluster.local_cluster import StartCluster, trimast
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
 

@@ -7,8 +7,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.integration.joined_cluster import JoinedCluster
-from tests.trimast.auth.test_intermediate import ROOT, Ca
+from tests.harness.cluster.joined_cluster import JoinedCluster
+from tests.harness.company_ca import ROOT, Ca
 from trimast.auth.authority import key_to_pem
 
 pytestmark = pytest.mark.long

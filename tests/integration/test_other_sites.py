@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.integration.lone_processes import running_agent, running_master
+from tests.harness.cluster.lone_processes import running_agent, running_master
 
 OLD_INTERFACE = "http://old.example:5050"
 JSONP = ("--jsonp-origins", OLD_INTERFACE)

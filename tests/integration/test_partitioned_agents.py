@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.trimast.cli.command import trimast
+from tests.harness.clients.command import trimast
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local import startup
 from trimast.local.cluster_file import Agent, ClusterFile, Master
 from trimast.local.failover import leader_of

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.lifecycle import bring_up
 from trimast.local.processes import stop
 

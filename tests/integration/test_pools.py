@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
-from tests.integration.slurm import start_slurm
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.programs.slurm import start_slurm
 from trimast import hooks
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]

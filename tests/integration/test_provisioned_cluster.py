@@ -11,12 +11,11 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.integration.joined_cluster import JoinedCluster, until
+from tests.harness.cluster.joined_cluster import CERTIFICATE_EXPIRY, JoinedCluster, until
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
 
-CERTIFICATE_EXPIRY = "trimast_certificate_expiry_timestamp_seconds"
 HOSTS = {f"m{number}": f"127.79.{os.getpid() % 250}.{number}" for number in (1, 2, 3)}
 DAY_S = 86_400
 

@@ -9,10 +9,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.dead_machine import kill_machine
-from tests.integration.joined_cluster import until
-from tests.integration.task_ports import TASK_PORTS
+from tests.harness.cluster.joined_cluster import until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.task_ports import TASK_PORTS
+from tests.harness.faults.dead_machine import kill_machine
 from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of

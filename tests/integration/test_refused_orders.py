@@ -7,9 +7,9 @@ import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from tests.agent.fake_master import FakeMaster, run_task
-from tests.agent.test_main import AgentProcess
-from tests.integration.lone_processes import running_master
+from tests.harness.agent.fake_master import FakeMaster, run_task
+from tests.harness.agent.whole_agent import AgentProcess
+from tests.harness.cluster.lone_processes import running_master
 from trimast.model.ids import ID_CHARS_MAX
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
 from trimast.local.processes import identify_process

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
-from tests.integration.s3_server import BUCKET, FlakyProxy, flaky_s3
-from tests.integration.small_disks import fill_up, needs_small_disks, small_disk
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.faults.small_disks import fill_up, needs_small_disks, small_disk
+from tests.harness.programs.s3_server import BUCKET, FlakyProxy, flaky_s3
 from trimast.cli.machines import directories
 from trimast.jobs import submit as submit_job
 from trimast.local.processes import keepers_under, launchers_under, stop

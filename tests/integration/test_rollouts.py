@@ -10,9 +10,9 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.joined_cluster import until
-from tests.integration.test_service_names import SERVER, again_and_again
+from tests.harness.cluster.joined_cluster import until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.services import SERVER, again_and_again
 from trimast.jobs import Job, submit
 from trimast.jobs.connections import connect
 from trimast.local.cluster_file import ClusterFile

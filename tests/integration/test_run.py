@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
+from tests.harness.cluster.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
 from trimast.agent.launcher.terminal import set_size
 from trimast.jobs import JobFailed, submit
 from trimast.local.cluster_file import ClusterFile

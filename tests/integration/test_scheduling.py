@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up

@@ -15,8 +15,8 @@ from typing import Final
 import pyrage
 import pytest
 
-from tests.agent.runtime.container_node import REAL_IMAGE, why_no_real_podman
-from tests.integration.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
+from tests.harness.agent.container_node import REAL_IMAGE, why_no_real_podman
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, until
 from trimast.local.processes import launchers_under
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]

@@ -9,21 +9,20 @@ import sys
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from math import inf
 from pathlib import Path
 from socket import SOCK_DGRAM, socket
-from threading import Event, Thread
 from urllib.request import urlopen
 
 import pytest
 from dns.message import from_wire, make_query
 from dns.rcode import NOERROR
 
-from tests.integration.conftest import StartCluster, set_dns_port
-from tests.integration.load_balancers import dns_port, haproxy, nginx
-from tests.integration.test_services import until
+from tests.harness.cluster.local_cluster import StartCluster, set_dns_port
+from tests.harness.cluster.services import SERVER, again_and_again, until
+from tests.harness.programs.load_balancers import dns_port, haproxy, nginx
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
@@ -31,7 +30,6 @@ from trimast.local.lifecycle import cluster_in, kill_member, start_one
 
 DEAD_MAX_S = 1.0
 """Clients may use an answer for 2 s more."""
-SERVER = Path(__file__).with_name("polite_server.py")
 ASKED = make_query("_port0._tcp.web.trimast", "SRV", use_edns=0).to_wire()
 
 
@@ -78,25 +76,6 @@ class Resolver:
             (at_s, [each.port for records in from_wire(response).answer for each in records])
             for at_s, response in self.responses
         ]
-
-
-@contextmanager
-def again_and_again(work: Callable[[], None], every_s: float) -> Iterator[None]:
-    is_over = Event()
-
-    def go_on() -> None:
-        due_s = time.monotonic()
-        while not is_over.wait(max(0, due_s - time.monotonic())):
-            due_s += every_s
-            work()
-
-    thread = Thread(target=go_on)
-    thread.start()
-    try:
-        yield
-    finally:
-        is_over.set()
-        thread.join()
 
 
 def read_lives(lives: Path) -> Iterator[tuple[int, int, str, float]]:

@@ -3,9 +3,6 @@
 import json
 import shutil
 import subprocess
-import time
-from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -13,7 +10,9 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.integration.load_balancers import (
+from tests.harness.cluster.local_cluster import trimast
+from tests.harness.cluster.services import until
+from tests.harness.programs.load_balancers import (
     TRAEFIK,
     dns_port,
     haproxy,
@@ -21,22 +20,11 @@ from tests.integration.load_balancers import (
     nginx_version,
     traefik,
 )
-from tests.integration.test_jobs import trimast
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import free_ports
 
 SERVER = 'exec python3 -m http.server "$PORT" --bind 127.0.0.1'
-
-
-def until(is_true: Callable[[], bool]) -> None:
-    end_s = time.monotonic() + 40
-    while True:
-        with suppress(OSError):
-            if is_true():
-                return
-        assert time.monotonic() < end_s
-        time.sleep(0.1)
 
 
 def addresses(cluster: ClusterFile) -> set[str]:

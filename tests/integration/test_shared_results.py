@@ -9,7 +9,7 @@ from urllib.error import HTTPError
 
 import pytest
 
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import is_running

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.test_services import until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.services import until
 from trimast.jobs import submit
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive

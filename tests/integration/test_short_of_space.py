@@ -5,8 +5,8 @@ import dataclasses
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.trimast.cli.command import trimast
+from tests.harness.clients.command import trimast
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.cluster_file import ClusterFile, Master, save
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, start_one

@@ -14,9 +14,9 @@ from tempfile import TemporaryDirectory
 import psutil
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
-from tests.other_user import NOBODY, skip_unless_root
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.other_user import NOBODY, skip_unless_root
 from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of

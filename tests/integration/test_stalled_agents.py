@@ -18,10 +18,10 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
-from tests.integration.loop_disk import LoopDisk, loop_disk, needs_loop_disks
-from tests.trimast.cli.command import trimast
+from tests.harness.clients.command import trimast
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
 from trimast.local.processes import launchers_under
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240), needs_loop_disks]

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.long_task import WatchedHolder, all_started, driver_for
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.processes import send

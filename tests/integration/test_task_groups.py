@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
-from tests.integration.test_watched_tasks import Recorder
+from tests.harness.cluster.status_recorder import Recorder
 from trimast.framework import FrameworkInfo, Offer, SchedulerDriver, TaskState, command_task
 from trimast.local.cluster_file import ClusterFile
 

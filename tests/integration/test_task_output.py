@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.server import conditions
-from tests.integration.conftest import StartCluster
-from tests.integration.launches import Launches
-from tests.trimast.cli.command import trimast
+from tests.harness import conditions
+from tests.harness.clients.command import trimast
+from tests.harness.cluster.launches import Launches
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.framework import SchedulerDriver, StatusReason, TaskState
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.startup import SETTINGS_NAME

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.dead_machine import kill_machine
-from tests.integration.task_ports import TASK_PORTS
-from tests.integration.test_services import until
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.services import until
+from tests.harness.cluster.task_ports import TASK_PORTS
+from tests.harness.faults.dead_machine import kill_machine
 from trimast.jobs import submit
 
 TOOLS = Path(sys.executable).parent

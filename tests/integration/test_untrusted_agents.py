@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
 from trimast.auth.enrollment import join as enroll
 from trimast.auth.enrollment import load_or_create_key
 from trimast.auth.identity_directory import write_identity

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration import joined_cluster
-from tests.integration.joined_cluster import JoinedCluster
+from tests.harness.cluster import joined_cluster
+from tests.harness.cluster.joined_cluster import JoinedCluster
 
 
 @pytest.fixture(scope="module")

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.runtime.container_node import REAL_IMAGE, why_no_real_podman
-from tests.integration.joined_cluster import until
-from tests.integration.shared_agent import (
+from tests.harness.agent.container_node import REAL_IMAGE, why_no_real_podman
+from tests.harness.cluster.joined_cluster import until
+from tests.harness.cluster.shared_agent import (
     CHECKS_OF_ONE_USER,
     DOWNLOADS_OF_ONE_USER,
     USER_A,

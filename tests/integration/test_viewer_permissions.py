@@ -10,9 +10,8 @@ import aiohttp
 import pytest
 from msgspec.structs import replace
 
-from tests.integration.joined_cluster import TOKEN, JoinedCluster
-from tests.integration.test_joined_cluster import response_to
-from tests.integration.test_watched_tasks import Recorder
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.cluster.status_recorder import Recorder
 from trimast.auth.known_clusters import IDENTITY_VARIABLE
 from trimast.auth.own_identity import OwnIdentity
 from trimast.framework import (

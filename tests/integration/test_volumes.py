@@ -7,8 +7,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from tests.agent.server import conditions
-from tests.integration.conftest import StartCluster
+from tests.harness import conditions
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.examples.run_by_executor import ECHO
 from trimast.framework import (
     FrameworkInfo,

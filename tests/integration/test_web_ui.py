@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 
-from tests.integration.browser import a_page, needs_browser, open_view
-from tests.integration.conftest import StartCluster, stop_cluster
-from tests.integration.launches import Launches
-from tests.trimast.cli.command import trimast
+from tests.harness.clients.command import trimast
+from tests.harness.cluster.launches import Launches
+from tests.harness.cluster.local_cluster import StartCluster, stop_cluster
+from tests.harness.programs.browser import a_page, needs_browser, open_view
 from trimast.framework import SchedulerDriver
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile

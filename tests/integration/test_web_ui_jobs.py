@@ -14,8 +14,8 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Locator, Page, expect
 
-from tests.integration.browser import a_page, needs_browser
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.programs.browser import a_page, needs_browser
 from trimast import jobs
 from trimast.jobs.connections import connect
 from trimast.local.cluster_file import ClusterFile

@@ -13,8 +13,8 @@ import pytest
 from playwright.sync_api import Page
 
 from tests.bench.scale.masters import Masters, start_masters
-from tests.integration.browser import a_page, needs_browser, open_view
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.programs.browser import a_page, needs_browser, open_view
 from trimast.jobs import Job, submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of

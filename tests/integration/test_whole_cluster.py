@@ -5,8 +5,8 @@ import asyncio
 
 import pytest
 
-from tests.integration.conftest import StartCluster
-from tests.integration.long_task import WatchedHolder, all_started, driver_for
+from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.cluster.long_task import WatchedHolder, all_started, driver_for
 from trimast.cli.connection import Masters
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in, kill_member, revive

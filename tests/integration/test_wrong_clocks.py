@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.clocks import Clocks, needs_clocks
-from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, until
+from tests.harness.faults.clocks import Clocks, needs_clocks
 from trimast.cli.errors import Failed
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start

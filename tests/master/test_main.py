@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.trimast.cli.command import CommandResult, trimast
+from tests.harness.clients.command import CommandResult, trimast
 from trimast.auth.bootstrap import bootstrap_identities
 from trimast.model.access import Level
 from trimast.replication.storage.data_directory import DataDirectory

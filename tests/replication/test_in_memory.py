@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from tests.replication.in_memory import InMemoryLog
-from tests.replication.real_cluster import Recorder
+from tests.harness.replication.in_memory import InMemoryLog
+from tests.harness.replication.real_cluster import Recorder
 from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,

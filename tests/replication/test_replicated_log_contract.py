@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.replication.in_memory import InMemoryLog
-from tests.replication.real_cluster import Recorder, commit, real_cluster, until
+from tests.harness.replication.in_memory import InMemoryLog
+from tests.harness.replication.real_cluster import Recorder, commit, real_cluster, until
 from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,

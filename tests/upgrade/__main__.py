@@ -23,8 +23,8 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 from urllib.request import urlopen
 
-from tests.integration.joined_cluster import until
-from tests.integration.long_task import TASK_SCRIPT, read_ledger
+from tests.harness.cluster.joined_cluster import until
+from tests.harness.cluster.long_task import TASK_SCRIPT, read_ledger
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in

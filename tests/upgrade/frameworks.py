@@ -10,7 +10,7 @@ from collections import Counter
 from pathlib import Path
 from random import Random
 
-from tests.integration import ledger_tasks, long_task
+from tests.harness.cluster import ledger_tasks, long_task
 from trimast.local.lifecycle import cluster_in
 
 LONG_TASKS = 4

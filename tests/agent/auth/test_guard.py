@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.server.http_routes import showing
+from tests.harness.agent.http_routes import showing
 from trimast.agent.auth.guard import AGENT_ROUTES, RULES_FILE_NAME, RulesFile, add_audit_routes
 from trimast.auth.hash_chain import ChainedFile
 from trimast.model.access import FULL_ACCESS, AccessRules, Grant, KnownIdentity, Level, Verb

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
-from tests.trimast.auth.certificates import authority, issued
+from tests.harness.certificates import authority, issued
 from trimast.agent.auth import join as auth_join
 from trimast.agent.auth.join import join_if_new
 from trimast.agent.config import AgentConfig

@@ -6,7 +6,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 from aiohttp.web import UrlMappingMatchInfo
 
-from tests.agent.one_agent import AGENT, task_info
+from tests.harness.agent.one_agent import AGENT, task_info
 from trimast.agent.auth import owners
 from trimast.agent.auth.owners import OrderedLaunches, RequestOwners
 from trimast.agent.sandbox.files import PathLookup

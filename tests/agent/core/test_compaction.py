@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     AGENT,
     EPOCH,
     INFO,

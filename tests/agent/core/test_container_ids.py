@@ -1,6 +1,6 @@
 """Container ids are unique."""
 
-from tests.agent.one_agent import KEY, OTHER
+from tests.harness.agent.one_agent import KEY, OTHER
 from trimast.agent.core.container_ids import container_id, fence_of
 
 

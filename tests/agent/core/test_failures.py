@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     EPOCH,
     INFO,
     KEY,

@@ -4,17 +4,7 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from tests.agent.core.executors.one_executor import (
-    EXECUTOR,
-    INFO,
-    executor_started,
-    reports,
-    run_by,
-    subscribes,
-    told,
-)
-from tests.agent.core.test_dispatch import World
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     KEY,
     LINK,
     OTHER,
@@ -25,6 +15,16 @@ from tests.agent.one_agent import (
     started,
     welcomed_agent,
 )
+from tests.harness.agent.one_executor import (
+    EXECUTOR,
+    INFO,
+    executor_started,
+    reports,
+    run_by,
+    subscribes,
+    told,
+)
+from tests.harness.agent.random_world import World
 from trimast.agent.core import events as ev
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import StartProcess

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.one_agent import AGENT, INFO, RULES, accepted
+from tests.harness.agent.one_agent import AGENT, INFO, RULES, accepted
 from trimast.agent.core.effects import WriteRecords
 from trimast.agent.core.reconfiguration import Reconfiguration, describe, forbidden_changes
 from trimast.agent.core.records import AgentConfigured, AgentRegistered, Record

@@ -4,9 +4,9 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.core.executors.one_executor import EXECUTOR, METADATA, NAME
-from tests.agent.one_agent import AGENT, FINISHED, KEY, OTHER, report, uuid
-from tests.recorded_bytes import assert_as_recorded
+from tests.harness.agent.one_agent import AGENT, FINISHED, KEY, OTHER, report, uuid
+from tests.harness.agent.one_executor import EXECUTOR, METADATA, NAME
+from tests.harness.recorded_bytes import assert_as_recorded
 from trimast.agent.core import records as rec
 from trimast.agent.core.records import records_from_bytes, records_to_bytes
 from trimast.agent.core.tasks.task import TaskMetadata, TaskMonitoring

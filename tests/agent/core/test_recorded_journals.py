@@ -3,8 +3,8 @@
 import shutil
 from pathlib import Path
 
-from tests.agent.launcher.rig import launch_id
-from tests.agent.one_agent import INFO
+from tests.harness.agent.one_agent import INFO
+from tests.harness.launcher.rig import launch_id
 from trimast.agent.core.records import (
     ExecutorEnded,
     StatusesAcknowledged,

@@ -1,7 +1,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.agent.one_agent import KEY, OTHER
+from tests.harness.agent.one_agent import KEY, OTHER
 from trimast.agent.core.timers import Timer, TimerKind, Timers
 
 A, B = Timer(TimerKind.RESEND, KEY), Timer(TimerKind.RESEND, OTHER)

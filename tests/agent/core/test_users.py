@@ -1,8 +1,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.core.executors.one_executor import INFO
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     AGENT,
     KEY,
     of_type,
@@ -12,6 +11,7 @@ from tests.agent.one_agent import (
     task_info,
     welcomed_agent,
 )
+from tests.harness.agent.one_executor import INFO
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import RunTasks
 from trimast.agent.core.state import AgentRules

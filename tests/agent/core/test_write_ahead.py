@@ -1,4 +1,4 @@
-from tests.agent.one_agent import new_agent
+from tests.harness.agent.one_agent import new_agent
 from trimast.agent.core.effects import WriteRecords
 from trimast.agent.core.records import EpochSeen
 from trimast.agent.core.state import EpochWritten

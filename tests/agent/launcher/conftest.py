@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.cgroup_root import cgroup_root
-from tests.agent.launcher.rig import Rig
+from tests.harness.launcher.cgroup_root import cgroup_root
+from tests.harness.launcher.rig import Rig
 
 
 @pytest.fixture

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.rig import BOUNDS, Plain, Rig
-from tests.agent.launcher.test_exec import output, start
+from tests.harness.launcher.exec_commands import output, start
+from tests.harness.launcher.rig import BOUNDS, Plain, Rig
 
 ZERO, FULL = [1, 5], [1, 7]
 OPEN_ONES = "for name in zero full; do (: < /dev/$name) 2> /dev/null && echo $name; done; true"

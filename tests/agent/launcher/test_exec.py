@@ -10,56 +10,15 @@ from typing import Any
 
 import pytest
 
-from tests.agent.cgroup_root import cgroup_root
-from tests.agent.launcher.rig import Plain, Rig, await_that, is_alive
-from tests.agent.launcher.test_keeper import KeptRig, kept_rig
+from tests.harness.launcher.cgroup_root import cgroup_root
+from tests.harness.launcher.exec_commands import begin, output, start
+from tests.harness.launcher.kept_rig import KeptRig, kept_rig
+from tests.harness.launcher.rig import Plain, Rig, await_that, is_alive
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.exec import context_of
 
 IS_ROOT = os.geteuid() == 0
-HELD = "exec sleep 600"
 NOBODY = [65534, 65534, []]
-
-
-def begin(rig: Rig, line: str, number: int = 1, **more: Any) -> Plain:
-    """Run a command in the task t. Returns the first report about it."""
-    order = {
-        "launch": "t",
-        "number": number,
-        "program": "/bin/sh",
-        "arguments": ["sh", "-c", line],
-        "environment": None,
-        "directory": str(rig.boxes),
-        "user": None,
-        "files": [None, None, None],
-        **more,
-    }
-    rig.say(type="StartExec", **order)
-    return rig.next()
-
-
-def output(rig: Rig, line: str, **more: Any) -> str:
-    """The output of a command that must succeed."""
-    reading, writing = os.pipe()
-    nothing = os.open(os.devnull, os.O_RDWR)
-    try:
-        news = begin(rig, line, files=[nothing, writing, writing], **more)
-        assert news["phase"] == "running", news
-        os.close(writing)
-        with os.fdopen(reading) as file:
-            text = file.read()
-    finally:
-        os.close(nothing)
-    assert (news := rig.next())["phase"] == "ended"
-    assert news["code"] == 0, text
-    return text
-
-
-def start(rig: Rig, line: str = HELD, **more: Any) -> Plain:
-    rig.start("t", line, **more)
-    news = rig.next()
-    assert news["phase"] == "running"
-    return news
 
 
 def test_a_command_has_the_tasks_cgroup_and_environment(held: Rig) -> None:
@@ -272,7 +231,7 @@ def test_root_runs_no_command_among_the_mounts_of_another_user(kept: KeptRig) ->
 def test_a_command_does_not_inherit_the_protection_from_the_oom_killer(tmp_path: Path) -> None:
     """Only few machines let a test have that, so the launcher reads its score from a file."""
     score = tmp_path / "score"
-    rig = Rig(tmp_path, module="tests.agent.launcher.protected_from_oom")
+    rig = Rig(tmp_path, module="tests.harness.launcher.protected_from_oom")
     try:
         rig.connect()
         start(rig)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.rig import Rig
+from tests.harness.launcher.rig import Rig
 from trimast.agent.launcher import fork
 
 

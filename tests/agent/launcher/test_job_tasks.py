@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.cgroup_root import cgroup_root
-from tests.agent.launcher.rig import BOUNDS, Rig, await_that
-from tests.agent.launcher.test_keeper import KeptRig, kept_rig
-from tests.agent.launcher.test_starter import output, report
+from tests.harness.launcher.cgroup_root import cgroup_root
+from tests.harness.launcher.kept_rig import KeptRig, kept_rig
+from tests.harness.launcher.reports import output, report
+from tests.harness.launcher.rig import BOUNDS, Rig, await_that
 
 UNTIL_GO = "until test -e go; do sleep 0.01; done"
 

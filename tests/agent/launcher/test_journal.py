@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.rig import launch_id
-from tests.agent.server.test_work_dir import INCOMPATIBLE_JOURNAL
+from tests.harness.agent.whole_agent import INCOMPATIBLE_JOURNAL
+from tests.harness.launcher.rig import launch_id
 from trimast.agent.launcher.journal import (
     NAME,
     Journal,

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.cgroup_root import cgroup_root
-from tests.agent.launcher.rig import Rig, await_that, is_alive, kind_of, launch_id
+from tests.harness.launcher.cgroup_root import cgroup_root
+from tests.harness.launcher.kept_rig import KeptRig, kept_rig
+from tests.harness.launcher.rig import await_that, is_alive, kind_of, launch_id
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.journal import starting_record
 from trimast.agent.launcher.journal_format import frame, read_frames
@@ -22,24 +23,6 @@ PRIVATE_KIB_MAX = 6 * 1024
 UNTIL_GO = "until test -e go; do sleep 0.01; done; "
 
 
-class KeptRig(Rig):
-    """Starts keepers, each of which has a launcher.
-
-    Attributes:
-        launcher: pid of the newest launcher.
-    """
-
-    launcher = 0
-
-    def begin(self) -> None:
-        self.run()
-        self.launcher = self.connect()["pid"]
-
-    def kill_launcher(self) -> None:
-        os.kill(self.launcher, signal.SIGKILL)
-        await_that(lambda: not is_alive(self.launcher))
-
-
 @pytest.fixture(params=[False, True], ids=["without_cgroups", "with_cgroups"])
 def kept(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[KeptRig]:
     yield from kept_rig(tmp_path, cgroup_root(tmp_path) if request.param else "")
@@ -49,19 +32,6 @@ def kept(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[KeptRig]:
 def held_and_kept(tmp_path: Path) -> Iterator[KeptRig]:
     """With cgroups if the machine has them."""
     yield from kept_rig(tmp_path, cgroup_root(tmp_path))
-
-
-def kept_rig(tmp_path: Path, root: str) -> Iterator[KeptRig]:
-    rig = KeptRig(tmp_path, root=root, module="trimast.agent.launcher.keeper")
-    rig.launcher = rig.connect()["pid"]
-    yield rig
-    rig.connect()
-    rig.say(type="Shutdown")
-    for process in rig.processes:
-        assert process.wait(10) == 0
-        process.communicate()
-    assert rig.connection is not None
-    rig.connection.close()
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.agent.launcher.rig import launch_id
+from tests.harness.launcher.rig import launch_id
 from trimast.agent.launcher.launch import launch_of_child, report_of
 from trimast.agent.launcher.messages import LaunchPhase, StartTask
 from trimast.agent.launcher.processes import process_facts

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.rig import Rig
-from tests.agent.launcher.test_starter import report
+from tests.harness.launcher.reports import report
+from tests.harness.launcher.rig import Rig
 
 
 @pytest.fixture

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.agent.launcher.rig import Rig, await_that
-from tests.agent.launcher.test_exec import output
-from tests.agent.launcher.test_vfork import next_exit
+from tests.harness.launcher.exec_commands import output
+from tests.harness.launcher.reports import next_exit
+from tests.harness.launcher.rig import Rig, await_that
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
 

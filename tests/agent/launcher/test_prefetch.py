@@ -4,7 +4,7 @@ from itertools import islice
 
 import pytest
 
-from tests.agent.launcher.rig import Rig, launch_id
+from tests.harness.launcher.rig import Rig, launch_id
 from trimast.agent.launcher.journal import LaunchEnded, LaunchStarted
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import LaunchPhase, StartTask

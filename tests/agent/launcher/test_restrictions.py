@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.agent.launcher.rig import Rig
+from tests.harness.launcher.rig import Rig
 
 IS_ROOT = os.geteuid() == 0
 LOOK = "grep -E '^(Cap|NoNew)' /proc/self/status"

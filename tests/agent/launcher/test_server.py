@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.rig import Plain, Rig, await_that, launch_id
+from tests.harness.launcher.rig import Plain, Rig, await_that, launch_id
 from trimast.agent.launcher.launch import Launch, report_of
 from trimast.agent.launcher.messages import LaunchPhase, TaskList, TaskReport
 from trimast.agent.launcher.processes import process_facts

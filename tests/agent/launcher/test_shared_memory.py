@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.agent.launcher.rig import Rig
-from tests.agent.launcher.test_vfork import WITH_A_LIMIT, next_exit
+from tests.harness.launcher.reports import next_exit
+from tests.harness.launcher.rig import WITH_A_LIMIT, Rig
 from trimast.agent.launcher.shared_memory import PrivateShm
 
 WAYS = pytest.mark.parametrize("box", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])

@@ -9,9 +9,11 @@ from typing import Any
 
 import pytest
 
-from tests.agent.cgroup_root import cgroup_root
-from tests.agent.launcher.rig import (
+from tests.harness.launcher.cgroup_root import cgroup_root
+from tests.harness.launcher.reports import output, report
+from tests.harness.launcher.rig import (
     BOUNDS,
+    WITH_A_LIMIT,
     Plain,
     Rig,
     await_that,
@@ -20,7 +22,6 @@ from tests.agent.launcher.rig import (
     kind_of,
     launch_id,
 )
-from tests.agent.launcher.test_vfork import WITH_A_LIMIT
 from trimast.agent.launcher.cgroups.interface import CGROUP_1
 from trimast.agent.launcher.journal_format import frame, read_frames
 from trimast.agent.launcher.json_codec import encode
@@ -34,7 +35,7 @@ WHERE = "grep -o 'g-[a-z]*$' /proc/self/cgroup | uniq"
 @pytest.fixture
 def line(tmp_path: Path) -> Iterator[Rig]:
     """A launcher with the first task of a line. Its slots never get old, even on a busy machine."""
-    rig = Rig(tmp_path, root=cgroup_root(tmp_path), module="tests.agent.launcher.lasting_slots")
+    rig = Rig(tmp_path, root=cgroup_root(tmp_path), module="tests.harness.launcher.lasting_slots")
     rig.connect()
     try:
         if not rig.has_cgroups:
@@ -62,14 +63,6 @@ def go(rig: Rig, until: str, phase: str = "ended") -> Plain:
         pass
     (rig.boxes / "go").touch()
     return report(rig, until, phase)
-
-
-def report(rig: Rig, launch: str, phase: str = "ended") -> Plain:
-    return next(n for n in iter(rig.next, None) if (n["launch"], n["phase"]) == (launch, phase))
-
-
-def output(rig: Rig, name: str) -> str:
-    return (rig.boxes / f"{name}.stdout").read_text().strip()
 
 
 @pytest.mark.parametrize("more", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.rig import BOUNDS, Plain, Rig, await_that, groups_of, is_alive, kind_of
+from tests.harness.launcher.rig import BOUNDS, Plain, Rig, await_that, groups_of, is_alive, kind_of
 from trimast.agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, PROCESS
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.rig import Plain, Rig, await_that
+from tests.harness.launcher.rig import Plain, Rig, await_that
 from trimast.agent.launcher.exec import context_of
 from trimast.agent.launcher.terminal import input_frame, resize_frame
 

@@ -1,7 +1,6 @@
 """Tasks started by vfork have the same environment as forked ones."""
 
 import os
-import resource
 import signal
 import threading
 from glob import glob
@@ -10,8 +9,10 @@ from typing import Any
 
 import pytest
 
-from tests.agent.launcher.rig import (
+from tests.harness.launcher.reports import next_exit
+from tests.harness.launcher.rig import (
     BOUNDS,
+    WITH_A_LIMIT,
     Rig,
     groups_of,
     is_alive,
@@ -31,10 +32,6 @@ SAY_ALL = (
     "cat /proc/self/cgroup; grep -E '^(SigIgn|SigBlk|NoNew|Cap|Uid|Gid|Groups)' /proc/self/status;"
     " umask; pwd; ulimit -n; ls /proc/self/fd; ps -o sid= -p $$ | grep -c $$; env"
 )
-CORE = [None if bound == -1 else bound for bound in resource.getrlimit(resource.RLIMIT_CORE)]
-WITH_A_LIMIT = {"rlimits": [[int(resource.RLIMIT_CORE), *CORE]]}
-"""Equal to the limit that it has anyway. But limits are set in the process itself, so it must be
-forked."""
 
 
 def order(**more: Any) -> Order:
@@ -44,12 +41,6 @@ def order(**more: Any) -> Order:
     start = {"type": "StartTask", "launch": "t", **process, **files, **defaults, **more}
     [decoded] = FrameReader(ORDERS).feed(order_frame(start))
     return decoded
-
-
-def next_exit(rig: Rig) -> dict[str, Any]:
-    while (news := rig.next())["phase"] == "running":
-        pass
-    return news
 
 
 def without_kept_signals(path: Path) -> str:

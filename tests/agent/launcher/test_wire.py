@@ -6,8 +6,8 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.launcher.rig import launch_id
-from tests.recorded_bytes import assert_as_recorded
+from tests.harness.launcher.rig import launch_id
+from tests.harness.recorded_bytes import assert_as_recorded
 from trimast.agent.launcher import messages as msg
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import Bounds, Usage

@@ -3,40 +3,23 @@
 import asyncio
 import json
 import os
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from typing import Any
 
 import aiohttp
 import pytest
-from aiohttp import web
 
-from tests.agent.core.executors.one_executor import (
-    EXECUTOR,
-    agent_with_executor,
-    agent_with_starting_executor,
-    task_of,
-)
-from tests.agent.one_agent import KEY, OTHER, new_agent, of_type, on_disk, uuid
-from tests.agent.server.conditions import until
+from tests.harness.agent.executor_api import served
+from tests.harness.agent.one_agent import KEY, OTHER, new_agent, of_type, on_disk, uuid
+from tests.harness.agent.one_executor import EXECUTOR, agent_with_executor, task_of
+from tests.harness.conditions import until
 from trimast.agent.core.container_ids import container_id
-from trimast.agent.core.dispatch import Agent
-from trimast.agent.core.effects import CloseExecutorStream, SendToExecutor
-from trimast.agent.core.events import AgentEvent
 from trimast.agent.core.executor_messages import LaunchGroup
-from trimast.agent.mesos.executor_api import (
-    ExecutorApi,
-    check_call,
-    event_from_update,
-    message_to_proto,
-)
-from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.mesos.executor_api import check_call, event_from_update, message_to_proto
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.mesos.recordio import RecordReader
 from trimast.model.agent_link import StatusReports
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
-from trimast.net.http_server import HttpServer, new_application
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.executor import executor_pb2
@@ -53,44 +36,6 @@ UPDATE = {**WHO, "type": "UPDATE", "update": {"status": STATUS}}
 JSON = {"Content-Type": "application/json"}
 MEMORY = {"name": "mem", "type": "SCALAR", "scalar": {"value": 32}}
 NOBODY = 65_534
-
-
-class Served:
-    """An agent's core with only the API for executors."""
-
-    def __init__(self, *, needs_token: bool = False, user: int | None = None) -> None:
-        self.agent: Agent = agent_with_starting_executor()
-        self.streams = ExecutorStreams()
-        self.url = ""
-        self.api = ExecutorApi(
-            self.agent.state,
-            self.streams,
-            self.submit,
-            needs_token=needs_token,
-            user_of=lambda executor: user,
-        )
-
-    def submit(self, event: AgentEvent) -> None:
-        effects = self.agent.handle(event, 0) + on_disk(self.agent)
-        for effect in effects:
-            if isinstance(effect, SendToExecutor | CloseExecutorStream):
-                self.streams.perform(effect)
-
-
-@asynccontextmanager
-async def served(
-    *, needs_token: bool = False, user: int | None = None
-) -> AsyncIterator[tuple[Served, aiohttp.ClientSession]]:
-    one = Served(needs_token=needs_token, user=user)
-    app: web.Application = new_application()
-    one.api.mount(app)
-    server = HttpServer(app, host="127.0.0.1", port=0)
-    await server.start()
-    one.url = f"http://{server.address}/api/v1/executor"
-    async with aiohttp.ClientSession() as session:
-        yield one, session
-        one.streams.close()
-    await server.stop()
 
 
 async def next_events(response: aiohttp.ClientResponse, count: int) -> list[dict[str, Any]]:

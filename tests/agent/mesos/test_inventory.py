@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from tests.agent.core.executors.one_executor import EXECUTOR, agent_with_executor
-from tests.agent.one_agent import KEY, agent_with_running_task, said
+from tests.harness.agent.one_agent import KEY, agent_with_running_task, said
+from tests.harness.agent.one_executor import EXECUTOR, agent_with_executor
 from trimast.agent.mesos.inventory import framework_ids, framework_of, list_executor_entries
 from trimast.model.agent_link import FrameworkChanged
 from trimast.model.command import CommandInfo

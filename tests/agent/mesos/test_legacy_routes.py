@@ -11,8 +11,8 @@ from aiohttp import web
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from tests.agent.core.executors.one_executor import agent_with_executor
-from tests.agent.one_agent import (
+from tests.harness.agent.http_routes import giving_way, showing
+from tests.harness.agent.one_agent import (
     ADDRESS,
     KEY,
     agent_with_running_task,
@@ -23,7 +23,7 @@ from tests.agent.one_agent import (
     uuid,
     welcomed_agent,
 )
-from tests.agent.server.http_routes import giving_way, showing
+from tests.harness.agent.one_executor import agent_with_executor
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import ProcessExited

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.agent.mesos.api_client import (
+from tests.harness.agent.mesos_client import (
     HEARTBEAT,
     JSON,
     PROTOBUF,

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.core.executors.one_executor import EXECUTOR, agent_with_executor
-from tests.agent.launcher.rig import launch_id
-from tests.agent.one_agent import KEY, agent_with_running_task
-from tests.agent.server.conditions import until
+from tests.harness.agent.one_agent import KEY, agent_with_running_task
+from tests.harness.agent.one_executor import EXECUTOR, agent_with_executor
+from tests.harness.conditions import until
+from tests.harness.launcher.rig import launch_id
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.tasks.task import Phase

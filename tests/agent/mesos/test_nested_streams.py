@@ -13,8 +13,8 @@ from aiohttp.base_protocol import BaseProtocol
 from aiohttp.streams import StreamReader
 from aiohttp.test_utils import make_mocked_request
 
-from tests.agent.server.conditions import until
-from tests.agent.server.http_routes import showing
+from tests.harness.agent.http_routes import showing
+from tests.harness.conditions import until
 from trimast.agent.mesos import nested_streams as subject
 from trimast.agent.mesos.content_types import ResponseFormat
 from trimast.agent.mesos.nested_containers import NestedContainer

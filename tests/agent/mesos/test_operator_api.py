@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from tests.agent.core.executors.one_executor import EXECUTOR, WHO, agent_with_executor, run_by
-from tests.agent.one_agent import (
+from tests.harness.agent.http_routes import giving_way
+from tests.harness.agent.one_agent import (
     AGENT,
     FRAMEWORK,
     KEY,
@@ -22,7 +22,7 @@ from tests.agent.one_agent import (
     said,
     uuid,
 )
-from tests.agent.server.http_routes import giving_way
+from tests.harness.agent.one_executor import EXECUTOR, WHO, agent_with_executor, run_by
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import ProcessExited

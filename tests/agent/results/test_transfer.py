@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from tests.agent.one_agent import AGENT, KEY
+from tests.harness.agent.one_agent import AGENT, KEY
 from trimast.agent.core.effects import UploadResults
 from trimast.agent.core.events import UploadEnded
 from trimast.agent.results import directory, uploader

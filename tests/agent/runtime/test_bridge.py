@@ -9,10 +9,10 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.agent.one_agent import AGENT, KEY
-from tests.agent.runtime import dying_agents
-from tests.agent.runtime.dying_agents import PORTS, bridged, containerizer
-from tests.agent.server.conditions import until
+from tests.harness.agent import dying_agents
+from tests.harness.agent.dying_agents import PORTS, bridged, containerizer
+from tests.harness.agent.one_agent import AGENT, KEY
+from tests.harness.conditions import until
 from trimast.agent.config import BRIDGE_SUBNET
 from trimast.agent.core.effects import FindProcess
 from trimast.agent.core.events import ProcessExited, ProcessStarted

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.one_agent import AGENT, KEY, OTHER, task_info
-from tests.agent.runtime.fake_containerizer import FakeContainerizer, FakeMachine
+from tests.harness.agent.fake_containerizer import FakeContainerizer, FakeMachine
+from tests.harness.agent.one_agent import AGENT, KEY, OTHER, task_info
 from trimast.agent.core import events as ev
 from trimast.agent.core.effects import FindProcess, StartProcess
 from trimast.agent.core.limits import Isolation

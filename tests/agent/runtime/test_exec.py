@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.rig import launch_id
-from tests.agent.server.conditions import until
+from tests.harness.conditions import until
+from tests.harness.launcher.rig import launch_id
 from trimast.agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
 from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
 

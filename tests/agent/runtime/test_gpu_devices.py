@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.rig import launch_id
+from tests.harness.launcher.rig import launch_id
 from trimast.agent.core.gpus import gpu_variables
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import StartTask

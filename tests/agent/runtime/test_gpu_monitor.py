@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from tests.agent.runtime.machines import NvidiaSmi, amd_gpu, row
+from tests.harness.agent.gpu_machines import NvidiaSmi, amd_gpu, row
 from trimast.agent.core.events import GpusChecked
 from trimast.agent.runtime.gpu_monitor import Device, DriverFailed, GpuWatch, query_devices
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.one_agent import AGENT, KEY, OTHER, task_info
-from tests.agent.sandbox.fetcher.rig import Rig, fetching
+from tests.harness.agent.fetcher_rig import Rig, fetching
+from tests.harness.agent.one_agent import AGENT, KEY, OTHER, task_info
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import ProcessExited, ProcessStarted, StartFailed
 from trimast.agent.core.limits import Isolation

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.launcher.rig import launch_id
-from tests.agent.one_agent import AGENT, FRAMEWORK, KEY, OTHER, task_info
-from tests.agent.server.conditions import until
+from tests.harness.agent.one_agent import AGENT, FRAMEWORK, KEY, OTHER, task_info
+from tests.harness.conditions import until
+from tests.harness.launcher.rig import launch_id
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import ProcessExited, ProcessStarted, StartFailed
 from trimast.agent.core.limits import Isolation

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
-from tests.agent.one_agent import AGENT, KEY, task_info
+from tests.harness.agent.one_agent import AGENT, KEY, task_info
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.limits import Isolation
 from trimast.agent.core.users import CLIENT

@@ -10,8 +10,8 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from tests.agent.launcher.rig import await_that, is_alive
-from tests.agent.one_agent import AGENT, KEY, task_info
+from tests.harness.agent.one_agent import AGENT, KEY, task_info
+from tests.harness.launcher.rig import await_that, is_alive
 from trimast.agent.core.effects import RunProbe, StartProcess
 from trimast.agent.core.events import ProbeCompleted, ProcessStarted
 from trimast.agent.core.limits import Isolation

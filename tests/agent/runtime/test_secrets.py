@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.one_agent import AGENT, KEY, task_info
+from tests.harness.agent.one_agent import AGENT, KEY, task_info
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.secrets import TaskSecrets

@@ -9,7 +9,8 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from tests.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
+from tests.harness.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
+from tests.harness.agent.sandbox_files import make_deep
 from trimast.agent.core.events import DiskExceeded
 from trimast.agent.core.tasks.task import Phase
 from trimast.agent.sandbox import disk_usage
@@ -94,16 +95,6 @@ def test_deeply_nested_directories_are_measured(tmp_path: Path) -> None:
     make_deep(tmp_path, 3000)
     assert bytes_used(tmp_path) > 0
     subprocess.run(["rm", "-rf", tmp_path / "d"], check=True)
-
-
-def make_deep(root: Path, depth: int) -> None:
-    here = os.open(root, os.O_RDONLY)
-    for _ in range(depth):
-        os.mkdir("d", dir_fd=here)
-        below = os.open("d", os.O_RDONLY, dir_fd=here)
-        os.close(here)
-        here = below
-    os.close(here)
 
 
 def test_a_sandbox_is_measured_again_when_it_is_due(

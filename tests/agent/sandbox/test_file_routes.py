@@ -11,9 +11,9 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.agent.one_agent import AGENT, KEY
-from tests.agent.server.http_routes import showing
-from tests.other_user import own_name
+from tests.harness.agent.http_routes import showing
+from tests.harness.agent.one_agent import AGENT, KEY
+from tests.harness.other_user import own_name
 from trimast.agent.sandbox.file_routes import FilesApi
 from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord

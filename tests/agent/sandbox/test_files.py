@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.one_agent import AGENT, KEY
+from tests.harness.agent.one_agent import AGENT, KEY
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.sandbox.files import PathLookup, SandboxPath
 from trimast.agent.sandbox.sandboxes import Sandboxes

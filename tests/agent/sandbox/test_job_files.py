@@ -3,17 +3,15 @@
 import asyncio
 import json
 import os
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from aiohttp import web
-from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
+from tests.harness.agent.sandbox_files import get_file
 from trimast.agent.launcher.proc_stat import boot_id
-from trimast.agent.sandbox.job_files import WholeOutput, add_job_files_route, newest_runs
+from trimast.agent.sandbox.job_files import WholeOutput, newest_runs
 from trimast.agent.sandbox.log_rotation import LogRotation
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import AccessLog
@@ -30,16 +28,6 @@ def sandbox(
     task_id: TaskId = task_id_of(JobName(job), number, attempt)
     fence = number * 10 + attempt if fence is None else fence
     return boxes.create(AgentId("a1"), TaskKey(JOBS, task_id), fence)
-
-
-def get_file(boxes: Sandboxes, path: str) -> tuple[int, bytes]:
-    async def ask() -> tuple[int, bytes]:
-        app = web.Application()
-        add_job_files_route(app, boxes, threading.Lock())
-        async with TestClient(TestServer(app)) as client, client.get(path) as response:
-            return response.status, await response.read()
-
-    return asyncio.run(ask())
 
 
 def test_the_newest_attempt_of_each_instance_is_sent(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.one_agent import AGENT, KEY
-from tests.agent.server.http_routes import showing
+from tests.harness.agent.http_routes import showing
+from tests.harness.agent.one_agent import AGENT, KEY
 from trimast.agent.sandbox.file_routes import OUTPUT_BYTES_MAX, SIZE_HEADER, add_sandbox_routes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.ids import TaskKey

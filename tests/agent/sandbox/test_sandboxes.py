@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.agent.one_agent import AGENT, KEY, OTHER
-from tests.agent.sandbox.test_disk_usage import make_deep
-from tests.agent.server import conditions
+from tests.harness import conditions
+from tests.harness.agent.one_agent import AGENT, KEY, OTHER
+from tests.harness.agent.sandbox_files import make_deep
 from trimast.agent.sandbox.collector.collector import Collector
 from trimast.agent.sandbox.collector.policy import Limits
 from trimast.agent.sandbox.sandboxes import Sandboxes, open_to_container, owner_of

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.core.executors.one_executor import EXECUTOR
-from tests.agent.one_agent import AGENT, KEY
-from tests.agent.server import conditions
+from tests.harness import conditions
+from tests.harness.agent.one_agent import AGENT, KEY
+from tests.harness.agent.one_executor import EXECUTOR
 from trimast.agent.core.effects import LinkVolumes
 from trimast.agent.core.events import VolumesGone, VolumesLinked
 from trimast.agent.sandbox import volumes as volumes_module

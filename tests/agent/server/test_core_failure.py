@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.one_agent import KEY, OTHER
+from tests.harness.agent.one_agent import KEY, OTHER
 from trimast.agent.server import core_failure
 from trimast.agent.server.core_failure import FAILURES_MAX, PERIOD_MS, FailureHistory
 from trimast.model.ids import LaunchId

@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.agent.one_agent import (
+from tests.harness.agent.fake_containerizer import FakeContainerizer
+from tests.harness.agent.one_agent import (
     AGENT,
     INFO,
     KEY,
@@ -16,7 +17,6 @@ from tests.agent.one_agent import (
     agent_with_running_task,
     task_info,
 )
-from tests.agent.runtime.fake_containerizer import FakeContainerizer
 from trimast.agent.core import effects as fx
 from trimast.agent.core.log_effects import (
     LogRegistered,

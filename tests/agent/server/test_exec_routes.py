@@ -11,8 +11,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from tests.agent.mesos.api_client import TERMINAL_OF_TASK, Caller, beside_a_task
-from tests.agent.one_agent import AGENT, KEY, agent_with_running_task
+from tests.harness.agent.mesos_client import TERMINAL_OF_TASK, Caller, beside_a_task
+from tests.harness.agent.one_agent import AGENT, KEY, agent_with_running_task
 from trimast.agent.runtime.exec import ExecProcesses
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.exec_routes import CONCURRENT_COMMANDS_MAX, ExecChecks, ExecHandler

@@ -4,9 +4,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.fake_master import run_task
-from tests.agent.one_agent import AGENT, FINISHED, INFO, KEY, LINK, MASTER, RUNNING
-from tests.recorded_bytes import assert_as_recorded
+from tests.harness.agent.fake_master import run_task
+from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, KEY, LINK, MASTER, RUNNING
+from tests.harness.recorded_bytes import assert_as_recorded
 from trimast.agent.core.events import KillTasks, RunTasks, UnreadableOrder
 from trimast.agent.server.link_codec import message_to_protos, order_from_proto, run_task_from_proto
 from trimast.mesos.codecs.resources import resources_to_proto

@@ -9,8 +9,8 @@ from unittest.mock import patch
 import pytest
 from google.protobuf.message import DecodeError
 
-from tests.agent.fake_master import FakeMaster
-from tests.agent.one_agent import AGENT, FINISHED, INFO, RUNNING, STARTING
+from tests.harness.agent.fake_master import FakeMaster
+from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, RUNNING, STARTING
 from trimast.agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
 from trimast.agent.server import master_link, standby_streams
 from trimast.agent.server.master_link import LinkEvent, MasterLink

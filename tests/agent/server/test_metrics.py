@@ -4,9 +4,8 @@ from contextlib import suppress
 
 from prometheus_client import CollectorRegistry
 
-from tests.agent.core.tasks.test_launch import prefetch
-from tests.agent.one_agent import agent_with_running_task, new_agent
-from tests.virtual_time_loop import run_in_virtual_time
+from tests.harness.agent.one_agent import agent_with_running_task, new_agent, prefetch
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.agent.core.log_effects import OrderRefusal
 from trimast.agent.mesos.inventory import list_executor_entries
 from trimast.agent.runtime.usage import TaskUsage

@@ -1,8 +1,8 @@
 import asyncio
 from typing import Any
 
-from tests.agent.one_agent import agent_with_running_task, new_agent
-from tests.agent.server.http_routes import showing, whole
+from tests.harness.agent.http_routes import showing, whole
+from tests.harness.agent.one_agent import agent_with_running_task, new_agent
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import StopRequested
 from trimast.agent.server.routes import add_health_routes, add_isolation_route, own_state

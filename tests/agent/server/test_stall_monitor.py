@@ -8,9 +8,9 @@ from functools import partial
 from itertools import cycle
 from pathlib import Path
 
-from tests.integration.loop_disk import loop_disk, needs_loop_disks
-from tests.integration.small_disks import fill_up, needs_small_disks, small_disk
-from tests.virtual_time_loop import VirtualTimeLoop, run_in_virtual_time
+from tests.harness.faults.loop_disk import loop_disk, needs_loop_disks
+from tests.harness.faults.small_disks import fill_up, needs_small_disks, small_disk
+from tests.harness.virtual_time_loop import VirtualTimeLoop, run_in_virtual_time
 from trimast.agent.core.events import StallChanged
 from trimast.agent.server.self_tests import BUSY_DISK_BYTES_MIN, watch_disk, write_test_file
 from trimast.agent.server.stall_monitor import Component, StallMonitor

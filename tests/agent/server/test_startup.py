@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.one_agent import AGENT, KEY, OTHER, CountedStamps, of_type
+from tests.harness.agent.one_agent import AGENT, KEY, OTHER, CountedStamps, of_type
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.effects import FindProcess
 from trimast.agent.core.records import (

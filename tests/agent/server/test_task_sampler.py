@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from tests.agent.core.tasks.test_job_exits import agent_running
+from tests.harness.agent.job_tasks import agent_running
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.task_sampler import TaskSampler, _read_process_trees
 from trimast.model.ids import LaunchId

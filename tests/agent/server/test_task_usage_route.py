@@ -4,9 +4,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from tests.agent.one_agent import AGENT, KEY, agent_with_running_task
-from tests.agent.server.http_routes import showing
-from tests.agent.server.test_usage_routes import USED
+from tests.harness.agent.http_routes import USED, showing
+from tests.harness.agent.one_agent import AGENT, KEY, agent_with_running_task
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.usage_routes import Usage, add_task_usage_route
 from trimast.model.ids import LaunchId

@@ -6,15 +6,13 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry
 
-from tests.agent.one_agent import KEY, agent_with_running_task
-from tests.agent.server.http_routes import giving_way, showing
+from tests.harness.agent.http_routes import USED, giving_way, showing
+from tests.harness.agent.one_agent import KEY, agent_with_running_task
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.runtime.usage import TaskUsage
 from trimast.agent.server.metrics import UsageMetrics
 from trimast.agent.server.usage_routes import add_usage_routes
 from trimast.model.ids import LaunchId
-
-USED = TaskUsage(1.5, 0.5, 0.25, 100, 400, 200, 300, 3, 5.0)
 
 
 def get(path: str, used: Mapping[LaunchId, TaskUsage]) -> Any:

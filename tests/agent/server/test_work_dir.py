@@ -2,9 +2,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.agent.whole_agent import INCOMPATIBLE_JOURNAL
 from trimast.agent.server.work_dir import WorkDirUnusable, open_work_dir
-
-INCOMPATIBLE_JOURNAL = Path(__file__).parent / "recorded" / "incompatible_journal"
 
 
 def test_missing_directories_are_created(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tests.bench.limping.quorums import Member, Quorum
-from tests.integration.machine_faults import busy_loops, cpu_quota, slow_syncs
+from tests.harness.faults.machine_faults import busy_loops, cpu_quota, slow_syncs
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,8 +14,8 @@ from typing import Any, Final
 import aiohttp
 
 from tests.bench.replication import etcd, processes
-from tests.integration.loop_disk import LoopDisk, loop_disk
-from tests.integration.machine_faults import DelayProxy
+from tests.harness.faults.loop_disk import LoopDisk, loop_disk
+from tests.harness.faults.machine_faults import DelayProxy
 
 _START_TIMEOUT_S: Final = 60.0
 

@@ -14,7 +14,7 @@ ROUNDS: Final = 3
 def main(agents: int, unschedulable: int) -> None:
     sys.path.insert(0, str(Path.cwd()))
 
-    from tests.master import job_cluster
+    from tests.harness.leader import job_cluster
 
     leader_class: Any = type(job_cluster.JobCluster().leader)
     iterations_s: list[float] = []

@@ -15,7 +15,7 @@ from tests.conformance.against_mesos import last_story, real_mesos, story, third
 from tests.conformance.against_mesos.comparison import Difference, compare, rows_on_purpose, sums
 from tests.conformance.against_mesos.side import Side
 from tests.conformance.against_mesos.task_settings import try_settings
-from tests.integration.conftest import stop_cluster
+from tests.harness.cluster.local_cluster import stop_cluster
 from trimast.local.lifecycle import bring_up
 from trimast.local.startup import SETTINGS_NAME
 

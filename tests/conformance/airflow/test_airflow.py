@@ -14,10 +14,10 @@ from random import Random
 
 import pytest
 
-from tests.agent.runtime.container_node import real_rules, why_no_real_podman
 from tests.conformance.airflow import install
 from tests.conformance.outages import killed_leaders, proxy_to
-from tests.integration.conftest import StartCluster
+from tests.harness.agent.container_node import real_rules, why_no_real_podman
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.lifecycle import free_ports
 from trimast.local.startup import SETTINGS_NAME
 

@@ -19,7 +19,7 @@ import pytest
 from tests.conformance.libmesos import install
 from tests.conformance.outages import LEADER_WITHIN_S, killed_leaders, proxy_to
 from tests.conformance.zookeeper_ports import start_with_zookeeper_ports, zookeeper_address
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import free_ports, kill_member
 

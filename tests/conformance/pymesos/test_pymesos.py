@@ -19,7 +19,7 @@ import pytest
 
 from tests.conformance.pymesos import install
 from tests.conformance.zookeeper_ports import start_with_zookeeper_ports, zookeeper_address
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive

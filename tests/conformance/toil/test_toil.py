@@ -13,7 +13,7 @@ import pytest
 
 from tests.conformance.outages import LEADER_WITHIN_S, killed_leaders, proxy_to
 from tests.conformance.toil import install
-from tests.integration.conftest import StartCluster
+from tests.harness.cluster.local_cluster import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 

@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from tests.master.api.job_api import JobEdge
-from tests.master.api.test_job_routes import Send, served
+from tests.harness.master.job_api import JobEdge
+from tests.harness.master.job_requests import Send, served
 from trimast.model.access import IdentityRecord
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind

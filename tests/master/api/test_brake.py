@@ -1,7 +1,7 @@
 """An operator sees what the brake holds, and releases it."""
 
-from tests.master.api.job_api import JobEdge
-from tests.master.api.test_job_routes import Send, served
+from tests.harness.master.job_api import JobEdge
+from tests.harness.master.job_requests import Send, served
 
 REMEDY = "trimast agent release-brake"
 

@@ -8,8 +8,8 @@ from typing import Any, cast
 
 import pytest
 
-from tests.master.led_cluster import LedCluster, a_cluster_with_agent_and_framework
-from tests.master.server.fake_context import FakeContext
+from tests.harness.leader.led_cluster import LedCluster, a_cluster_with_agent_and_framework
+from tests.harness.master.fake_context import FakeContext
 from trimast.auth.access_log import AccessLog
 from trimast.master.api import cluster_service
 from trimast.master.api.cluster_service import BATCH, ClusterService, LeaderWatch, TooManyWatchers

@@ -7,10 +7,10 @@ from typing import Any
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from tests.master.api.served import application
-from tests.master.discovery.applied_log import FakeAppliedLog
-from tests.master.job_cluster import JobCluster
-from tests.master.views.test_service_addresses import a_service, report
+from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.leader.service_addresses import a_service, report
+from tests.harness.master.applied_log import FakeAppliedLog
+from tests.harness.master.mounted_routes import application
 from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.discovery.catalog import AddressReader
 

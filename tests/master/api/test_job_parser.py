@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.master.api.job_api import JobEdge
-from tests.master.job_cluster import JobCluster
+from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.master.job_api import JobEdge
 from trimast.master.api.job_parser import parse_job
 from trimast.master.api.job_waiters import JobWaiters
 from trimast.master.registry.jobs.submission import SubmitJob

@@ -1,6 +1,6 @@
 """Jobs in the log and in snapshots come out as they went in."""
 
-from tests.master.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.records import Drain
 from trimast.master.registry.snapshot import capture

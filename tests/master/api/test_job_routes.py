@@ -1,50 +1,19 @@
 """The routes for jobs, on a real router."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 from urllib.parse import quote
 
 import pytest
-from aiohttp.test_utils import TestClient, TestServer
 from msgspec.structs import replace
 
-from tests.master.api.job_api import JobEdge
-from trimast.master.api.agent_routes import AgentRoutes
-from trimast.master.api.job_routes import JobRoutes
-from trimast.master.api.router import Router
-from trimast.master.api.task_routes import TaskRoutes
+from tests.harness.master.job_api import JobEdge
+from tests.harness.master.job_requests import Send, served
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
-from trimast.master.views.events import ClusterHistory
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.http_server import new_application
 
 JOB = {"name": "job", "command": ["true"], "count": 3}
-Send = Callable[..., Awaitable[Any]]
-Story = Callable[[JobEdge, Send], Awaitable[None]]
-
-
-def served(story: Story) -> Callable[[], None]:
-    """Turn a story into a test. `send` returns the response, with its `status` unless it is 200."""
-
-    async def run() -> None:
-        edge: Any = JobEdge()
-        app = new_application()
-        Router(edge.leader_check, edge.cluster.registry, edge).mount(
-            app, [JobRoutes(edge.waits), AgentRoutes(), TaskRoutes(ClusterHistory())]
-        )
-        async with TestClient(TestServer(app)) as client:
-
-            async def send(request: str, body: Any = None) -> Any:
-                method, path = request.split()
-                response = await client.request(method, path, json=body, allow_redirects=False)
-                document = await response.json(content_type=None) or {}
-                return document | ({} if response.status == 200 else {"status": response.status})
-
-            await story(edge, send)
-
-    return lambda: asyncio.run(run())
 
 
 async def counts(send: Send) -> tuple[Any, ...]:

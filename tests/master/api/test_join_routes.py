@@ -7,8 +7,8 @@ from typing import Any, cast
 
 import aiohttp
 
-from tests.master.api.served import application
-from tests.trimast.auth.certificates import NOW
+from tests.harness.certificates import NOW
+from tests.harness.master.mounted_routes import application
 from trimast.auth.access_log import BURST_MAX, EVERY_S
 from trimast.auth.authority import KEY_BYTES, Seal, new_key
 from trimast.auth.enrollment import request_for

@@ -5,7 +5,11 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import AGENT_INFO, FRAMEWORK, a_cluster_with_agent_and_framework
+from tests.harness.leader.led_cluster import (
+    AGENT_INFO,
+    FRAMEWORK,
+    a_cluster_with_agent_and_framework,
+)
 from trimast.master.api import offer_explanations
 from trimast.master.api.offer_explanations import explain_offers
 from trimast.model.agent_link import LinkId

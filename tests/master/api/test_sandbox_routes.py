@@ -12,7 +12,7 @@ import pytest
 from aiohttp import ClientPayloadError, web
 from aiohttp.test_utils import TestClient, TestServer
 
-from tests.master.api.served import application
+from tests.harness.master.mounted_routes import application
 from trimast.auth.http_guard import ASKED_FROM, ON_BEHALF_OF
 from trimast.auth.principal import Principal, acting_for
 from trimast.master.api import sandbox_routes

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.master.led_cluster import ONE_CORE, a_task
+from tests.harness.leader.led_cluster import ONE_CORE, a_task
 from trimast.master.auth.audit import LAUNCHES, NAME, TEXT_MAX, AuditLog, LaunchLog
 from trimast.master.registry.auth import RecordAction
 from trimast.master.registry.command import Entry

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.master.registry.commands import (
+from tests.harness.registry.access_commands import (
     ACCESS_COMMANDS,
     AGENT,
     FOR_AGENTS,

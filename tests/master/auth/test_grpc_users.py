@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.other_user import connected_as_nobody
+from tests.harness.other_user import connected_as_nobody
 from trimast.auth.allowed_users import name_of
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import ANYBODY, Unidentified, unrestricted

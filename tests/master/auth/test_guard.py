@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 from prometheus_client import CollectorRegistry
 
-from tests.trimast.auth.certificates import Known, authority, issued
+from tests.harness.certificates import Known, authority, issued
 from trimast.auth.identity_directory import write_identity
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig

@@ -10,8 +10,8 @@ import pytest
 from google.protobuf.descriptor import Descriptor
 from msgspec.structs import replace
 
-from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK
-from tests.master.registry.commands import AGENT, FOR_AGENTS
+from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK
+from tests.harness.registry.access_commands import AGENT, FOR_AGENTS
 from trimast.auth.access_log import AccessLog
 from trimast.auth.principal import Principal, acting_for
 from trimast.master.auth.permissions import (

@@ -12,7 +12,7 @@ import grpc.aio
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.master.job_cluster import JobCluster
+from tests.harness.leader.job_cluster import JobCluster
 from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.service import ContentService
 from trimast.master.content.store import ContentStore

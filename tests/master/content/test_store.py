@@ -10,7 +10,7 @@ import grpc
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.master.job_cluster import JobCluster
+from tests.harness.leader.job_cluster import JobCluster
 from trimast.auth.principal import Principal, acting_for, unrestricted
 from trimast.master.content import store as content_store
 from trimast.master.content.service import ContentService

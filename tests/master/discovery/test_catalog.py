@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from tests.master.discovery.applied_log import FakeAppliedLog
-from tests.master.views.test_service_addresses import WEB, a_service, report
+from tests.harness.leader.service_addresses import WEB, a_service, report
+from tests.harness.master.applied_log import FakeAppliedLog
 from trimast.master.discovery import catalog as subject
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.views.service_addresses import address_of

@@ -10,10 +10,10 @@ from dns.message import Message, from_wire, make_query
 from dns.rcode import FORMERR, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL, Rcode
 from msgspec.structs import replace
 
-from tests.master.discovery.applied_log import FakeAppliedLog
-from tests.master.discovery.dns_client import ask, query_handler, texts
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.views.test_service_addresses import WEB, a_service, addresses, report
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.service_addresses import WEB, a_service, addresses, report
+from tests.harness.master.applied_log import FakeAppliedLog
+from tests.harness.master.dns_client import ask, query_handler, texts
 from trimast.master.discovery import dns_resolver as subject
 from trimast.master.discovery.catalog import AddressReader
 from trimast.master.discovery.dns_resolver import HostAddresses, QueryHandler

@@ -13,9 +13,9 @@ from dns.message import Message, from_wire, make_query
 from dns.rcode import FORMERR, NOERROR, REFUSED, SERVFAIL
 from prometheus_client import CollectorRegistry
 
-from tests.master.discovery.applied_log import FakeAppliedLog
-from tests.master.discovery.dns_client import texts
-from tests.master.views.test_service_addresses import a_service, report
+from tests.harness.leader.service_addresses import a_service, report
+from tests.harness.master.applied_log import FakeAppliedLog
+from tests.harness.master.dns_client import texts
 from trimast.master.discovery import dns_server as subject
 from trimast.master.discovery.catalog import AddressReader
 from trimast.master.discovery.dns_server import dns_server

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     LINK,
     STREAM,

@@ -1,6 +1,6 @@
 """Requests that have failed before get a response, and are not handled again."""
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,

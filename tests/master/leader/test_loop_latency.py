@@ -20,8 +20,15 @@ from tests.bench.crowded import (
     framework_info,
     held_by,
 )
-from tests.master.job_cluster import an_agent
-from tests.master.led_cluster import ONE_CORE, STREAM, LedCluster, a_report, a_task, updates_in
+from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.led_cluster import (
+    ONE_CORE,
+    STREAM,
+    LedCluster,
+    a_report,
+    a_task,
+    updates_in,
+)
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,
@@ -14,11 +14,11 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     orders_in,
 )
+from tests.harness.leader.operator_conversions import REQUEST, RESERVED, ask
 from trimast.master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator, SendOrder
 from trimast.master.leader.events import (
     AgentDisconnected,
     CommandRequested,
-    ConversionRequested,
     KillRequested,
     PauseRequested,
 )
@@ -26,24 +26,12 @@ from trimast.master.registry.outcome import APPLIED, Applied
 from trimast.master.registry.roles import RoleChange, SetRoles
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import KeepVolumes, PauseTask
-from trimast.model.ids import AgentId, TaskId
-from trimast.model.operation import Operation, OperationKind
+from trimast.model.ids import TaskId
+from trimast.model.operation import OperationKind
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_kind import Kind, VolumeName
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import Resources
-
-REQUEST = 7
-RESERVED = Resources.of({"cpus(db)": 1_000, "mem(db)": 64_000})
-
-
-def ask(
-    cluster: LedCluster,
-    kind: OperationKind,
-    resources: Resources = RESERVED,
-    agent_id: AgentId = AGENT,
-) -> list[LeaderEffect]:
-    return cluster.feed(ConversionRequested(REQUEST, agent_id, Operation(kind, resources)))
 
 
 def refusal_in(effects: list[LeaderEffect]) -> RefusalReason | None:

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import SETTINGS
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import SETTINGS
 from trimast.master.leader.roles import RECOUNT_INTERVAL_MS
 from trimast.master.registry.usage import DAY_MS, UsageKey, record_usage
 from trimast.model.resources import Resources

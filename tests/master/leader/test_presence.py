@@ -1,6 +1,6 @@
 """Agents have one link and frameworks one stream; disconnected ones have a deadline."""
 
-from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK
 from trimast.master.leader.presence import (
     AgentLink,
     AgentPresence,

@@ -4,7 +4,14 @@ import dataclasses
 
 from msgspec.structs import replace
 
-from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, TASK, a_task
+from tests.harness.leader.led_cluster import (
+    AGENT,
+    AGENT_INFO,
+    FRAMEWORK,
+    FRAMEWORK_INFO,
+    TASK,
+    a_task,
+)
 from trimast.master.leader import events as ev
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.requests import request_digest, request_number

@@ -1,7 +1,7 @@
 """After a restore, nothing is repeated or killed until the hold is released."""
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import (
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
     LINK,

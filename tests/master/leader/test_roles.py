@@ -5,8 +5,8 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, ONE_CORE, STREAM, a_task
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO, ONE_CORE, STREAM, a_task
 from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.effects import RescindOffer, RespondToOperator
 from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed

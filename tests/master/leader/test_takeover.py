@@ -5,7 +5,7 @@ from typing import NoReturn
 
 import pytest
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
     ONE_CORE,

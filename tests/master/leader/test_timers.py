@@ -1,6 +1,6 @@
 """Periodic work of a leader that belongs to no other subject."""
 
-from tests.master.led_cluster import LedCluster
+from tests.harness.leader.led_cluster import LedCluster
 from trimast.master.registry.versions import AdoptRules
 
 

@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from tests.master.mesos.test_redirects import M1, M2, Leadership, Log
+from tests.harness.master.fake_leadership import M1, M2, Leadership, Log
 from trimast.auth.http_guard import ON_BEHALF_OF
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.master.auth.interceptor import CallLimits

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,

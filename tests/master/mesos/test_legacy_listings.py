@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import AGENT, LINK, a_cluster_with_agent_and_framework
+from tests.harness.leader.led_cluster import AGENT, LINK, a_cluster_with_agent_and_framework
 from trimast.master.leader.events import AgentDisconnected
 from trimast.master.mesos.legacy_json import TaskQuery
 from trimast.master.mesos.legacy_listings import (

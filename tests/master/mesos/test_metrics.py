@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Histogram
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     FRAMEWORK,
     STREAM,
     TASK,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.master.led_cluster import AGENT, FRAMEWORK, TASK, a_task
+from tests.harness.leader.led_cluster import AGENT, FRAMEWORK, TASK, a_task
 from trimast.framework import calls
 from trimast.framework.operations import create_volume, reserve, tracked
 from trimast.master.leader.effects import SendOperationUpdate

@@ -1,6 +1,6 @@
 """Messages of the operator API."""
 
-from tests.master.led_cluster import AGENT, FRAMEWORK
+from tests.harness.leader.led_cluster import AGENT, FRAMEWORK
 from trimast.master.mesos.operator_codec import operation_to_proto
 from trimast.master.registry.records import OperationRecord
 from trimast.model.ids import OperationId

@@ -9,7 +9,7 @@ import pytest
 import structlog
 from aiohttp.test_utils import make_mocked_request
 
-from tests.master.led_cluster import AGENT, AGENT_INFO, a_cluster_with_agent_and_framework
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, a_cluster_with_agent_and_framework
 from trimast.master.leader.agents.drain import machine_ids_of
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent

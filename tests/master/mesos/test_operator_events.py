@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,
@@ -17,7 +17,7 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_welcome,
 )
-from tests.virtual_time_loop import run_in_virtual_time
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.auth.principal import Principal, acting_for
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.events import AgentDisconnected

@@ -1,52 +1,14 @@
 """Followers redirect clients to the leader."""
 
 import asyncio
-from dataclasses import dataclass
-from typing import Any
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
+from tests.harness.master.fake_leadership import M1, M2, Log, a_leader_check
 from trimast.master.mesos.redirects import Redirect, confirmed_leader, leader_or_redirect
-from trimast.master.server.leader_check import LeaderCheck
-from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.mesos.calls import Refusal
-from trimast.model.ids import MasterId
-from trimast.replication.membership import BLANK
-from trimast.replication.replicated_log import (
-    ReadListener,
-    ReadOutcome,
-    ReadReady,
-    ReadRefusalCause,
-    ReadRefused,
-)
-
-M1, M2 = MasterId("m1"), MasterId("m2")
-
-
-@dataclass
-class Log:
-    leader_id: str | None
-    answer: ReadOutcome | None = None
-
-    def status(self) -> "Log":
-        return self
-
-    def read(self, on_outcome: ReadListener) -> None:
-        assert self.answer is not None
-        asyncio.get_running_loop().call_soon(on_outcome, self.answer)
-
-
-@dataclass
-class Leadership:
-    leader: Any
-
-
-def a_leader_check(log: Log, leader: object = None) -> LeaderCheck:
-    named = {M1: MasterAddress("", "", "10.0.0.1:5050"), M2: MasterAddress("", "", "10.0.0.2:5050")}
-    directory = PeerDirectory(M1, named, lambda: BLANK)
-    stand_ins: Any = (Leadership(leader), log)
-    return LeaderCheck(stand_ins[0], directory, stand_ins[1])
+from trimast.replication.replicated_log import ReadOutcome, ReadReady, ReadRefusalCause, ReadRefused
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,15 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.master.led_cluster import AGENT, FRAMEWORK, STREAM, TASK, TWO_CORES, a_report, a_task
+from tests.harness.leader.led_cluster import (
+    AGENT,
+    FRAMEWORK,
+    STREAM,
+    TASK,
+    TWO_CORES,
+    a_report,
+    a_task,
+)
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
 from trimast.master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup

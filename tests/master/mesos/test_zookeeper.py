@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.master.mesos.test_redirects import M1, M2, Log, a_leader_check
+from tests.harness.master.fake_leadership import M1, M2, Log, a_leader_check
 from trimast.master.mesos import zookeeper as subject
 from trimast.master.mesos.zookeeper import LeaderPublisher
 from trimast.master.registry.state import RegistryState

@@ -5,7 +5,7 @@ from typing import NoReturn
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,
@@ -15,7 +15,7 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
-from tests.master.registry.test_apply import a_story_with_a_task
+from tests.harness.registry.story import a_story_with_a_task
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.metrics.gauges import StateCollector
 from trimast.master.registry.apply import apply

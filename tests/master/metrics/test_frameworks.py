@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.master.led_cluster import FRAMEWORK, STREAM, TWO_CORES, a_report, a_task
+from tests.harness.leader.led_cluster import FRAMEWORK, STREAM, TWO_CORES, a_report, a_task
 from trimast.master.leader.effects import (
     ConfirmSubscription,
     RescindOffer,

@@ -3,14 +3,14 @@
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
     TASK,
     a_cluster_with_agent_and_framework,
     a_welcome,
 )
-from tests.master.led_cluster import a_report as report
+from tests.harness.leader.led_cluster import a_report as report
 from trimast.master.leader.effects import ConfirmSubscription, SendOffers, SendOrder
 from trimast.master.leader.presence import StreamId
 from trimast.master.metrics.latencies import FailoverMetrics, TaskStartMetrics

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.master.recovery.stored_cluster import contents, make_data_directory, run
+from tests.harness.master.stored_cluster import contents, make_data_directory, run
 from trimast.replication.recovery.inspection import scan
 from trimast.replication.storage.files import OsDirectory
 

@@ -9,9 +9,9 @@ from typing import Any, cast
 import grpc
 import pytest
 
-from tests.master.led_cluster import AGENT, AGENT_INFO
-from tests.master.recovery.stored_cluster import THREE
-from tests.master.server.fake_context import Aborted, FakeContext
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
+from tests.harness.master.fake_context import Aborted, FakeContext
+from tests.harness.master.stored_cluster import THREE
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested

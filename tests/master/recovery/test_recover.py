@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.master.led_cluster import AGENT
-from tests.master.recovery.stored_cluster import THREE, commands, contents, make_data_directory, run
+from tests.harness.leader.led_cluster import AGENT
+from tests.harness.master.stored_cluster import THREE, commands, contents, make_data_directory, run
 from trimast.master.registry.agents import TrustAgent
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import Attribute
@@ -48,7 +48,7 @@ def test_a_plan_does_not_pass_control_characters_on(
 ) -> None:
     claims = AgentTraits("host", attributes=(Attribute("rack", "\x1b[2J"),))
     written = [*commands(1), TrustAgent(AGENT, claims)]
-    monkeypatch.setattr("tests.master.recovery.stored_cluster.commands", lambda _tasks: written)
+    monkeypatch.setattr("tests.harness.master.stored_cluster.commands", lambda _tasks: written)
     survivor = make_data_directory(tmp_path / "m1", committed=5)
     done = run("recover", "plan", survivor, "--out", tmp_path / "plan")
     assert r"rack:\x1b[2J" in done.out

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.master.recovery.stored_cluster import PEERS, contents, make_data_directory, run
+from tests.harness.master.stored_cluster import PEERS, contents, make_data_directory, run
 from trimast.replication.storage.configuration_codec import load_configuration
 from trimast.replication.storage.files import OsDirectory
 from trimast.replication.storage.identity import read_identity

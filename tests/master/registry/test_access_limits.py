@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.registry.commands import ALICE, FOR_AGENTS, FOR_ALICE, FOUND
+from tests.harness.registry.access_commands import ALICE, FOR_AGENTS, FOR_ALICE, FOUND
 from trimast.master.registry.apply import apply
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
 from trimast.master.registry.command import Command, Entry

@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import AGENT_INFO, FRAMEWORK, TWO_CORES, a_task
-from tests.master.registry.commands import AGENT as S7
-from tests.master.registry.commands import FOR_AGENTS, SMALL
-from tests.master.registry.test_ownership import Cluster
+from tests.harness.leader.led_cluster import AGENT_INFO, FRAMEWORK, TWO_CORES, a_task
+from tests.harness.registry.access_commands import AGENT as S7
+from tests.harness.registry.access_commands import FOR_AGENTS, SMALL
+from tests.harness.registry.users import Cluster
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, RevokeIdentity
 from trimast.master.registry.outcome import Applied

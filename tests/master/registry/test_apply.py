@@ -1,11 +1,9 @@
 """The same commands give the same state, and commands of old leaders are refused."""
 
-from collections import Counter
-
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,
@@ -16,10 +14,10 @@ from tests.master.led_cluster import (
     a_report,
     a_task,
 )
-from tests.master.registry.every_command import EVERY_COMMAND
+from tests.harness.registry.every_command import EVERY_COMMAND
+from tests.harness.registry.story import Story, a_story_with_a_task
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
-from trimast.master.registry.apply import apply
-from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.frameworks import (
     AdmitFramework,
@@ -29,7 +27,7 @@ from trimast.master.registry.frameworks import (
 )
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome
 from trimast.master.registry.records import FrameworkState, KillRequest
-from trimast.master.registry.state import COMPLETED_TASKS_MAX, RegistryState
+from trimast.master.registry.state import COMPLETED_TASKS_MAX
 from trimast.master.registry.tasks import (
     AcknowledgeStatusUpdate,
     LaunchTask,
@@ -39,31 +37,6 @@ from trimast.master.registry.tasks import (
 from trimast.model.ids import AgentId, FrameworkId, MasterId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
-
-
-class Story:
-    """Applies commands of one epoch in order."""
-
-    def __init__(self) -> None:
-        self.state = RegistryState()
-        self.index = 0
-        self.decide(BeginEpoch(MasterId("m1")))
-
-    def decide(self, command: Command, *, epoch: int | None = None, at_ms: int = 7) -> Outcome:
-        self.index += 1
-        epoch = self.state.epoch if epoch is None else epoch
-        outcome = apply(self.state, self.index, Entry(epoch, at_ms, command))
-        states = Counter(map(self.state.state_of, self.state.tasks.values()))
-        assert self.state.tasks_by_state() == states
-        return outcome
-
-
-def a_story_with_a_task() -> Story:
-    story = Story()
-    story.decide(AdmitAgent(AGENT, AGENT_INFO))
-    story.decide(AdmitFramework(FRAMEWORK, FRAMEWORK_INFO))
-    story.decide(LaunchTask(FRAMEWORK, a_task()))
-    return story
 
 
 def reason_of(outcome: Outcome) -> RefusalReason:

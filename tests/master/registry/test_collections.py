@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import (
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
     ONE_CORE,

@@ -1,6 +1,6 @@
 """Commands about many instances weigh more than small ones."""
 
-from tests.master.led_cluster import FRAMEWORK, a_task
+from tests.harness.leader.led_cluster import FRAMEWORK, a_task
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances

@@ -1,6 +1,6 @@
 """The schedule of maintenance, and machines that are down."""
 
-from tests.master.registry.test_apply import Story
+from tests.harness.registry.story import Story
 from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import MachineId, MachineRecord

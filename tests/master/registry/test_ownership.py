@@ -3,24 +3,21 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     FRAMEWORK,
-    FRAMEWORK_INFO,
     TASK,
     a_cluster_with_agent_and_framework,
     a_task,
 )
-from tests.master.registry.commands import FOUND
-from trimast.master.registry.apply import apply
+from tests.harness.registry.users import JOB, SERVICE, Cluster
 from trimast.master.registry.auth import GrantAccess, RevokeIdentity
-from trimast.master.registry.command import Command, Entry
-from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.command import Command
+from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.outcome import Applied, Outcome
-from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
@@ -29,8 +26,6 @@ from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
 
-JOB = JobName("deploy")
-SERVICE = job_from_fields({"name": JOB, "command": "serve", "service": True})
 OF_OTHERS: list[Command] = [
     SubmitJob(replace(SERVICE, count=2)),
     ControlJob(JOB, JobAction.CANCEL),
@@ -40,29 +35,6 @@ OF_OTHERS: list[Command] = [
     RequestKill(FRAMEWORK, TASK, None),
     RemoveFramework(FRAMEWORK, None),
 ]
-
-
-class Cluster:
-    """carl and dora are developers, olga is an operator. carl has a job and a framework."""
-
-    def __init__(self, *, has_authority: bool = True) -> None:
-        self.state = RegistryState()
-        self._index = 0
-        if has_authority:
-            self.decide(FOUND)
-            for name, level in (
-                ("carl", Level.DEVELOPER),
-                ("dora", Level.DEVELOPER),
-                ("olga", Level.OPERATOR),
-            ):
-                self.decide(GrantAccess(name, Grant(level)))
-        self.decide(SubmitJob(SERVICE), "carl")
-        self.decide(AdmitFramework(FRAMEWORK, replace(FRAMEWORK_INFO, principal="carl")))
-
-    def decide(self, command: Command, by: str = "", *, is_enrolled: bool = True) -> Outcome:
-        self._index += 1
-        entry = Entry(0, 1_000, command, by, is_enrolled=bool(by) and is_enrolled)
-        return apply(self.state, self._index, entry)
 
 
 def is_allowed(outcome: Outcome) -> bool:

@@ -3,62 +3,28 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
+from tests.harness.leader.led_cluster import AGENT, FRAMEWORK, a_task
+from tests.harness.registry.operations import (
+    OPERATION,
+    RESERVE,
+    Registry,
+    info_with,
+    registry_with_operation,
+)
 from trimast.framework.operations import create_volume, destroy_volumes, reserve, tracked, unreserve
 from trimast.master.registry import reservations
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
-from trimast.master.registry.apply import apply
-from trimast.master.registry.command import Command, Entry
-from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.registry.outcome import APPLIED, Outcome
-from trimast.master.registry.reservations import (
-    AcknowledgeOperation,
-    ConvertResources,
-    RemoveDestroyedVolumes,
-)
+from trimast.master.registry.reservations import AcknowledgeOperation, RemoveDestroyedVolumes
 from trimast.master.registry.snapshot import capture
-from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import LaunchTask
-from trimast.master.server.registry_codec import (
-    SnapshotDecoder,
-    command_from_bytes,
-    command_to_bytes,
-    snapshot_chunks,
-)
-from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
+from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.ids import OperationId, TaskId
 from trimast.model.operation import Operation
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.resource_kind import plain
 from trimast.model.resources import Resources
-
-HAS = Resources.of({"cpus": 4000, "disk": 100_000, "mem": 1_000_000})
-
-
-class Registry:
-    def __init__(self) -> None:
-        self.state = RegistryState()
-        self.index = 0
-        info = info_with(HAS)
-        self.do(AdmitAgent(AGENT, info))
-        self.do(AdmitFramework(FRAMEWORK, FRAMEWORK_INFO))
-
-    def do(self, command: Command) -> Outcome:
-        self.index += 1
-        entry = command_from_bytes(command_to_bytes(Entry(0, 0, command)))
-        assert entry.command == command
-        outcome = apply(self.state, self.index, entry)
-        assert plain(self.state.total_on(AGENT)) == self.state.agents[AGENT].info.resources
-        assert self.state.total_on(AGENT).covers(self.state.used_on(AGENT))
-        return outcome
-
-    def convert(self, operation: Operation) -> Outcome:
-        return self.do(ConvertResources(FRAMEWORK, AGENT, operation))
-
-
-def info_with(resources: Resources) -> AgentInfo:
-    return replace(AGENT_INFO, resources=resources)
-
 
 VOLUME = create_volume("db", "files", "data", disk_mib=64)
 DESTROY = destroy_volumes(VOLUME.resources)
@@ -188,16 +154,6 @@ def test_operations_never_change_the_total_of_an_agent(steps: list[Operation]) -
     kept = [r.volume for r in registry.state.volumes.get(AGENT, ()) if not r.is_doomed]
     assert len({(v.role, v.persistence_id) for v in kept}) == len(kept)
     assert len(kept) == str(registry.state.total_on(AGENT)).count("[")
-
-
-OPERATION = OperationId("op-1")
-RESERVE = tracked(reserve("db", cpus=1), OPERATION)
-
-
-def registry_with_operation() -> Registry:
-    registry = Registry()
-    assert registry.convert(RESERVE) == APPLIED
-    return registry
 
 
 def refusal_of(registry: Registry, operation: Operation) -> str:

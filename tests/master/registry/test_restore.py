@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,
@@ -12,8 +12,8 @@ from tests.master.led_cluster import (
     a_report,
     a_task,
 )
-from tests.master.registry.test_apply import Story, a_story_with_a_task
-from tests.master.registry.test_reservations import OPERATION, registry_with_operation
+from tests.harness.registry.operations import OPERATION, registry_with_operation
+from tests.harness.registry.story import Story, a_story_with_a_task
 from trimast.master.registry.agents import AdmitAgent
 from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
 from trimast.master.registry.ownership import owner_of_framework

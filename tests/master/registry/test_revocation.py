@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from tests.master.registry.commands import ALICE, FOR_AGENTS
-from tests.master.registry.test_ownership import Cluster
+from tests.harness.registry.access_commands import ALICE, FOR_AGENTS
+from tests.harness.registry.users import Cluster
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
 from trimast.master.registry.outcome import Applied, Outcome
 from trimast.model.access import Grant, Level

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.master.registry.test_apply import Story
+from tests.harness.registry.story import Story
 from trimast.master.registry.outcome import APPLIED, Outcome
 from trimast.master.registry.records import RoleRecord
 from trimast.master.registry.roles import RoleChange, SetRoles, change_from_fields

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.registry.commands import (
+from tests.harness.registry.access_commands import (
     AGENT,
     ALICE,
     AUTHORITY,

@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK, a_report
-from tests.master.registry.test_apply import a_story_with_a_task
+from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK, a_report
+from tests.harness.registry.story import a_story_with_a_task
 from trimast.master.registry.tasks import UpdateTaskStatus
 from trimast.master.registry.usage import (
     DAY_MS,

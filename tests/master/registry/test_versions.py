@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.master.registry.every_command import EVERY_COMMAND
+from tests.harness.registry.every_command import EVERY_COMMAND
 from trimast.master.registry.apply import apply
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS

@@ -1,35 +1,23 @@
 """Streams of agents survive messages that one side cannot send or the other cannot read."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from types import SimpleNamespace
-from typing import Any, cast
 
 import pytest
 from msgspec.structs import replace
-from prometheus_client import CollectorRegistry
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,
     LINK,
-    SETTINGS,
     TASK,
     a_report,
     a_task,
     a_welcome,
 )
-from tests.master.server.fake_context import Aborted, FakeContext
-from trimast.master.leader.events import LeaderEvent
-from trimast.master.server.admission import Admission
-from trimast.master.server.agent_service import (
-    AgentService,
-    event_from_message,
-    messages_from_orders,
-)
-from trimast.master.server.leader_check import LeaderCheck
-from trimast.master.server.streams import IdleStreams, Streams
+from tests.harness.master.agent_service import HELLO, Master
+from tests.harness.master.fake_context import Aborted
+from trimast.master.server.agent_service import event_from_message, messages_from_orders
 from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.statuses import EXIT_CODE_LABEL, status_report_to_proto
 from trimast.mesos.codecs.tasks import task_info_from_proto
@@ -52,48 +40,8 @@ from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
 from trimast.net.messages import BadMessage
 from trimast.protos.trimast.v1 import agent_link_pb2
-from trimast.protos.trimast.v1.cluster_pb2 import GetLeaderReply
 
-HELLO = agent_link_pb2.AgentMessage(
-    hello=agent_link_pb2.Hello(agent_id=AGENT, info=agent_info_to_proto(AGENT_INFO))
-)
 PONG = agent_link_pb2.AgentMessage(pong=agent_link_pb2.Pong())
-
-
-class Master:
-    """The service with one agent, and a leader that only records events."""
-
-    def __init__(self) -> None:
-        self.events: list[LeaderEvent] = []
-        self.links = Streams[Order]()
-        state = SimpleNamespace(epoch=3, settings=SETTINGS)
-        leader: Any = SimpleNamespace(state=state, submit=self.events.append)
-        directory: Any = SimpleNamespace(own_id="m1")
-        leader_check = LeaderCheck(cast(Any, SimpleNamespace(leader=leader)), directory, leader)
-        self.service = AgentService(
-            leader_check,
-            self.links,
-            IdleStreams("hello"),
-            Admission(lambda: True, CollectorRegistry()),
-            GetLeaderReply,
-            lambda: 1,
-            lambda order: order,
-        )
-
-    async def talk(
-        self, *said: agent_link_pb2.AgentMessage, then: Callable[[], None] = lambda: None
-    ) -> list[agent_link_pb2.MasterMessage]:
-        """Returns what the agent receives."""
-
-        async def requests() -> AsyncIterator[agent_link_pb2.AgentMessage]:
-            for message in said:
-                yield message
-            then()
-
-        context: Any = FakeContext[agent_link_pb2.MasterMessage]()
-        invitation, *rest = [each async for each in self.service.Connect(requests(), context)]
-        assert (invitation.epoch, invitation.greeting.is_invitation) == (3, True)
-        return rest
 
 
 def test_a_task_that_cannot_be_sent_terminates_and_the_stream_goes_on() -> None:

@@ -7,7 +7,7 @@ import grpc.aio
 import pytest
 from google.protobuf.message import Message
 
-from tests.master.server.fake_context import Aborted, FakeContext
+from tests.harness.master.fake_context import Aborted, FakeContext
 from trimast.master.server.grpc_status import (
     TEXT_CHARS_MAX,
     abort,

@@ -2,8 +2,8 @@
 
 import asyncio
 
-from tests.master.led_cluster import FRAMEWORK, LINK
-from tests.master.server.test_agent_service import HELLO, Master
+from tests.harness.leader.led_cluster import FRAMEWORK, LINK
+from tests.harness.master.agent_service import HELLO, Master
 from trimast.agent.server.link_codec import OrderDecoder, message_to_protos
 from trimast.master.server.agent_service import messages_from_orders
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level

@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import Callable
 
-from tests.replication.in_memory import InMemoryLog
-from tests.replication.real_cluster import Recorder
-from tests.virtual_time_loop import run_in_virtual_time
+from tests.harness.replication.in_memory import InMemoryLog
+from tests.harness.replication.real_cluster import Recorder
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.master.server.leader_check import (
     await_callback,
     transfer_before_shutdown,

@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.master.led_cluster import STREAM, a_cluster_with_agent_and_framework
-from tests.replication.in_memory import InMemoryLog
-from tests.virtual_time_loop import run_in_virtual_time
+from tests.harness.leader.led_cluster import STREAM, a_cluster_with_agent_and_framework
+from tests.harness.replication.in_memory import InMemoryLog
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.master.leader.dispatch import Leader
 from trimast.master.leader.effects import LeaderEffect, RespondToOperator
 from trimast.master.leader.events import (

@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import pytest
 
-from tests.master.led_cluster import LedCluster
+from tests.harness.leader.led_cluster import LedCluster
 from trimast.auth.access_log import NAME, AccessLog
 from trimast.auth.principal import Principal, acting_for, unrestricted
 from trimast.master.auth.audit import AuditLog

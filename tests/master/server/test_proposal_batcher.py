@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 
-from tests.virtual_time_loop import run_in_virtual_time
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.master.server.leadership import DELAY_MAX_S, PER_ITERATION_MAX, ProposalBatcher
 
 

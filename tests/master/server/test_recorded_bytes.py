@@ -8,7 +8,7 @@ from typing import Any, Final, get_args, get_type_hints
 from msgspec import Raw, msgpack
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
     FRAMEWORK_INFO,
@@ -17,9 +17,9 @@ from tests.master.led_cluster import (
     a_task,
     a_welcome,
 )
-from tests.master.registry.commands import FOUND, SMALL
-from tests.master.registry.every_command import EVERY_COMMAND
-from tests.recorded_bytes import assert_as_recorded
+from tests.harness.recorded_bytes import assert_as_recorded
+from tests.harness.registry.access_commands import FOUND, SMALL
+from tests.harness.registry.every_command import EVERY_COMMAND
 from trimast.framework.operations import create_volume, reserve, tracked
 from trimast.master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
 from trimast.master.registry.apply import apply

@@ -8,9 +8,9 @@ from msgspec import msgpack
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
-from tests.master.led_cluster import ONE_CORE, TASK, a_report, a_task
-from tests.master.registry.every_command import EVERY_COMMAND
-from tests.trimast.mesos.codecs.test_labels import DISCOVERY
+from tests.harness.leader.led_cluster import ONE_CORE, TASK, a_report, a_task
+from tests.harness.mesos.full_task import DISCOVERY
+from tests.harness.registry.every_command import EVERY_COMMAND
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.frameworks import AdmitFramework

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.master.led_cluster import a_task
+from tests.harness.leader.led_cluster import a_task
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from tests.master.led_cluster import AGENT_INFO, FRAMEWORK_INFO, a_report, a_task
+from tests.harness.leader.led_cluster import AGENT_INFO, FRAMEWORK_INFO, a_report, a_task
 from trimast.framework.operations import reserve, tracked
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from trimast.master.registry.command import Command, Entry

@@ -8,8 +8,8 @@ from google.protobuf.message import DecodeError, Message
 
 from tests.fuzz.end_to_end.message_mutations import change_message, message_to_bytes
 from tests.fuzz.end_to_end.requests import Change
-from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_report
-from tests.trimast.mesos.codecs.test_tasks import FULL
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_report
+from tests.harness.mesos.full_task import FULL
 from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted
 from trimast.master.leader.presence import StreamId
 from trimast.master.mesos.scheduler_codec import event_from_call

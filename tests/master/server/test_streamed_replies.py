@@ -7,8 +7,8 @@ import grpc
 import grpc.aio
 import pytest
 
-from tests.master.server.fake_context import Aborted, FakeContext
-from tests.virtual_time_loop import run_in_virtual_time
+from tests.harness.master.fake_context import Aborted, FakeContext
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.auth.principal import Principal, acting_for
 from trimast.master.server.streamed_replies import READ_TIMEOUT_S, StreamedReplies, write
 from trimast.model.access import Grant, Level

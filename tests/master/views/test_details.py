@@ -1,6 +1,6 @@
 """The share, the offers and the filters of one framework."""
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
     STREAM,

@@ -2,8 +2,13 @@
 
 from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster
-from tests.master.led_cluster import TASK, LedCluster, a_cluster_with_agent_and_framework, a_report
+from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.leader.led_cluster import (
+    TASK,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+    a_report,
+)
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog

@@ -1,6 +1,6 @@
 """Offers name the executors that their framework has on the agent."""
 
-from tests.master.led_cluster import AGENT, FRAMEWORK
+from tests.harness.leader.led_cluster import AGENT, FRAMEWORK
 from trimast.master.registry.records import AgentExecutorKey
 from trimast.master.views.executors_of import executors_of
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId

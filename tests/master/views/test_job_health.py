@@ -1,8 +1,8 @@
 """Failing services and cron jobs are found, explained, and forgotten when they recover."""
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.leader.jobs.test_cron import NIGHTLY, pass_time, scheduled
-from tests.master.led_cluster import WALL_OFFSET_MS
+from tests.harness.leader.cron_job import NIGHTLY, pass_time, scheduled
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import WALL_OFFSET_MS
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS, LONGEST_DELAY_MS
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.views.job_health import CRASH_LOOP_FAILURES, FAILING_JOBS_MAX, summarize_jobs

@@ -4,19 +4,16 @@ from collections.abc import Generator
 from typing import TypeVar
 
 import pytest
-from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import WALL_OFFSET_MS
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.measured_exits import end, now
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.views import job_report, timeline
 from trimast.master.views.events import ClusterHistory, LogEvent, Subject
 from trimast.master.views.job_definition import define_job
 from trimast.master.views.job_report import JobReport, report_job
 from trimast.master.views.timeline import Timeline, build_timeline
-from trimast.model.ids import TaskId
-from trimast.model.status_update import RunSummary, StatusReason
-from trimast.model.task_lifecycle import TaskState
+from trimast.model.status_update import StatusReason
 
 T = TypeVar("T")
 
@@ -30,10 +27,6 @@ def finish_steps(steps: Generator[None, None, T]) -> T:
             return result
 
 
-def now(cluster: JobCluster) -> int:
-    return cluster.now_ms + WALL_OFFSET_MS
-
-
 def report(cluster: JobCluster) -> JobReport:
     return finish_steps(report_job(cluster.registry, cluster.job(), None, now(cluster)))
 
@@ -43,28 +36,6 @@ def start(cpus: int = 2, **fields: object) -> JobCluster:
     cluster.connect("a1", an_agent(cpus=cpus))
     cluster.submit(**fields)
     return cluster
-
-
-def end(
-    cluster: JobCluster,
-    task_id: str,
-    run_ms: int = 2_000,
-    error: str = "",
-    exit_code: int = 1,
-    reason: StatusReason | None = None,
-    **measured: int,
-) -> None:
-    agent_id = next(each for each, tasks in cluster.running.items() if task_id in tasks)
-    state = TaskState.FAILED if error else TaskState.FINISHED
-    peak, cpu_ms = measured.get("peak_mib", 0) << 20, measured.get("cpu_ms", 0)
-    update = replace(
-        cluster.ended(TaskId(task_id), state, agent_id),
-        summary=RunSummary(run_ms, peak, cpu_ms, error),
-        exit_code=exit_code if error else 0,
-        reason=reason,
-        timestamp_ms=now(cluster),
-    )
-    cluster.report_from(agent_id, update)
 
 
 def test_failures_are_grouped_by_status_and_line_whatever_its_numbers() -> None:

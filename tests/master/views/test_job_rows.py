@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import FRAMEWORK_INFO, a_task
-from tests.master.views.test_service_addresses import a_service, report
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import FRAMEWORK_INFO, a_task
+from tests.harness.leader.service_addresses import a_service, report
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.views.job_rows import (
     Calls,

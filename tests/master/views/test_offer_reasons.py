@@ -2,14 +2,14 @@
 
 from collections import Counter
 
-from tests.master.leader.test_operator_commands import ask
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
     STREAM,
     LedCluster,
     a_cluster_with_agent_and_framework,
 )
+from tests.harness.leader.operator_conversions import ask
 from trimast.master.leader.events import (
     CommandRequested,
     FrameworkDisconnected,

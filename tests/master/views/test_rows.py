@@ -3,9 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.api.listed import agent_rows, framework_rows, offer_rows, task_rows
-from tests.master.job_cluster import JobCluster
-from tests.master.led_cluster import (
+from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,
@@ -17,6 +16,7 @@ from tests.master.led_cluster import (
     a_report,
     a_task,
 )
+from tests.harness.master.listings import agent_rows, framework_rows, offer_rows, task_rows
 from trimast.master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.rows import TaskRow

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import FRAMEWORK, TASK
-from tests.master.registry.test_apply import a_story_with_a_task
+from tests.harness.leader.led_cluster import FRAMEWORK, TASK
+from tests.harness.registry.story import a_story_with_a_task
 from trimast.master.registry.usage import DAY_MS, UsageKey, record_usage
 from trimast.master.views.usage import UsageBy, UsageRow, usage_rows
 from trimast.model.ids import TaskKey

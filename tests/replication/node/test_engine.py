@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from tests.replication.lone_replica import LoneReplica, entries, lone_replica
+from tests.harness.replication.lone_replica import LoneReplica, entries, lone_replica
 from tests.simulation.raft.disk import failing
 from tests.simulation.raft.world import simulated
 from trimast.replication.node.fail_stop import Fatal, FatalCause

@@ -18,7 +18,7 @@ def import_all(name):
 
 import_all("trimast.replication")
 import_all("trimast.master")
-from tests.replication.real_cluster import real_cluster, surely_commit, until
+from tests.harness.replication.real_cluster import real_cluster, surely_commit, until
 
 class Unpickled(BaseException): ...
 

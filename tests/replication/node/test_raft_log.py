@@ -6,7 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.replication.real_cluster import Recorder, commit, real_cluster, surely_commit, until
+from tests.harness.replication.real_cluster import (
+    Recorder,
+    commit,
+    real_cluster,
+    surely_commit,
+    until,
+)
 from trimast.net.errors import CannotListen
 from trimast.replication.node.fail_stop import FatalCause
 from trimast.replication.node.raft_log import RaftLog

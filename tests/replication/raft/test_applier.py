@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from tests.replication.real_cluster import Recorder
+from tests.harness.replication.real_cluster import Recorder
 from tests.simulation.raft.disk import SimDisk
 from trimast.replication.config import PeerAddress, ReplicationConfig
 from trimast.replication.membership import Configuration, Member

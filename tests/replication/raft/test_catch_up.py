@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.replication.real_cluster import RealCluster, commit, real_cluster, until
+from tests.harness.replication.real_cluster import RealCluster, commit, real_cluster, until
 from trimast.replication.storage.snapshot_file import SnapshotDamaged
 
 SETTINGS: dict[str, Any] = {

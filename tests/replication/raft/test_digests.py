@@ -5,8 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.replication.lone_replica import LoneReplica, body_of, entries, info_of, lone_replica
-from tests.replication.real_cluster import Recorder, real_cluster, surely_commit, until
+from tests.harness.replication.lone_replica import (
+    LoneReplica,
+    body_of,
+    entries,
+    info_of,
+    lone_replica,
+)
+from tests.harness.replication.real_cluster import Recorder, real_cluster, surely_commit, until
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
 from trimast.replication.config import MIB

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.replication.lone_replica import entries, lone_replica
+from tests.harness.replication.lone_replica import entries, lone_replica
 from tests.simulation.raft.world import World, simulated
 from trimast.replication.raft.elections import Elections
 from trimast.replication.transport import messages as msg

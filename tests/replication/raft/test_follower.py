@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.replication.lone_replica import entries, lone_replica
+from tests.harness.replication.lone_replica import entries, lone_replica
 from trimast.replication.raft.follower import Follower
 from trimast.replication.transport import messages as msg
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.replication.lone_replica import LoneReplica, body_of, info_of, lone_replica
+from tests.harness.replication.lone_replica import LoneReplica, body_of, info_of, lone_replica
 from tests.simulation.raft.replica import DISK_SYNC_S
 from tests.simulation.raft.world import simulated
 from trimast.replication.raft.leader import Progress

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.replication.lone_replica import lone_replica
+from tests.harness.replication.lone_replica import lone_replica
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
 from trimast.replication.raft.elections import Elections

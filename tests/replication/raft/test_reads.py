@@ -1,6 +1,6 @@
 """A read sees every write that was acknowledged before it began."""
 
-from tests.replication.lone_replica import body_of
+from tests.harness.replication.lone_replica import body_of
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
 from trimast.replication.replicated_log import ReadOutcome, ReadReady, ReadRefusalCause, ReadRefused

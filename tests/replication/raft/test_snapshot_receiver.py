@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from tests.replication.lone_replica import LoneReplica, entries, info_of, lone_replica
+from tests.harness.replication.lone_replica import LoneReplica, entries, info_of, lone_replica
 from tests.simulation.raft.commands import CapturedCommands
 from tests.simulation.raft.disk import SimDisk
 from trimast.replication.storage.snapshot_file import SnapshotInfo

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.replication.lone_replica import body_of
+from tests.harness.replication.lone_replica import body_of
 from tests.simulation.raft.disk import failing
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from msgspec import structs
 
-from tests.replication.recovery.test_inspection import (
+from tests.harness.replication.data_directory import (
     CONFIGURATION,
     IDENTITY,
     a_data_directory,

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.harness.replication.random_configurations import configurations
 from tests.simulation.raft.disk import SimDisk
 from trimast.replication.config import PeerAddress
 from trimast.replication.membership import BLANK, Configuration, Member
@@ -22,12 +23,6 @@ from trimast.replication.storage.configuration_codec import (
     store_configuration,
 )
 
-numbers = st.integers(0, 2**62 - 1)
-texts = st.text(max_size=NOTE_CHARACTERS_MAX)
-addresses = st.builds(PeerAddress, texts, st.integers(0, 65_535))
-names = st.from_regex(r"[a-z0-9]{1,8}", fullmatch=True)
-groups = st.dictionaries(names, st.builds(Member, texts, addresses, texts), max_size=MEMBERS_MAX)
-configurations = st.builds(Configuration, numbers, groups, groups, numbers, numbers)
 A = Member("disk", PeerAddress("10.0.0.1", 5053), "note")
 
 

@@ -2,46 +2,16 @@
 
 import errno
 from pathlib import Path
-from random import Random
 
 import pytest
 
+from tests.harness.replication.wal import add, new_disk, open_wal, payloads, segment_names, sync
 from tests.simulation.raft.disk import SimDisk, failing
-from trimast.replication.storage.files import Directory, OsDirectory
+from trimast.replication.storage.files import OsDirectory
 from trimast.replication.storage.term_file import TermFile
 from trimast.replication.storage.wal import Wal
 from trimast.replication.storage.wal_format import WalDamaged
 from trimast.replication.storage.wal_segments import flush_now
-
-SEGMENT_BYTES = 65_536
-
-
-def new_disk(*, ahead_bytes: int = 0, seed: int = 0) -> SimDisk:
-    disk = SimDisk(Random(seed), ahead_bytes=ahead_bytes)
-    TermFile.create(disk)
-    return disk
-
-
-def open_wal(directory: Directory) -> Wal:
-    return Wal(directory, segment_bytes_max=SEGMENT_BYTES)
-
-
-def add(wal: Wal, *payloads: bytes, term: int = 1) -> None:
-    for payload in payloads:
-        wal.add(b"\x01" + payload, wal.last_index + 1, term)
-
-
-def sync(wal: Wal) -> None:
-    assert not wal.is_flushed
-    flush_now(wal)
-
-
-def payloads(wal: Wal) -> list[bytes]:
-    return [command[1:] for command, _, _ in wal[:]]
-
-
-def segment_names(disk: SimDisk) -> list[str]:
-    return [name for name in disk.names() if name.endswith(".wal")]
 
 
 def test_synced_entries_survive_a_power_failure() -> None:

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from tests.replication.storage.test_wal import add, new_disk, open_wal, segment_names, sync
+from tests.harness.replication.wal import add, new_disk, open_wal, segment_names, sync
 from tests.simulation.raft.commands import CapturedCommands
 from tests.simulation.raft.disk import SimDisk
 from trimast.replication.storage.snapshot_file import SnapshotDamaged, SnapshotInfo

@@ -2,14 +2,7 @@
 
 import pytest
 
-from tests.replication.storage.test_wal import (
-    add,
-    new_disk,
-    open_wal,
-    payloads,
-    segment_names,
-    sync,
-)
+from tests.harness.replication.wal import add, new_disk, open_wal, payloads, segment_names, sync
 from tests.simulation.raft.disk import PowerLoss, SimDisk, losing_power_at
 from trimast.replication.storage.wal_format import WalDamaged
 

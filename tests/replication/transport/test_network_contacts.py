@@ -2,8 +2,8 @@
 
 import asyncio
 
-from tests.replication.real_cluster import free_ports, until
-from tests.replication.transport.test_network import GOOD, Dial, User, config, run, running
+from tests.harness.replication.network import GOOD, Dial, User, config, run, running
+from tests.harness.replication.real_cluster import free_ports, until
 from trimast.replication.config import PeerAddress
 from trimast.replication.transport.network import Network
 

@@ -3,8 +3,6 @@
 import asyncio
 import os
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -12,8 +10,8 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from tests.replication import certificates
-from tests.replication.certificates import (
+from tests.harness.replication import certificates
+from tests.harness.replication.certificates import (
     BLUE,
     OTHER_BLUE,
     UncheckedTls,
@@ -24,8 +22,8 @@ from tests.replication.certificates import (
     issued,
     master,
 )
-from tests.replication.real_cluster import commit, free_ports, real_cluster, until
-from tests.replication.transport.test_network import Client, User, config
+from tests.harness.replication.network import Client, User, config, link
+from tests.harness.replication.real_cluster import commit, free_ports, real_cluster, until
 from trimast.auth.authority import Issued
 from trimast.model.identity import Identity, IdentityKind
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
@@ -37,17 +35,6 @@ from trimast.replication.transport.network import Network
 from trimast.replication.transport.tls import LinkTls
 
 GOOD = wire.encode(Envelope(1, 0, Stale()))
-
-
-@asynccontextmanager
-async def link(name: str, ports: dict[str, int], tls: LinkTls | None) -> AsyncIterator[User]:
-    user = User()
-    net = Network(config(name, ports), user, random=Random(), observer=user, tls=tls)
-    net.start()
-    try:
-        yield user
-    finally:
-        await net.close()
 
 
 def words_of(logs: list[Any], side: str) -> str:

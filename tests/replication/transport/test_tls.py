@@ -9,8 +9,8 @@ from random import Random
 
 import pytest
 
-from tests.replication import certificates
-from tests.replication.certificates import (
+from tests.harness.replication import certificates
+from tests.harness.replication.certificates import (
     BLUE,
     OTHER_BLUE,
     early,
@@ -20,9 +20,8 @@ from tests.replication.certificates import (
     issued,
     master,
 )
-from tests.replication.real_cluster import free_ports, until
-from tests.replication.transport.test_network import User, config
-from tests.replication.transport.test_network_tls import link
+from tests.harness.replication.network import User, config, link
+from tests.harness.replication.real_cluster import free_ports, until
 from trimast.auth.authority import Authority, Issued
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.identity import Identity, IdentityKind

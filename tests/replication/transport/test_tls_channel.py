@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.replication.certificates import good_tls, master
+from tests.harness.replication.certificates import good_tls, master
 from trimast.replication.transport.tls_channel import (
     TlsChannel,
     TlsFailed,

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.replication.storage.test_configuration_codec import configurations
+from tests.harness.replication.random_configurations import configurations
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
 from trimast.replication.membership import Configuration
 from trimast.replication.storage.snapshot_file import SnapshotInfo

@@ -4,50 +4,10 @@ The number is that of the scenario. Executors are covered in `tests/agent/core/e
 processes in `tests/integration/`.
 """
 
-from collections.abc import Callable
-
 from tests.simulation.cluster.agent_actor import AgentActor
-from tests.simulation.cluster.story import Story
+from tests.simulation.cluster.stage import Stage
 from trimast.model.ids import TaskId
 from trimast.model.task_lifecycle import TaskState
-
-Condition = Callable[[], bool]
-
-
-class Stage(Story):
-    """A story without faults, except those that a test causes."""
-
-    def __init__(self, tasks: int = 1) -> None:
-        super().__init__(seed=0)
-        self.begin()
-        self.framework.wanted = tasks
-        self.framework.has_whims = False
-        for agent in self.agents:
-            agent.processes.last_forever = True
-
-    def until(self, condition: Condition, within_ms: int = 20_000) -> None:
-        end_ms = self.world.now_ms + within_ms
-        while not condition():
-            assert self.world.now_ms < end_ms, f"not within {within_ms} ms"
-            self.wait(10)
-
-    def wait(self, for_ms: int) -> None:
-        self.world.run_until(self.world.now_ms + for_ms)
-
-    def until_all(self, state: TaskState, within_ms: int = 20_000) -> None:
-        states = self.framework.states
-        wanted = self.framework.wanted
-        self.until(lambda: list(states.values()).count(state) >= wanted, within_ms)
-
-    @property
-    def starts(self) -> int:
-        return sum(sum(agent.processes.starts.values()) for agent in self.agents)
-
-    def depose(self) -> None:
-        newest = self.masters.newest
-        assert newest is not None
-        self.masters.end(newest)
-        self.masters.elect()
 
 
 def staged(tasks: int = 1) -> tuple[Stage, AgentActor, TaskId]:

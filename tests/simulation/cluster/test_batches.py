@@ -7,10 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.simulation.cluster.test_cluster_stories import (
-    test_every_launch_finishes_once_and_all_resources_are_freed as story_holds,
-)
-from tests.simulation.cluster.test_cluster_stories import told
+from tests.simulation.cluster.verdicts import check_story, told
 from tests.simulation.seeds import with_long
 from trimast.master.leader.frameworks import accept_steps, paced_responses, subscription
 
@@ -29,4 +26,4 @@ def one_by_one(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 @pytest.mark.parametrize("seed", with_long(SEEDS, short=SEEDS[5]))
 def test_every_launch_finishes_once_with_the_smallest_batches(seed: int) -> None:
-    story_holds(seed)
+    check_story(seed)

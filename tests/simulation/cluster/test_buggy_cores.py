@@ -11,8 +11,12 @@ import structlog
 from tests.simulation.cluster.bugs import Bugs
 from tests.simulation.cluster.job_story import JobStory
 from tests.simulation.cluster.story import Story
-from tests.simulation.cluster.test_cluster_stories import SEEDS, assert_all_finished, seeds
-from tests.simulation.cluster.test_job_stories import assert_one_result_each
+from tests.simulation.cluster.verdicts import (
+    SEEDS,
+    assert_all_finished,
+    assert_one_result_each,
+    seeds,
+)
 from tests.simulation.seeds import with_long
 from trimast.master.server import registry_log
 

@@ -8,25 +8,14 @@ from functools import cache
 
 import pytest
 
-from tests.simulation.cluster.job_story import (
-    FLAKY,
-    GANG,
-    LAST,
-    ONCE,
-    QUICK,
-    SCHEDULE,
-    SERVICE,
-    SURE,
-    JobStory,
-)
-from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS
+from tests.simulation.cluster.job_story import JobStory
+from tests.simulation.cluster.verdicts import SEED, SEEDS, assert_one_result_each
 from tests.simulation.seeds import with_long
 from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.jobs import stops as stopping_by_leader
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs import lifecycle, reports
 from trimast.master.registry.jobs.lifecycle import AttemptOutcome
-from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import Participant, TaskRecord
@@ -48,31 +37,6 @@ def told(seed: int) -> JobStory:
 )
 def test_every_instance_has_one_result(seed: int) -> None:
     assert_one_result_each(told(seed))
-
-
-def assert_one_result_each(story: JobStory) -> None:
-    seed = story.seed
-    jobs = story.masters.registry_log.state.jobs
-    states = {name: jobs.state_of(job) for name, job in jobs.records.items()}
-    assert states[SURE] is JobState.DONE, f"seed {seed}: {story.job(SURE)}"
-    assert states[GANG] is JobState.DONE, f"seed {seed}: {story.job(GANG)}"
-    assert states[SERVICE] is JobState.CANCELLED, f"seed {seed}: {story.job(SERVICE)}"
-    updated = story.service_at_end
-    assert updated is not None
-    assert updated.info.template.command.value == LAST, f"seed {seed}: {updated}"
-    assert not updated.is_updating, f"seed {seed}: {updated}"
-    assert story.versions_at_end == [updated.version] * 2, f"seed {seed}"
-    runs = [name for name in jobs.records if name.startswith(f"{SCHEDULE}@")]
-    assert [states[name] for name in runs] == [JobState.DONE], f"seed {seed}: {runs}"
-    for name in (SURE, FLAKY, ONCE, QUICK, *runs):
-        job, codes = story.job(name), story.exit_codes(name)
-        assert job.done + job.number_failed == job.info.count, f"seed {seed}: {job}"
-        succeeded = {number for number, ended in codes.items() if 0 in ended}
-        assert job.done <= len(succeeded), f"seed {seed}: {name} counts more than has succeeded"
-    for name in (ONCE, QUICK):
-        assert all(len(codes) == 1 for codes in story.exit_codes(name).values()), f"seed {seed}"
-    assert [agent.processes.running for agent in story.agents] == [{}, {}], f"seed {seed}"
-    assert story.masters.registry_log.state.tasks == {}
 
 
 def done_when_started(patch: pytest.MonkeyPatch) -> None:

@@ -7,10 +7,7 @@ from msgspec.structs import replace
 
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.processes import Processes
-from tests.simulation.cluster.test_cluster_stories import (
-    test_every_launch_finishes_once_and_all_resources_are_freed as story_holds,
-)
-from tests.simulation.cluster.test_cluster_stories import told
+from tests.simulation.cluster.verdicts import check_story, told
 from trimast.agent.core.effects import FindProcess, WriteRecords
 from trimast.agent.core.events import ProcessMissing, RecordsWritten
 from trimast.master.leader.agents import registration
@@ -112,7 +109,7 @@ def test_a_wrong_variant_is_caught(variant: Patch, monkeypatch: pytest.MonkeyPat
     try:
         for seed in range(SEEDS):
             try:
-                story_holds(seed)
+                check_story(seed)
             except Exception:
                 return  # Caught by a check, or because the run got stuck.
     finally:

@@ -6,8 +6,8 @@ The numbers are those of the scenarios, the names those of Mesos' own tests.
 import pytest
 
 from tests.simulation.cluster.reserving_actor import ReservingActor
+from tests.simulation.cluster.stage import Stage
 from tests.simulation.cluster.story import Story
-from tests.simulation.cluster.test_agent_recovery import Stage
 from tests.simulation.seeds import with_long
 from trimast.model.ids import FrameworkId, OperationId
 from trimast.model.operation import OperationState

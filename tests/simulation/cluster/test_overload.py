@@ -10,13 +10,13 @@ from typing import Final
 
 import pytest
 
-from tests.master.leader.jobs.random_jobs import parse
+from tests.harness.leader.random_jobs import parse
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.masters import SETTINGS, ActiveLeader
 from tests.simulation.cluster.overload import OverloadedMasters
 from tests.simulation.cluster.story import TOTAL, TROUBLE_MS, Story
-from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS, assert_all_finished
+from tests.simulation.cluster.verdicts import SEED, SEEDS, assert_all_finished
 from tests.simulation.seeds import with_long
 from trimast.master.leader.effects import LeaderEffect, LogAgentLoss
 from trimast.master.leader.events import CommandRequested

@@ -13,21 +13,15 @@ from zlib import crc32
 
 import pytest
 
-from tests.master.leader.jobs import invariants
-from tests.master.leader.jobs import test_invariants as variants
-from tests.master.leader.jobs.monitors import MonitoredLeader, RegistryMonitor, shorten_delays
-from tests.master.leader.jobs.random_jobs import (
-    ROLES,
-    SET_SECRET,
-    change_fields,
-    draw_fields,
-    parse,
-)
+from tests.harness.leader import faulty_schedulers as variants
+from tests.harness.leader import invariants
+from tests.harness.leader.monitors import MonitoredLeader, RegistryMonitor, shorten_delays
+from tests.harness.leader.random_jobs import ROLES, SET_SECRET, change_fields, draw_fields, parse
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.masters import SETTINGS
 from tests.simulation.cluster.story import TROUBLE_MS, Story
-from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS
+from tests.simulation.cluster.verdicts import SEED, SEEDS
 from tests.simulation.seeds import with_long
 from trimast.agent.core.effects import StartProcess
 from trimast.master.leader.events import CommandRequested

@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from tests.simulation.linearizability.checker import Operation, is_linearizable
+from tests.simulation.linearizability.histories import BAD, GOOD
 from tests.simulation.linearizability.models import Read, Register, Write
-from tests.simulation.linearizability.test_checker import BAD, GOOD
 from tests.simulation.linearizability.zones import fits_some_order
 
 

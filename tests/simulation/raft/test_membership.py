@@ -1,12 +1,11 @@
 """Members are added, removed and replaced, and come back with other disks. No commit is lost."""
 
 import dataclasses
-from collections.abc import Callable
 
 import pytest
 
 from tests.simulation.raft import replica
-from tests.simulation.raft.replica import Replica
+from tests.simulation.raft.forgetful_disk import check_forgetful_disk, commit, have_all, leader_of
 from tests.simulation.raft.world import World, address_of, simulated
 from trimast.replication.membership import (
     ChangeOutcome,
@@ -14,28 +13,11 @@ from trimast.replication.membership import (
     ChangeRefused,
     MembershipChanged,
 )
-from trimast.replication.replicated_log import Committed
 
 
 def wait_for(world: World, outcomes: list[ChangeOutcome], *, within_s: float = 60.0) -> object:
     assert world.run(within_s, until=lambda: bool(outcomes)), "not answered"
     return outcomes[0]
-
-
-def leader_of(world: World) -> Replica:
-    assert world.run(10.0, until=lambda: world.leader() is not None), "nobody leads"
-    leader = world.leader()
-    assert leader is not None
-    return leader
-
-
-def commit(world: World, command: bytes) -> None:
-    for _ in range(20):
-        outcomes = world.propose(leader_of(world), command)
-        assert world.run(15.0, until=lambda outcomes=outcomes: bool(outcomes))  # type: ignore[misc]
-        if isinstance(outcomes[0], Committed):
-            return
-    raise AssertionError("nothing can be committed")
 
 
 def change(world: World, *, add: str = "", remove: str = "") -> float:
@@ -52,13 +34,6 @@ def change(world: World, *, add: str = "", remove: str = "") -> float:
 
 def members(world: World, name: str) -> str:
     return "".join(world.replicas[name].membership.configuration.members)
-
-
-def have_all(world: World, names: str) -> Callable[[], bool]:
-    return lambda: all(
-        world.replicas[n].is_up and world.ledger.acknowledged == world.replicas[n].state
-        for n in names
-    )
 
 
 def test_a_cluster_grows_from_one_to_five_and_shrinks_to_three() -> None:
@@ -172,35 +147,8 @@ def test_a_change_that_changes_nothing_seals_nothing() -> None:
 
 @pytest.mark.parametrize("old_copy", [False, True])
 def test_a_disk_that_forgot_votes_only_when_it_is_named_again(old_copy: bool) -> None:
-    """N13: a disk is emptied or rolled back, and the only other replica with the last write
-    dies."""
-    with simulated(8, "abc") as world:
-        commit(world, b"before")
-        leader = leader_of(world)
-        victim, other = (world.replicas[n] for n in sorted({*"abc"} - {leader.name}))
-        copy = victim.disk.copy() if old_copy else {}
-        victim.crash(power=False)
-        victim.start()
-        leader_of(world)
-        world.run(1.0)
-        other.crash(power=False)
-        commit(world, b"kept by two")
-        victim.crash(power=True)
-        victim.get_another_disk(copy)
-        world.run(1.0)
-        leader.crash(power=True)
-        other.start()
-        victim.start()
-        world.run(20.0)
-        # Only a stopped replica has the write, so these two must not elect a leader.
-        assert world.leader() is None
-        assert b"kept by two" not in other.state
-        leader.start()
-        commit(world, b"after")
-        assert world.run(20.0, until=have_all(world, "abc"))
-        assert world.ledger.acknowledged == [b"before", b"kept by two", b"after"]
-        assert world.run(20.0, until=lambda: victim.engine.membership().is_voter)
-        assert victim.membership.configuration.number > 1
+    """N13."""
+    check_forgetful_disk(old_copy)
 
 
 def test_an_old_copy_of_a_disk_is_detected_by_its_missing_entries() -> None:

@@ -5,13 +5,11 @@ from typing import Any
 
 import pytest
 
+from tests.simulation.raft.forgetful_disk import check_forgetful_disk
+from tests.simulation.raft.frequent_snapshots import SETTINGS
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.nemesis import Story
 from tests.simulation.raft.profiles import PROFILES, Profile
-from tests.simulation.raft.test_membership import (
-    test_a_disk_that_forgot_votes_only_when_it_is_named_again as story_of_a_forgetful_disk,
-)
-from tests.simulation.raft.test_snapshots import SETTINGS
 from tests.simulation.raft.world import simulated
 from trimast.replication.membership import Configuration
 from trimast.replication.node.engine import Engine
@@ -226,11 +224,11 @@ def test_a_vote_by_name_instead_of_by_disk_is_noticed(monkeypatch: pytest.Monkey
     """N13: if an emptied disk votes, one crash loses an acknowledged write."""
     monkeypatch.setattr(Configuration, "is_voter", lambda self, name, disk_id: name in self.members)
     with pytest.raises(AssertionError):
-        story_of_a_forgetful_disk(old_copy=False)
+        check_forgetful_disk(old_copy=False)
 
 
 def test_an_undetected_old_copy_of_a_disk_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(MembershipStore, "newest_start_seen", lambda self, peer, info: None)
     monkeypatch.setattr(RollbackDetector, "is_rolled_back", lambda self, peer, info: False)
     with pytest.raises(AssertionError):
-        story_of_a_forgetful_disk(old_copy=True)
+        check_forgetful_disk(old_copy=True)

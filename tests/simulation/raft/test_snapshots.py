@@ -4,10 +4,10 @@ SNAPSHOT_SEEDS=500 runs more seeds than usual; SEED=7 runs that one alone.
 """
 
 import os
-from typing import Any
 
 import pytest
 
+from tests.simulation.raft.frequent_snapshots import SETTINGS
 from tests.simulation.raft.nemesis import Story
 from tests.simulation.raft.profiles import PROFILES
 from tests.simulation.raft.world import simulated
@@ -15,12 +15,6 @@ from tests.simulation.seeds import with_long
 
 SEEDS = int(os.environ.get("SNAPSHOT_SEEDS", "80"))
 SEED = os.environ.get("SEED")
-SETTINGS: dict[str, Any] = {
-    "snapshot_after_entries": 50,
-    "snapshot_retry_ms": 500,
-    "trailing_entries": 5,
-    "transfer_chunk_bytes": 16 * 1024,
-}
 runs: list[tuple[int, int]] = []
 
 

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.other_user import start_as_nobody
+from tests.harness.other_user import start_as_nobody
 from trimast.auth.allowed_users import PortOwners
 
 LISTEN = """

@@ -5,7 +5,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.other_user import NOBODY, connected_as_nobody
+from tests.harness.other_user import NOBODY, connected_as_nobody
 from trimast.auth.connection_owner import ConnectionOwners, SocketAddress, is_over_loopback
 
 Ends = tuple[SocketAddress, SocketAddress]

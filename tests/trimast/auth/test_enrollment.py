@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 from cryptography import x509
 
-from tests.trimast.auth.certificates import authority, issued
+from tests.harness.certificates import authority, issued
 from trimast.auth.authority import key_to_pem, new_key
 from trimast.auth.certificates import key_digest
 from trimast.auth.enrollment import CannotEnroll, Enrolled, join, load_or_create_key

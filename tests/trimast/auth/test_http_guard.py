@@ -12,8 +12,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from tests.other_user import run_as_nobody
-from tests.trimast.auth.certificates import NOW, Known, authority
+from tests.harness.certificates import NOW, Known, authority
+from tests.harness.other_user import run_as_nobody
 from trimast.auth.access_log import NAME, AccessLog
 from trimast.auth.client_context import context_trusting
 from trimast.auth.http_guard import (

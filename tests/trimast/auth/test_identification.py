@@ -6,7 +6,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from tests.trimast.auth.certificates import NOW, Known, authority, issued
+from tests.harness.certificates import NOW, Known, authority, issued
 from trimast.auth.authority import Authority
 from trimast.auth.identification import Identifier
 from trimast.auth.principal import Principal, Unidentified

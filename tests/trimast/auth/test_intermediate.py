@@ -1,54 +1,18 @@
-from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address, ip_network
-from typing import Any
 
 import pytest
 from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from tests.harness.company_ca import NOW, ROOT, Ca
 from trimast.auth.authority import Authority, NoAuthority, Seal, is_generated, key_to_pem, new_key
 from trimast.auth.intermediate import _check_handshake, import_authority
 from trimast.master.auth.certificates import Signer
 from trimast.model.identity import Identity, IdentityKind
 
-NOW = datetime.now(UTC)
 M1 = Identity("blue", IdentityKind.MASTER, "m1")
-
-
-class Ca:
-    def __init__(
-        self,
-        name: str,
-        issuer: "Ca | None" = None,
-        *extensions: x509.ExtensionType,
-        days: int = 100,
-        is_ca: bool = True,
-        path_length: int | None = None,
-        key: Any = None,
-    ) -> None:
-        self.key = key or new_key()
-        self.name = x509.Name.from_rfc4514_string(f"CN={name}")
-        builder = x509.CertificateBuilder(
-            (issuer or self).name,
-            self.name,
-            self.key.public_key(),
-            x509.random_serial_number(),
-            NOW.replace(tzinfo=None) - timedelta(days=9),
-            NOW.replace(tzinfo=None) + timedelta(days=days),
-        ).add_extension(x509.BasicConstraints(is_ca, path_length), critical=True)
-        for each in extensions:
-            builder = builder.add_extension(each, critical=False)
-        self.certificate = builder.sign((issuer or self).key, hashes.SHA256())
-        self.pem = self.certificate.public_bytes(serialization.Encoding.PEM)
-        self.chain: bytes = self.pem + (issuer.chain if issuer else b"")
-
-    def imported(self) -> Authority:
-        return import_authority("blue", self.chain, key_to_pem(self.key), now=NOW)
-
-
-ROOT = Ca("root")
 
 
 def test_the_root_verifies_certificates_but_only_the_intermediate_is_trusted() -> None:

@@ -9,7 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from tests.other_user import connected_as_nobody, skip_unless_root
+from tests.harness.other_user import connected_as_nobody, skip_unless_root
 from trimast.auth.allowed_users import UnknownUser, name_of
 from trimast.auth.connection_owner import SocketAddress
 from trimast.auth.local_users import LocalUsers

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.trimast.cli.command import trimast
+from tests.harness.clients.command import trimast
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.trimast.cli.command import ROOT
+from tests.harness.clients.command import ROOT
 from trimast.auth.identity_directory import write_identity
 from trimast.auth.known_clusters import link_master
 from trimast.cli.connection import resolve_masters

@@ -1,7 +1,7 @@
 """Listings of masters, agents, frameworks, tasks and offers, as tables and JSON."""
 
-from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, a_row, run
+from tests.harness.clients.command import trimast
+from tests.harness.clients.fake_master import FakeMaster, a_row, run
 from trimast.cli.cluster import frameworks
 from trimast.master.views.rows import AgentRow, TaskRow
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.trimast.cli.command import ROOT, CommandResult, trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
-from tests.trimast.jobs.fake_jobs import a_job, an_instance, details
+from tests.harness.clients.command import ROOT, CommandResult, trimast
+from tests.harness.clients.fake_jobs import a_job, an_instance, details
+from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.local.cluster_file import plan_cluster, save
 
 

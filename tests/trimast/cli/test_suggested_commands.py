@@ -7,7 +7,7 @@ import click
 import pytest
 
 import trimast.cli
-from tests.test_operating_page import ROOT, texts_of
+from tests.harness.sources import ROOT, texts_of
 from trimast.cli.__main__ import cli
 from trimast.model.identity import IdentityKind
 

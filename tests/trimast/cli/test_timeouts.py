@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 import pytest
 
-from tests.trimast.cli.command import CommandResult, trimast
-from tests.trimast.framework.fake_master import FakeMaster, a_row
+from tests.harness.clients.command import CommandResult, trimast
+from tests.harness.clients.fake_master import FakeMaster, a_row
 from trimast.cli.__main__ import cli
 from trimast.master.views.rows import AgentRow, TaskRow
 from trimast.model.identity import IdentityKind

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
+from tests.harness.clients.command import trimast
+from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.net.errors import NO_EFFECT
 
 NOWHERE = "127.0.0.1:1"

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from tests.trimast.framework.fake_master import FRAMEWORK, FakeMaster, an_update, run, uuid
-from tests.trimast.framework.recorder import Recorder, driver_of, launch_one, subscribe, wait_in
+from tests.harness.clients.fake_master import FRAMEWORK, FakeMaster, an_update, run, uuid
+from tests.harness.clients.recorder import Recorder, driver_of, launch_one, subscribe, wait_in
 from trimast.framework import (
     DriverSettings,
     FrameworkRefused,

@@ -1,14 +1,7 @@
 """The driver during a failover: reconciliation, invalid offers, and callbacks."""
 
-from tests.trimast.framework.fake_master import (
-    FRAMEWORK,
-    FakeMaster,
-    an_update,
-    offer_ids,
-    run,
-    uuid,
-)
-from tests.trimast.framework.recorder import Recorder, driver_of, launch_one, subscribe
+from tests.harness.clients.fake_master import FRAMEWORK, FakeMaster, an_update, offer_ids, run, uuid
+from tests.harness.clients.recorder import Recorder, driver_of, launch_one, subscribe
 from trimast.framework import SchedulerDriver, TaskState
 from trimast.mesos.codecs.statuses import task_state_from_number
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call

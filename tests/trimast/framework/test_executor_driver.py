@@ -5,10 +5,10 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from tests.agent.core.executors.one_executor import EXECUTOR
-from tests.agent.mesos.test_executor_api import Served, served
-from tests.agent.one_agent import EPOCH, KEY, LINK
-from tests.agent.server.conditions import until
+from tests.harness.agent.executor_api import Served, served
+from tests.harness.agent.one_agent import EPOCH, KEY, LINK
+from tests.harness.agent.one_executor import EXECUTOR
+from tests.harness.conditions import until
 from trimast.agent.core.effects import CloseExecutorStream
 from trimast.agent.core.events import KillTasks, Order, OrderReceived
 from trimast.framework import Executor, ExecutorDriver, NoAgent, TaskId, TaskInfo, TaskState

@@ -3,8 +3,8 @@ from random import Random
 import grpc
 import pytest
 
-from tests.trimast.framework.fake_master import FakeMaster, run
-from tests.trimast.framework.recorder import Recorder, driver_of, subscribe
+from tests.harness.clients.fake_master import FakeMaster, run
+from tests.harness.clients.recorder import Recorder, driver_of, subscribe
 from trimast.framework import DriverSettings, FrameworkRefused, Scheduler, SchedulerDriver
 from trimast.framework.failover import LEADER_CRASHES_MAX, LeaderCrashDetector, search_leader
 from trimast.model.ids import MasterId

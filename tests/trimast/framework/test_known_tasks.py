@@ -5,7 +5,7 @@ from typing import Final
 import pytest
 from msgspec.structs import replace
 
-from tests.trimast.framework.fake_master import AGENT, an_update, uuid
+from tests.harness.clients.fake_master import AGENT, an_update, uuid
 from trimast.framework.builders import command_task
 from trimast.framework.known_tasks import LOSSES_MAX, KnownTasks, Verdict
 from trimast.framework.launch import Launch

@@ -3,8 +3,8 @@
 import asyncio
 from dataclasses import replace
 
-from tests.trimast.framework.fake_master import FakeMaster, FakeStream, an_update, run, uuid
-from tests.trimast.framework.recorder import QUICK, Recorder, driver_of, launch_one, subscribe
+from tests.harness.clients.fake_master import FakeMaster, FakeStream, an_update, run, uuid
+from tests.harness.clients.recorder import QUICK, Recorder, driver_of, launch_one, subscribe
 from trimast.framework import (
     OperationState,
     OperationUpdate,

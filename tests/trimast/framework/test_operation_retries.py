@@ -2,7 +2,7 @@
 
 import asyncio
 
-from tests.trimast.framework.fake_master import AGENT, FRAMEWORK, FakeMaster, FakeStream, run
+from tests.harness.clients.fake_master import AGENT, FRAMEWORK, FakeMaster, FakeStream, run
 from trimast.framework import (
     Offer,
     OperationId,

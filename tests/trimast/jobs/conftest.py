@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.trimast.jobs.served_cluster import ServedCluster
+from tests.harness.clients.served_cluster import ServedCluster
 
 
 @pytest.fixture(name="served")

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from tests.trimast.framework.fake_master import FakeMaster
-from tests.trimast.jobs.fake_jobs import a_job, details
-from tests.trimast.net.fake_api import Received
-from tests.trimast.net.test_api_client import told
+from tests.harness.clients.fake_api import Received
+from tests.harness.clients.fake_jobs import a_job, details
+from tests.harness.clients.fake_master import FakeMaster
+from tests.harness.clients.fake_quorum import told
 from trimast import jobs
 from trimast.jobs import connections
 from trimast.jobs.api import JobApi

@@ -4,8 +4,8 @@ from functools import partial
 
 import pytest
 
-from tests.trimast.jobs.served_cluster import ServedCluster
-from tests.trimast.jobs.test_stored_files import EVE, get
+from tests.harness.clients.job_output import EVE, get
+from tests.harness.clients.served_cluster import ServedCluster
 from trimast.master.api import log_routes
 from trimast.master.api.log_routes import LogLine, select_lines
 

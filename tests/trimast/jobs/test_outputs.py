@@ -8,19 +8,15 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
+from tests.harness.clients.job_output import A1, A2, JOB, NAME, run
+from tests.harness.clients.served_cluster import ServedCluster
 from tests.simulation.seeds import with_long
-from tests.trimast.jobs.served_cluster import ServedCluster
 from trimast.auth.principal import Principal
-from trimast.cli.errors import Failed, cli_errors
-from trimast.cli.job.commands import job as job_commands
 from trimast.jobs import (
     ClusterError,
     FailedInstances,
-    Job,
-    JobFailed,
     NotFound,
     PartialResults,
     ResultsMissing,
@@ -30,23 +26,11 @@ from trimast.master.registry.agents import RemoveAgent
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.ids import AgentId, TaskId
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
-JOB, NAME = Job("job"), JobName("job")
-A1, A2 = AgentId("a1"), AgentId("a2")
 SEEDS = range(int(os.environ.get("SEEDS", "2")))
-
-
-def run(*arguments: str | Path) -> Result:
-    """Run `trimast job ...`. An expected error is its message on stderr."""
-    result = CliRunner().invoke(job_commands, list(map(str, arguments)))
-    if isinstance(result.exception, JobFailed | ClusterError):
-        with pytest.raises(Failed) as converted, cli_errors():
-            raise result.exception
-        result.stderr_bytes += str(converted.value).encode()
-    return result
 
 
 def spread(served: ServedCluster, count: int = 4, **fields: object) -> dict[int, AgentId]:

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from tests.master.views.test_job_report import end
-from tests.trimast.jobs.served_cluster import ServedCluster
-from tests.trimast.jobs.test_outputs import JOB, run
+from tests.harness.clients.job_output import JOB, run
+from tests.harness.clients.served_cluster import ServedCluster
+from tests.harness.leader.measured_exits import end
 from trimast.auth.principal import Principal
 from trimast.jobs import Conflict
 from trimast.model.access import Grant, Level

@@ -1,52 +1,32 @@
 """Readers and dependent jobs get exactly the deciding attempts from a result store."""
 
-import json
 import shutil
 import threading
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
-from urllib.error import HTTPError
-from urllib.parse import urlencode
-from urllib.request import urlopen
 
 import pytest
 from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
-from tests.trimast.jobs.served_cluster import ServedCluster
-from tests.trimast.jobs.test_outputs import A1, A2, JOB, NAME, run
+from tests.harness.clients.job_output import A1, A2, EVE, JOB, NAME, get, run
+from tests.harness.clients.served_cluster import ServedCluster
 from trimast.agent.results.inputs import download_input
 from trimast.agent.results.transfer import Transfer
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
-from trimast.auth.principal import Principal
 from trimast.cli.task.commands import task
 from trimast.jobs import ResultsMissing
 from trimast.master.registry.jobs.dependencies import locate_input, validate_inputs
-from trimast.model.access import Grant, Level
-from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskId
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.http_peer import HttpPeer
 
-EVE = Principal(IdentityKind.USER, "eve", Grant(Level.DEVELOPER))
 INSTANCE = "/v1/jobs/job/instances"
-
-
-def get(served: ServedCluster, route: str, **query: object) -> Any:
-    """Return the body of a master's response, decoded if it is JSON."""
-    try:
-        response = urlopen(f"http://{served.address}{route}?{urlencode(query)}", timeout=20)
-    except HTTPError as error:
-        response = error
-    with response:
-        is_json = response.headers.get_content_type() == "application/json"
-        return json.load(response) if is_json else response.read()
 
 
 def run_task(served: ServedCluster, *arguments: str) -> Result:

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.trimast.mesos.messages import messages, set_defaults
+from tests.harness.mesos.random_messages import messages, set_defaults
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.json_writer import json_pieces, message_to_json
 from trimast.protos.mesos.v1 import mesos_pb2

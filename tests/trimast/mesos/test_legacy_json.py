@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.master.led_cluster import a_task
+from tests.harness.leader.led_cluster import a_task
 from trimast.mesos.legacy_json import (
     description_document,
     flat_resources,

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
-from tests.agent.server.http_routes import giving_way, showing
+from tests.harness.agent.http_routes import giving_way, showing
 from trimast.agent.config import AgentConfig
 from trimast.master.config import MasterConfig
 from trimast.mesos.calls import Refusal

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.master.led_cluster import a_report
+from tests.harness.leader.led_cluster import a_report
 from trimast.mesos.codecs.resources import attributes_to_proto
 from trimast.mesos.codecs.statuses import status_to_proto
 from trimast.mesos.listings import (

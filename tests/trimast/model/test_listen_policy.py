@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.trimast.cli.command import trimast
+from tests.harness.clients.command import trimast
 from trimast.model.listen_policy import check_may_listen
 
 

@@ -1,7 +1,7 @@
 from hypothesis import given
-from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from tests.harness.random_resources import kinds
 from trimast.model.resource_kind import (
     Kind,
     VolumeName,
@@ -14,17 +14,6 @@ from trimast.model.resource_kind import (
     without_volumes,
 )
 from trimast.model.resources import Resources
-
-texts = st.text(min_size=1, max_size=8)
-volumes = st.builds(VolumeName, texts, texts)
-kinds = st.builds(
-    Kind,
-    st.sampled_from(["cpus", "disk", "ports"]),
-    st.sampled_from(["db", "a/b", "x-y"]),
-    st.text(max_size=4),
-    st.lists(st.tuples(texts, st.text(max_size=4)), max_size=2).map(lambda x: tuple(sorted(x))),
-    st.none() | volumes,
-) | st.builds(Kind, st.sampled_from(["cpus", "disk", "ports"]))
 
 FREE = Resources.of({"cpus": 2000, "disk": 1000}, {"ports": [(5, 9)]})
 OF_DB = rekeyed(

@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given
 
-from tests.trimast.model.test_resources import amounts
+from tests.harness.random_resources import amounts
 from trimast.model.resource_syntax import quantities_from_text, resources_from_text
 from trimast.model.resources import Resources
 

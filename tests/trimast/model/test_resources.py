@@ -4,16 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.harness.random_resources import _names, amounts
 from trimast.model.resources import NOTHING, Resources, milli_text, total_of, total_scalars
 
-_names = st.sampled_from(["cpus", "mem", "disk", "gpus"])
-_spans = st.tuples(st.integers(0, 60), st.integers(0, 20)).map(lambda s: (s[0], s[0] + s[1]))
-amounts = st.builds(
-    Resources.of,
-    st.dictionaries(_names, st.integers(0, 5_000), max_size=3),
-    st.dictionaries(st.just("ports"), st.lists(_spans, max_size=4), max_size=1),
-    st.dictionaries(st.just("zones"), st.lists(st.sampled_from("abcd"), max_size=3), max_size=1),
-)
 scalars = st.builds(Resources.of, st.dictionaries(_names, st.integers(0, 5_000), max_size=3))
 
 

@@ -1,9 +1,6 @@
 """The client follows the leader, and repeats a request only as often as is safe."""
 
-import asyncio
 import os
-import socket
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,7 +9,8 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.trimast.framework.fake_master import FakeMaster, run
+from tests.harness.clients.fake_master import FakeMaster
+from tests.harness.clients.fake_quorum import told
 from trimast.auth import renewal
 from trimast.auth.identity_directory import MASTERS_FILE, MASTERS_HEADER, write_masters
 from trimast.net import api_client
@@ -27,23 +25,6 @@ from trimast.net.errors import (
     OutcomeUnknown,
 )
 from trimast.net.http_server import json_error
-
-Story = Callable[[ApiClient, FakeMaster], object]
-
-
-def told(story: Story) -> Callable[[], None]:
-    """Turn a story into a test with a frozen master, a follower and the leader, in this order."""
-
-    async def main() -> None:
-        # The kernel accepts the connections of the frozen master, but it never responds.
-        with socket.create_server(("127.0.0.1", 0)) as frozen:
-            async with FakeMaster("m2", leads=False) as follower, FakeMaster() as leader:
-                follower.peers, leader.peers = [leader], [follower]
-                http = [f"127.0.0.1:{frozen.getsockname()[1]}", follower.http, leader.http]
-                with ApiClient([follower.address], 10, http=http) as api:
-                    await asyncio.to_thread(story, api, leader)
-
-    return lambda: run(main())
 
 
 @told

@@ -9,8 +9,8 @@ import grpc
 import grpc.aio
 import pytest
 
-from tests.trimast.net.cluster_of_fakes import master
-from tests.virtual_time_loop import run_in_virtual_time
+from tests.harness.clients.cluster_of_fakes import master
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.model.ids import MasterId
 from trimast.net.failover import (
     Heartbeats,

@@ -6,8 +6,8 @@ import grpc
 import grpc.aio
 import pytest
 
-from tests.trimast.net.cluster_of_fakes import master
-from tests.virtual_time_loop import run_in_virtual_time
+from tests.harness.clients.cluster_of_fakes import master
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.cli.errors import Failed, cli_errors
 from trimast.net.grpc_channel import batches, open_channel
 from trimast.process.clock import monotonic_ms

@@ -4,7 +4,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from tests.trimast.net.cluster_of_fakes import master
+from tests.harness.clients.cluster_of_fakes import master
 from trimast.net.errors import CannotListen
 from trimast.net.grpc_channel import open_channel
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX, new_grpc_server, start_grpc_server

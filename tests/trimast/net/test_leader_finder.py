@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from tests.trimast.net.cluster_of_fakes import master
+from tests.harness.clients.cluster_of_fakes import master
 from trimast.model.ids import MasterId
 from trimast.net import leader_finder
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader

@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import dataclass, field
 
-from tests.virtual_time_loop import run_in_virtual_time
+from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.process.core_runner import CoreRunner
 
 DAY_MS = 24 * 60 * 60 * 1000

@@ -7,7 +7,7 @@ from threading import get_ident
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.virtual_time_loop import VirtualTimeLoop
+from tests.harness.virtual_time_loop import VirtualTimeLoop
 from trimast.net.large_input import LARGE_BYTES, read_input, size_of
 from trimast.process import event_loop
 from trimast.process.event_loop import LoopWatch, Slice, Throttle, rest

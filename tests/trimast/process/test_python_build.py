@@ -4,7 +4,7 @@ import importlib
 import re
 from pathlib import Path
 
-from tests.test_tidy import name_of, sources
+from tests.harness.sources import name_of, sources
 
 MODULES = ("errno", "fcntl", "mmap", "os", "resource", "select", "signal", "socket", "time")
 

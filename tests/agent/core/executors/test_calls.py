@@ -2,21 +2,7 @@
 
 from dataclasses import replace
 
-from tests.agent.core.executors.one_executor import (
-    EXECUTOR,
-    FENCE,
-    METADATA,
-    NAME,
-    agent_with_executor,
-    agent_with_starting_executor,
-    executor_started,
-    reports,
-    status,
-    subscribes,
-    task_of,
-    told,
-)
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     AGENT,
     FRAMEWORK,
     INFO,
@@ -30,6 +16,20 @@ from tests.agent.one_agent import (
     said,
     uuid,
     welcome,
+)
+from tests.harness.agent.one_executor import (
+    EXECUTOR,
+    FENCE,
+    METADATA,
+    NAME,
+    agent_with_executor,
+    agent_with_starting_executor,
+    executor_started,
+    reports,
+    status,
+    subscribes,
+    task_of,
+    told,
 )
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import CloseExecutorStream, FindProcess

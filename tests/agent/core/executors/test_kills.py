@@ -1,7 +1,7 @@
 """Killing tasks that an executor runs."""
 
-from tests.agent.core.executors.one_executor import agent_with_executor, told
-from tests.agent.one_agent import KEY, of_type, said
+from tests.harness.agent.one_agent import KEY, of_type, said
+from tests.harness.agent.one_executor import agent_with_executor, told
 from trimast.agent.core.effects import KillProcess, TerminateProcess
 from trimast.agent.core.events import KillTasks
 from trimast.agent.core.executor_messages import EndTask

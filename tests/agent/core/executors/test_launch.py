@@ -3,7 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.core.executors.one_executor import (
+from tests.harness.agent.one_agent import (
+    KEY,
+    OTHER,
+    of_type,
+    on_disk,
+    records_in,
+    said,
+    welcomed_agent,
+)
+from tests.harness.agent.one_executor import (
     EXECUTOR,
     FENCE,
     INFO,
@@ -17,7 +26,6 @@ from tests.agent.core.executors.one_executor import (
     task_of,
     told,
 )
-from tests.agent.one_agent import KEY, OTHER, of_type, on_disk, records_in, said, welcomed_agent
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import StartProcess, WriteRecords
 from trimast.agent.core.events import KillTasks, RunTasks

@@ -1,13 +1,15 @@
 """An agent starts again whichever records about an executor and its tasks have reached the disk."""
 
-from tests.agent.core.executors.one_executor import (
-    EXECUTOR,
-    FENCE,
-    agent_with_executor,
-    reports,
-    run_by,
+from tests.harness.agent.one_agent import (
+    INFO,
+    KEY,
+    RULES,
+    CountedStamps,
+    records_in,
+    said,
+    welcomed_agent,
 )
-from tests.agent.one_agent import INFO, KEY, RULES, CountedStamps, records_in, said, welcomed_agent
+from tests.harness.agent.one_executor import EXECUTOR, FENCE, agent_with_executor, reports, run_by
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import ProcessExited, ProcessMissing
 from trimast.agent.core.recovery import recover

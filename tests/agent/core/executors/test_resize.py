@@ -3,17 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.core.executors.one_executor import (
-    EXECUTOR,
-    FENCE,
-    WHO,
-    agent_with_executor,
-    executor_started,
-    reports,
-    run_by,
-    task_of,
-)
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     INFO,
     KEY,
     OTHER,
@@ -23,6 +13,16 @@ from tests.agent.one_agent import (
     on_disk,
     said,
     welcomed_agent,
+)
+from tests.harness.agent.one_executor import (
+    EXECUTOR,
+    FENCE,
+    WHO,
+    agent_with_executor,
+    executor_started,
+    reports,
+    run_by,
+    task_of,
 )
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import ResizeProcess, SendToExecutor, StartProcess

@@ -2,18 +2,7 @@
 
 import pytest
 
-from tests.agent.core.executors.one_executor import (
-    EXECUTOR,
-    FENCE,
-    agent_with_executor,
-    agent_with_starting_executor,
-    reports,
-    run_by,
-    subscribes,
-    task_of,
-    told,
-)
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     KEY,
     LINK,
     OTHER,
@@ -23,6 +12,17 @@ from tests.agent.one_agent import (
     records_in,
     said,
     welcomed_agent,
+)
+from tests.harness.agent.one_executor import (
+    EXECUTOR,
+    FENCE,
+    agent_with_executor,
+    agent_with_starting_executor,
+    reports,
+    run_by,
+    subscribes,
+    task_of,
+    told,
 )
 from trimast.agent.core import events as ev
 from trimast.agent.core.dispatch import Agent

@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.core.executors.one_executor import (
+from tests.harness.agent.one_agent import AGENT, KEY, OTHER, of_type, on_disk, said, welcomed_agent
+from tests.harness.agent.one_executor import (
     EXECUTOR,
     FENCE,
     INFO,
@@ -12,7 +13,6 @@ from tests.agent.core.executors.one_executor import (
     subscribes,
     told,
 )
-from tests.agent.one_agent import AGENT, KEY, OTHER, of_type, on_disk, said, welcomed_agent
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import AgentEffect, LinkVolumes, StartProcess
 from trimast.agent.core.events import KillTasks, RunTasks, VolumesLinked

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     AGENT,
     INFO,
     KEY,

@@ -2,8 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.agent.core.executors.one_executor import EXECUTOR, FENCE, agent_with_executor, reports
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     FRAMEWORK,
     KEY,
     agent_with_running_task,
@@ -12,6 +11,7 @@ from tests.agent.one_agent import (
     said,
     uuid,
 )
+from tests.harness.agent.one_executor import EXECUTOR, FENCE, agent_with_executor, reports
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import ProcessExited
 from trimast.agent.core.tasks.completed import (

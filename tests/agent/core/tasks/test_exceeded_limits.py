@@ -1,6 +1,6 @@
 """Tasks that exceed their disk are killed, and fail for that reason."""
 
-from tests.agent.one_agent import KEY, OTHER, agent_with_running_task, records_in, said
+from tests.harness.agent.one_agent import KEY, OTHER, agent_with_running_task, records_in, said
 from trimast.agent.core.effects import KillProcess
 from trimast.agent.core.events import DiskExceeded, KillTasks, ProcessExited
 from trimast.agent.core.log_effects import LogTaskFinished

@@ -6,36 +6,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.one_agent import AGENT, on_disk, said, started, welcomed_agent
+from tests.harness.agent.job_tasks import KEY, agent_running
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import KillProcess, TerminateProcess
-from trimast.agent.core.events import (
-    DeadlinePassed,
-    MemoryExceeded,
-    ProcessExited,
-    RunTasks,
-    StopRequested,
-)
-from trimast.model.agent_link import RunTask
-from trimast.model.ids import JOBS, TaskId, TaskKey
-from trimast.model.jobs.info import run_info, task_of
-from trimast.model.jobs.parser import job_from_fields
+from trimast.agent.core.events import DeadlinePassed, MemoryExceeded, ProcessExited, StopRequested
 from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
-KEY = TaskKey(JOBS, TaskId("j.0.0"))
 EXIT = ProcessExited(KEY, 7, 0, None, summary=RunSummary(1, 2, 3, "line"))
-
-
-def agent_running(**fields: Any) -> Agent:
-    job = job_from_fields({"name": "j", "command": "true", **fields})
-    task = run_info(job, 0, 0, task_of(job, 0, 0, AGENT))
-    agent = welcomed_agent()
-    said(agent, RunTasks((RunTask(JOBS, task, 7, "user"),)))
-    on_disk(agent)
-    agent.handle(started(KEY), 0)
-    on_disk(agent)
-    return agent
 
 
 def report_after(agent: Agent, event: ProcessExited, now_ms: int = 0) -> StatusUpdate:

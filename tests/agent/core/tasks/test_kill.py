@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     EPOCH,
     FRAMEWORK,
     INFO,

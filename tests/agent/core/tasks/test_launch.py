@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     ADDRESS,
     AGENT,
     EPOCH,
@@ -20,6 +20,7 @@ from tests.agent.one_agent import (
     new_agent,
     of_type,
     on_disk,
+    prefetch,
     report,
     run_order,
     said,
@@ -31,7 +32,6 @@ from tests.agent.one_agent import (
 )
 from trimast.agent.core import effects as fx
 from trimast.agent.core import events as ev
-from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import RunTasks
 from trimast.agent.core.log_effects import LogTaskFinished, OrderRefusal, RefuseOrder
@@ -215,12 +215,6 @@ def test_a_stopping_agent_starts_nothing() -> None:
     agent.handle(ev.StopRequested(), 0)
     refusal = RefuseOrder(OrderRefusal.STOPPING, EPOCH, OTHER, 7)
     assert said(agent, run_order(OTHER)) == [refusal]
-
-
-def prefetch(agent: Agent) -> list[fx.AgentEffect]:
-    """A second task, behind one that runs."""
-    [run] = run_order(OTHER, fence=8).tasks
-    return said(agent, ev.RunTasks((replace(run, predecessor=KEY.task_id),)))
 
 
 def test_a_task_can_be_ordered_to_start_behind_another_one() -> None:

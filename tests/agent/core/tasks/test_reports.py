@@ -3,8 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.core.executors.one_executor import EXECUTOR, agent_with_executor
-from tests.agent.one_agent import (
+from tests.harness.agent.one_agent import (
     ADDRESS,
     FINISHED,
     KEY,
@@ -24,6 +23,7 @@ from tests.agent.one_agent import (
     welcome,
     welcomed_agent,
 )
+from tests.harness.agent.one_executor import EXECUTOR, agent_with_executor
 from trimast.agent.core import events as ev
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.core.dispatch import Agent

@@ -1,7 +1,7 @@
 """The sandbox of a task that an executor runs is that of the executor."""
 
-from tests.agent.core.executors.one_executor import EXECUTOR, agent_with_executor, reports
-from tests.agent.one_agent import KEY, agent_with_running_task, on_disk, said
+from tests.harness.agent.one_agent import KEY, agent_with_running_task, on_disk, said
+from tests.harness.agent.one_executor import EXECUTOR, agent_with_executor, reports
 from trimast.agent.core.events import ProcessExited
 from trimast.agent.core.tasks.sandbox_lookup import host_of_task
 from trimast.model.agent_link import ReportsTaken

@@ -1,6 +1,6 @@
 import pytest
 
-from tests.agent.one_agent import FINISHED, KEY, RUNNING, STARTING, uuid
+from tests.harness.agent.one_agent import FINISHED, KEY, RUNNING, STARTING, uuid
 from trimast.agent.core.tasks.task import ACKNOWLEDGED_MAX, Phase, Task, UpdateStream
 
 

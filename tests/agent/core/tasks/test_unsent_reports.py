@@ -1,6 +1,6 @@
 """The reports about one task stay in order and leave in one message."""
 
-from tests.agent.one_agent import FINISHED, OTHER, RUNNING, STARTING, report
+from tests.harness.agent.one_agent import FINISHED, OTHER, RUNNING, STARTING, report
 from trimast.agent.core.tasks.unsent_reports import UnsentReports
 from trimast.model.task_lifecycle import TaskState
 

@@ -2,7 +2,15 @@
 
 import pytest
 
-from tests.agent.one_agent import AGENT, feed, on_disk, said, started, task_info, welcomed_agent
+from tests.harness.agent.one_agent import (
+    AGENT,
+    feed,
+    on_disk,
+    said,
+    started,
+    task_info,
+    welcomed_agent,
+)
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import LimitUpload, UploadResults
 from trimast.agent.core.events import (

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.cgroup_root import cgroup_root
-from tests.agent.launcher.cgroups.fake_cgroup2 import FakeCgroup2
-from tests.agent.launcher.rig import await_that
+from tests.harness.launcher.cgroup_root import cgroup_root
+from tests.harness.launcher.fake_cgroup2 import FakeCgroup2
+from tests.harness.launcher.rig import await_that
 from trimast.agent.launcher.cgroups.detection import NoGroups, cgroup_mounts
 from trimast.agent.launcher.cgroups.interface import PROCESS, Bounds, Groups
 from trimast.agent.launcher.cgroups.v1 import V1Groups

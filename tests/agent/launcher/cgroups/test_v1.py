@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.cgroup_root import cgroup_root
+from tests.harness.launcher.cgroup_root import cgroup_root
 from trimast.agent.launcher.cgroups.detection import cgroup_mounts
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.cgroups.v1 import NEEDED, WITH_SWAP, V1Groups

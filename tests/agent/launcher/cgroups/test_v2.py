@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.launcher.cgroups.fake_cgroup2 import FakeCgroup2
+from tests.harness.launcher.fake_cgroup2 import FakeCgroup2
 from trimast.agent.launcher.cgroups.files import open_directory
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.cgroups.v2 import V2Groups, close_devices, weight_of

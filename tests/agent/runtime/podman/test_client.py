@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.runtime.container_node import fake_rules
-from tests.agent.server.conditions import until
+from tests.harness.agent.container_node import fake_rules
+from tests.harness.conditions import until
 from trimast.agent.core.limits import ImagePull
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed
 from trimast.agent.runtime.podman.images import Images

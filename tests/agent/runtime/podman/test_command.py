@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.agent.launcher.rig import launch_id
-from tests.agent.one_agent import AGENT, KEY, task_info
+from tests.harness.agent.one_agent import AGENT, KEY, task_info
+from tests.harness.launcher.rig import launch_id
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.gpus import gpu_variables
 from trimast.agent.launcher.cgroups.interface import Bounds

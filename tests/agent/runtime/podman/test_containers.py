@@ -13,9 +13,7 @@ from random import Random
 
 import pytest
 
-from tests.agent.launcher.rig import is_alive
-from tests.agent.one_agent import KEY, OTHER
-from tests.agent.runtime.container_node import (
+from tests.harness.agent.container_node import (
     FAKE_IMAGE,
     REAL_IMAGE,
     ContainerNode,
@@ -24,8 +22,10 @@ from tests.agent.runtime.container_node import (
     real_rules,
     why_no_real_podman,
 )
-from tests.agent.server.conditions import until
-from tests.other_user import own_name
+from tests.harness.agent.one_agent import KEY, OTHER
+from tests.harness.conditions import until
+from tests.harness.launcher.rig import is_alive
+from tests.harness.other_user import own_name
 from trimast.agent.core import events as ev
 from trimast.agent.core.limits import Isolation
 from trimast.agent.runtime.containerizer import ContainerEvent

@@ -3,7 +3,7 @@
 import stat
 from pathlib import Path
 
-from tests.agent.launcher.rig import launch_id
+from tests.harness.launcher.rig import launch_id
 from trimast.agent.runtime.podman.records import (
     ContainerRecord,
     ContainerRecords,

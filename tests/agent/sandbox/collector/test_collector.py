@@ -11,8 +11,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
-from tests.agent.one_agent import AGENT
-from tests.agent.sandbox.test_job_files import get_file
+from tests.harness.agent.one_agent import AGENT
+from tests.harness.agent.sandbox_files import get_file
 from trimast.agent.sandbox import file_routes
 from trimast.agent.sandbox.collector import collector as collector_module
 from trimast.agent.sandbox.collector import policy, trash

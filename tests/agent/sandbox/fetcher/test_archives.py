@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.sandbox.fetcher.hostile import TARS, ZIPS, a_file, hard, sym, tar, zipped
+from tests.harness.agent.hostile_archives import TARS, ZIPS, a_file, hard, sym, tar, zipped
 from trimast.agent.sandbox.fetcher.archives import unpack
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from tests.agent.sandbox.fetcher.hostile import a_file, tar
-from tests.agent.sandbox.fetcher.rig import Rig, fetching
+from tests.harness.agent.fetcher_rig import Rig, fetching
+from tests.harness.agent.hostile_archives import a_file, tar
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.auth.authority import Authority
 from trimast.jobs.bundle import bundle

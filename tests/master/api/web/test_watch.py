@@ -8,7 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
-from tests.replication.in_memory import InMemoryLog
+from tests.harness.replication.in_memory import InMemoryLog
 from trimast.master.api.web import watch
 from trimast.master.api.web.watch_hub import WatchHub
 from trimast.master.leader.settings import LeaderSettings

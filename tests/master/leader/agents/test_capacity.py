@@ -2,9 +2,8 @@
 
 from msgspec.structs import replace
 
-from tests.master.api.listed import agent_rows
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import (
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import (
     AGENT,
     LINK,
     STREAM,
@@ -12,6 +11,7 @@ from tests.master.led_cluster import (
     LedCluster,
     a_cluster_with_agent_and_framework,
 )
+from tests.harness.master.listings import agent_rows
 from trimast.master.leader.effects import RescindOffer
 from trimast.model.agent import BrokenGpu, inventory_digest
 from trimast.model.agent_link import BrokenGpus, DiskSpace, Hello, LinkId, Pong

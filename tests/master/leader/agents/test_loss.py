@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import (
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,

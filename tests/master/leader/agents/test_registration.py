@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,

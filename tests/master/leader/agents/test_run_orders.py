@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.agents.run_orders import peers_of
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.jobs.info import JOBS

@@ -1,8 +1,7 @@
 """A stalled agent gets no work, and loses its work like a lost one unless all agents stall."""
 
-from tests.master.api.listed import agent_rows
-from tests.master.job_cluster import JobCluster
-from tests.master.led_cluster import (
+from tests.harness.leader.job_cluster import JobCluster
+from tests.harness.leader.led_cluster import (
     AGENT,
     LINK,
     STREAM,
@@ -10,6 +9,7 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     updates_in,
 )
+from tests.harness.master.listings import agent_rows
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, RescindOffer
 from trimast.master.registry.agents import RemoveAgent
 from trimast.master.registry.records import AgentState

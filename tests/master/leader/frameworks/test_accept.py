@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
     FRAMEWORK_INFO,
@@ -19,7 +19,7 @@ from tests.master.led_cluster import (
     orders_in,
     updates_in,
 )
-from tests.master.registry.commands import FOUND
+from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader.effects import CountOffers, Propose, SendOrder, SendUpdate
 from trimast.master.leader.events import (
     CommandDecided,

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
     FRAMEWORK,
@@ -17,7 +17,8 @@ from tests.master.led_cluster import (
     orders_in,
     updates_in,
 )
-from tests.master.registry.commands import FOUND
+from tests.harness.leader.operations import DATABASE, HAS, INFO, a_cluster, accepted
+from tests.harness.registry.access_commands import FOUND
 from trimast.framework.operations import create_volume, destroy_volumes, reserve, unreserve
 from trimast.master.leader.effects import LogOperation, Propose, SendOrder
 from trimast.master.leader.events import (
@@ -38,28 +39,12 @@ from trimast.model.operation import Operation, OperationKind
 from trimast.model.resource_kind import Kind, visible_to
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
-from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
-HAS = Resources.of({"cpus": 2000, "mem": 512_000, "disk": 100_000})
-INFO = replace(AGENT_INFO, resources=HAS)
-DATABASE = replace(FRAMEWORK_INFO, roles=("db",))
 RESERVE = reserve("db", disk_mib=64)
 CREATE = create_volume("db", "files", "data", disk_mib=64)
 SMALL = Resources.of({"cpus": 500})
 WITH_VOLUME = a_task(resources=SMALL + CREATE.resources)
-
-
-def a_cluster() -> LedCluster:
-    cluster = LedCluster()
-    cluster.agent_connects(info=INFO)
-    cluster.framework_subscribes(info=DATABASE)
-    return cluster
-
-
-def accepted(cluster: LedCluster, *steps: Operation | TaskInfo) -> OffersAccepted:
-    offers = [opened.offer_id for opened in cluster.offers_within(1000)]
-    return OffersAccepted(STREAM, tuple(offers), steps, refuse_ms=0)
 
 
 def test_a_task_can_use_a_volume_created_in_the_same_accept() -> None:

@@ -7,7 +7,7 @@ from typing import Final
 import pytest
 
 from tests.bench.crowded import agent_id_of, framework_id_of
-from tests.master.led_cluster import TWO_CORES, LedCluster, a_report, a_task
+from tests.harness.leader.led_cluster import TWO_CORES, LedCluster, a_report, a_task
 from trimast.master.leader import events as ev
 from trimast.master.leader.allocator import pacing
 from trimast.master.leader.presence import StreamId

@@ -4,10 +4,17 @@ from dataclasses import replace
 
 import pytest
 
-from tests.master.leader.frameworks.test_accept_steps import DATABASE, a_cluster, accepted
-from tests.master.led_cluster import AGENT, FRAMEWORK, SETTINGS, STREAM, LedCluster
+from tests.harness.leader.led_cluster import AGENT, FRAMEWORK, SETTINGS, STREAM
+from tests.harness.leader.operations import (
+    DATABASE,
+    OPERATION,
+    RESERVE,
+    a_cluster,
+    accepted,
+    reserved,
+    told,
+)
 from trimast.framework.operations import reserve, tracked
-from trimast.master.leader.effects import LeaderEffect, SendOperationUpdate
 from trimast.master.leader.events import (
     FrameworkDisconnected,
     OffersAccepted,
@@ -17,19 +24,6 @@ from trimast.master.leader.presence import StreamId
 from trimast.master.leader.steps import InvalidOperation
 from trimast.model.ids import AgentId, OfferId, OperationId
 from trimast.model.operation import OperationState, OperationUpdate
-
-OPERATION = OperationId("op-1")
-RESERVE = tracked(reserve("db", cpus=1), OPERATION)
-
-
-def told(effects: list[LeaderEffect]) -> list[OperationUpdate]:
-    return [effect.update for effect in effects if isinstance(effect, SendOperationUpdate)]
-
-
-def reserved() -> tuple[LedCluster, OperationUpdate]:
-    cluster = a_cluster()
-    [update] = told(cluster.feed(accepted(cluster, RESERVE)))
-    return cluster, update
 
 
 def test_a_committed_operation_is_finished_with_its_converted_resources() -> None:

@@ -1,13 +1,7 @@
 """Reconciliation of operations."""
 
-from tests.master.leader.frameworks.test_accept_steps import a_cluster, accepted
-from tests.master.leader.frameworks.test_operation_feedback import (
-    OPERATION,
-    RESERVE,
-    reserved,
-    told,
-)
-from tests.master.led_cluster import AGENT, LINK, STREAM, LedCluster
+from tests.harness.leader.led_cluster import AGENT, LINK, STREAM, LedCluster
+from tests.harness.leader.operations import OPERATION, RESERVE, a_cluster, accepted, reserved, told
 from trimast.framework.operations import reserve, tracked
 from trimast.master.leader.events import AgentDisconnected, OperationStatesRequested
 from trimast.model.ids import AgentId, OperationId

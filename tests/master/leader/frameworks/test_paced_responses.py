@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     FRAMEWORK,
     STREAM,
     LedCluster,

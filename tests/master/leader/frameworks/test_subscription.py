@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.master.led_cluster import (
+from tests.harness.leader.led_cluster import (
     FRAMEWORK,
     FRAMEWORK_INFO,
     LINK,
@@ -14,7 +14,7 @@ from tests.master.led_cluster import (
     a_task,
     orders_in,
 )
-from tests.master.registry.commands import FOUND
+from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader import effects as fx
 from trimast.master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator
 from trimast.master.leader.events import (

@@ -1,6 +1,6 @@
 """The leader backs off exponentially from a framework that ignores its offers."""
 
-from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, STREAM, LedCluster, a_task
+from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO, STREAM, LedCluster, a_task
 from trimast.master.leader.events import (
     FrameworkDisconnected,
     FrameworkSubscribed,

@@ -6,8 +6,8 @@ from itertools import pairwise
 
 import pytest
 
-from tests.master.job_cluster import an_agent
-from tests.master.leader.jobs.test_rolling_updates import Service
+from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.service import Service
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.registry.jobs.submission import ScaleJob
 from trimast.master.views.job_rows import explanation

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import SETTINGS
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import SETTINGS
 from trimast.master.leader.jobs.preemption import PREEMPT_AFTER_MS
 from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
 from trimast.master.registry.agents import DrainAgent

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.effects import propose
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.records import JobState

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import SETTINGS
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import SETTINGS
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS
 from trimast.master.leader.jobs.replacements import can_move

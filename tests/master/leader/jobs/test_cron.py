@@ -2,12 +2,11 @@
 says.
 """
 
-from typing import Any
-
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import WALL_OFFSET_MS
+from tests.harness.leader.cron_job import HOUR_MS, MINUTE_MS, NIGHTLY, pass_time, scheduled
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import WALL_OFFSET_MS
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested
 from trimast.master.leader.jobs.cron import CHECKED_EVERY_MS, budget_for
@@ -18,35 +17,14 @@ from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
 from trimast.master.views.job_rows import explanation, job_row
 from trimast.model.access import FULL_ACCESS, Grant, Level
-from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
-
-MINUTE_MS = 60_000
-HOUR_MS = 60 * MINUTE_MS
-NIGHTLY = JobName("nightly")
-
-
-def scheduled(cron: Any = "*/10 * * * *", **fields: Any) -> JobCluster:
-    """Submitted at 1970-01-01T01:00Z."""
-    cluster = JobCluster()
-    cluster.now_ms = HOUR_MS - WALL_OFFSET_MS
-    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
-    cluster.submit(name=NIGHTLY, cron=cron, **fields)
-    return cluster
 
 
 def runs(cluster: JobCluster) -> list[str]:
     found = (name.partition("@") for name in cluster.registry.jobs.records)
     return [due.removeprefix("1970-01-01T") for _, at, due in found if at]
-
-
-def pass_time(cluster: JobCluster, minutes: int, *, ends: bool = True) -> None:
-    for _ in range(minutes):
-        cluster.wait(MINUTE_MS)
-        if ends:
-            cluster.end(*cluster.all_running)
 
 
 def test_a_schedule_runs_its_job_each_time() -> None:

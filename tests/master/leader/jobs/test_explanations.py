@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.master.job_cluster import an_agent
+from tests.harness.leader.job_cluster import an_agent
 from trimast.master.leader.jobs.explanations import Queue, explain, explain_unschedulable
 from trimast.master.leader.jobs.feasibility import Room
 from trimast.master.registry.jobs.records import JobRecord

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from tests.master.job_cluster import an_agent
-from tests.master.leader.jobs.test_rolling_updates import HEALTHY_MS, Service
+from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.service import HEALTHY_MS, Service
 from trimast.master.api.job_parser import check_launchable
 from trimast.master.views.job_rows import warnings_about
 from trimast.master.views.service_addresses import address_of

@@ -9,17 +9,24 @@ from itertools import islice
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from tests.master.leader.jobs.invariants import Violation, require
-from tests.master.leader.jobs.monitors import shorten_delays
-from tests.master.leader.jobs.random_cluster import RandomRun, place_beside_rivals
-from tests.master.leader.jobs.random_jobs import CHOICES, DRAWN_SEPARATELY
+from tests.harness.leader.faulty_schedulers import (
+    forget_avoided_agents,
+    ignore_max_per_agent,
+    is_caught,
+    miss_freed_resources,
+    never_return_to_an_agent,
+    restart_everything,
+    stop_without_room,
+)
+from tests.harness.leader.invariants import require
+from tests.harness.leader.monitors import shorten_delays
+from tests.harness.leader.random_cluster import RandomRun, place_beside_rivals
+from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY
 from tests.simulation.seeds import with_long
-from trimast.master.leader.jobs import feasibility, placement, queue_updates, replacements, starts
+from trimast.master.leader.jobs import feasibility, queue_updates, starts
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs import lifecycle, reports
-from trimast.master.registry.jobs import starts as start_commands
 from trimast.master.registry.jobs.lifecycle import AttemptOutcome
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
@@ -51,18 +58,6 @@ def test_the_invariants_hold(seed: int) -> None:
         require(is_same, "strategy", "waiting jobs of other roles have changed a placement")
 
 
-def ignore_max_per_agent(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(feasibility.Snapshot, "running_on", lambda *_: 0)
-    patch.setattr(start_commands, "_spare_slots", lambda *_: 99)
-
-
-def restart_everything(patch: pytest.MonkeyPatch) -> None:
-    def careless(job: Any, *others: Any) -> Any:
-        return lifecycle.next_step(replace(job, is_at_most_once=False), *others)
-
-    patch.setattr(reports, "next_step", careless)
-
-
 def count_drops_as_failures(patch: pytest.MonkeyPatch) -> None:
     def careless(update: Any, **more: Any) -> AttemptOutcome:
         outcome = lifecycle.outcome_of(update, **more)
@@ -71,21 +66,8 @@ def count_drops_as_failures(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(reports, "outcome_of", careless)
 
 
-def stop_without_room(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(replacements, "count_placeable", lambda *_: 99)
-    patch.setattr(replacements, "assess_limits", lambda _, wanted: feasibility.Verdict(wanted))
-
-
-def miss_freed_resources(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("trimast.master.leader.allocator.ledger.OfferLedger.take_freed", lambda _: [])
-
-
 def queue_unschedulable_jobs(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(queue_updates, "find_lasting_obstacle", lambda _: None)
-
-
-def never_return_to_an_agent(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(placement.Placer, "place_again", lambda *_, **__: None)
 
 
 def deal_agents_to_roles(patch: pytest.MonkeyPatch) -> None:
@@ -104,23 +86,6 @@ def return_at_once_beside_other_roles(patch: pytest.MonkeyPatch) -> None:
         return 0 if len(state.jobs.queue.roles) > 1 else avoids_until_ms(state, *others)
 
     patch.setattr(starts, "avoids_until_ms", hasty)
-
-
-def forget_avoided_agents(patch: pytest.MonkeyPatch) -> None:
-    place_again = placement.Placer.place_again
-    patch.setattr(
-        placement.Placer, "place_again", lambda self, _, **more: place_again(self, (), **more)
-    )
-
-
-def is_caught(invariant: str, test: Callable[[int], None]) -> bool:
-    for seed in range(100):
-        try:
-            test(seed)
-        except Violation as violation:
-            if str(violation).startswith(invariant):
-                return True
-    return False
 
 
 @pytest.mark.long

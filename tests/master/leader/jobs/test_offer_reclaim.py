@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import a_task
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import a_task
 from trimast.master.leader import events as ev
 from trimast.master.leader.presence import StreamId
 from trimast.model.framework import Offer

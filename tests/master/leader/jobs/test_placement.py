@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.master.job_cluster import an_agent
+from tests.harness.leader.job_cluster import an_agent
 from trimast.master.leader.jobs.feasibility import Room
 from trimast.master.leader.jobs.placement import Placer
 from trimast.master.registry.records import AgentRecord, AgentState, Drain

@@ -1,6 +1,6 @@
 """Short instances wait on their agent for the end of others, and start there at once."""
 
-from tests.master.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.jobs.prefetch import WAIT_MAX_MS
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster
+from tests.harness.leader.job_cluster import JobCluster
 from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.tasks import RequestKill

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import JobAction

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.registry.commands import FOUND
-from tests.master.registry.test_ownership import Cluster
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.registry.access_commands import FOUND
+from tests.harness.registry.users import Cluster
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.leader.agents.run_orders import run_task
 from trimast.master.leader.events import CommandRequested

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import a_task
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import a_task
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs import starts
 from trimast.master.leader.state import LeaderState

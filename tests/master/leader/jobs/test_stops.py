@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.master.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.registry.jobs.lifecycle import stop_task
 from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances

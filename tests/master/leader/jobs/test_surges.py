@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.master.job_cluster import an_agent
-from tests.master.leader.jobs.test_rolling_updates import HEALTHY_MS, Service
-from tests.master.led_cluster import WALL_OFFSET_MS
+from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.led_cluster import WALL_OFFSET_MS
+from tests.harness.leader.service import HEALTHY_MS, Service
 from trimast.master.leader.jobs.surges import NO_ROOM_MS
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.records import JobState

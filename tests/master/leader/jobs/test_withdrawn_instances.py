@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.master.job_cluster import JobCluster
+from tests.harness.leader.job_cluster import JobCluster
 from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import JobAction

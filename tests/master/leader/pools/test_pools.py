@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import SETTINGS
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import SETTINGS
 from trimast.master.api.pool_routes import PoolSettings, change_pool
 from trimast.master.leader.effects import LeaderEffect, RunHook
 from trimast.master.leader.events import HookFinished

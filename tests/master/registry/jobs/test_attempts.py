@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster
+from tests.harness.leader.job_cluster import JobCluster
 from trimast.master.registry.jobs import state as jobs_state
 from trimast.master.registry.jobs.attempts import (
     BYTES_PER_INSTANCE,

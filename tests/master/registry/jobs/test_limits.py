@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.master.registry.test_ownership import Cluster
+from tests.harness.registry.users import Cluster
 from trimast.master.registry.apply import apply
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.cron import RunCronJob

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.master.led_cluster import a_report
-from tests.master.registry.jobs.test_starts import A1, JOB, started, story
-from tests.master.registry.test_apply import Story
+from tests.harness.leader.led_cluster import a_report
+from tests.harness.registry.job_story import A1, JOB, started, story
+from tests.harness.registry.story import Story
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses

@@ -1,34 +1,9 @@
 """Starts are checked against the free resources of each agent, whatever the leader assumed."""
 
-from tests.master.job_cluster import an_agent
-from tests.master.registry.test_apply import Story
-from trimast.master.registry.agents import AdmitAgent
+from tests.harness.registry.job_story import A1, A2, JOB, started, story
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
-from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.registry.outcome import Applied
-from trimast.model.ids import AgentId, JobName
-from trimast.model.jobs.parser import job_from_fields
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.model.refusal import Refused
-
-JOB = JobName("job")
-A1, A2 = AgentId("a1"), AgentId("a2")
-
-
-def story(count: int = 10) -> Story:
-    story = Story()
-    for agent_id in (A1, A2):
-        story.decide(AdmitAgent(agent_id, an_agent(cpus=2)))
-    story.decide(
-        SubmitJob(job_from_fields({"name": JOB, "command": "x", "cpus": 1, "count": count}))
-    )
-    return story
-
-
-def started(story: Story, *starts: tuple[AgentId, tuple[int, ...]]) -> list[str]:
-    on_agents = tuple(AgentAssignment(*start) for start in starts)
-    outcome = story.decide(StartInstances(JOB, on_agents))
-    assert isinstance(outcome, Applied)
-    return [task.info.task_id for task in outcome.tasks]
 
 
 def test_new_instances_may_be_spread_over_agents_in_any_order() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.master.registry.test_ownership import JOB, Cluster
+from tests.harness.registry.users import JOB, Cluster
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.master.job_cluster import JobCluster
+from tests.harness.leader.job_cluster import JobCluster
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.ownership import bind_stored_files, validate_access
 from trimast.model.access import FULL_ACCESS

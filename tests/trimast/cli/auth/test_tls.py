@@ -3,7 +3,7 @@
 import asyncio
 from pathlib import Path
 
-from tests.trimast.cli.command import trimast
+from tests.harness.clients.command import trimast
 
 
 def test_provision_validates_its_arguments_and_overwrites_nothing(tmp_path: Path) -> None:

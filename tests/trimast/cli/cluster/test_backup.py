@@ -3,8 +3,8 @@
 import hashlib
 from pathlib import Path
 
-from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
+from tests.harness.clients.command import trimast
+from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.protos.trimast.v1 import cluster_pb2
 
 HEAD = cluster_pb2.BackupHead(

@@ -10,9 +10,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
-from tests.trimast.net.fake_api import Received
+from tests.harness.clients.command import trimast
+from tests.harness.clients.fake_api import Received
+from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.cli.cluster import member_changes
 from trimast.net.http_server import json_error
 

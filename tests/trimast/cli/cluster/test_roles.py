@@ -1,7 +1,7 @@
 """`trimast role ...` shows and changes the share of roles."""
 
-from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, a_row, run
+from tests.harness.clients.command import trimast
+from tests.harness.clients.fake_master import FakeMaster, a_row, run
 from trimast.master.api.role_routes import Role
 
 

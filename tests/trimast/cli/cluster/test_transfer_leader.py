@@ -1,7 +1,7 @@
 """`trimast transfer-leader` prints the new leader, or the reason of a refusal."""
 
-from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
+from tests.harness.clients.command import trimast
+from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.net.http_server import json_error
 
 TRANSFER = "POST /v1/leader/transfer"

@@ -4,9 +4,9 @@ from typing import Any
 
 from click.testing import CliRunner, Result
 
-from tests.trimast.framework.fake_master import FakeMaster
-from tests.trimast.jobs.fake_jobs import a_job, an_instance, details
-from tests.trimast.net.test_api_client import told
+from tests.harness.clients.fake_jobs import a_job, an_instance, details
+from tests.harness.clients.fake_master import FakeMaster
+from tests.harness.clients.fake_quorum import told
 from trimast.cli.__main__ import cli
 from trimast.net.api_client import ApiClient
 

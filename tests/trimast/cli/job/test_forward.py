@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.trimast.jobs.fake_jobs import a_job, an_instance, details
+from tests.harness.clients.fake_jobs import a_job, an_instance, details
 from trimast.cli.errors import Failed
 from trimast.cli.job import forward as subject
 from trimast.cli.job.forward import LOOPBACK, ServicePort

@@ -8,8 +8,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, run
+from tests.harness.clients.command import trimast
+from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.cli.__main__ import cli
 from trimast.cli.job.submit import _from_file, _read_lines, add_job_options, build_job_fields
 from trimast.net.http_server import json_error

@@ -3,8 +3,8 @@
 import json
 from typing import Any
 
-from tests.trimast.cli.command import trimast
-from tests.trimast.framework.fake_master import FakeMaster, a_row, run
+from tests.harness.clients.command import trimast
+from tests.harness.clients.fake_master import FakeMaster, a_row, run
 from trimast.master.views.rows import AgentRow, TaskRow
 
 

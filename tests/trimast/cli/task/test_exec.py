@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
-from tests.trimast.cli.command import ROOT
+from tests.harness.clients.command import ROOT
 from trimast.agent.launcher.terminal import set_size
 from trimast.net.http_server import HttpServer, new_application
 

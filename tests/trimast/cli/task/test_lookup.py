@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.trimast.framework.fake_master import FakeMaster, a_row, run
-from tests.trimast.jobs.served_cluster import ServedCluster
+from tests.harness.clients.fake_master import FakeMaster, a_row, run
+from tests.harness.clients.served_cluster import ServedCluster
 from trimast.cli.connection import Masters
 from trimast.cli.task.lookup import NotStarted, has_ended, locate_task, wait_for_start
 from trimast.master.views.rows import AgentRow, TaskRow

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.trimast.jobs.served_cluster import ServedCluster
+from tests.harness.clients.served_cluster import ServedCluster
 from trimast import jobs
 from trimast.jobs.calls.parallel_map import RETURNS_EXCEPTIONS
 from trimast.jobs.calls.receiver import Receiver

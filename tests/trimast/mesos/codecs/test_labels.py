@@ -2,7 +2,8 @@
 
 from msgspec.structs import replace
 
-from tests.master.led_cluster import a_task
+from tests.harness.leader.led_cluster import a_task
+from tests.harness.mesos.full_task import DISCOVERY
 from trimast.mesos.codecs.labels import discovery_from_proto, discovery_to_proto
 from trimast.mesos.codecs.tasks import (
     executor_info_from_proto,
@@ -12,16 +13,8 @@ from trimast.mesos.codecs.tasks import (
 )
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId
-from trimast.model.task import NO_COMMAND, DiscoveryInfo, ExecutorInfo, NamedPort, Visibility
+from trimast.model.task import NO_COMMAND, ExecutorInfo
 from trimast.protos.mesos.v1 import mesos_pb2
-
-LABELS = (("tier", "back"),)
-DISCOVERY = DiscoveryInfo(
-    Visibility.CLUSTER,
-    *("web", "production", "berlin", "v2"),
-    ports=(NamedPort(31000, "http", "tcp", Visibility.EXTERNAL, LABELS), NamedPort(31001)),
-    labels=LABELS,
-)
 
 
 def test_every_field_is_kept() -> None:

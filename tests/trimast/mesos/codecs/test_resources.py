@@ -6,8 +6,7 @@ import pytest
 from hypothesis import given
 from msgspec.structs import replace
 
-from tests.trimast.model.test_resource_kind import kinds
-from tests.trimast.model.test_resources import amounts
+from tests.harness.random_resources import amounts, kinds
 from trimast.mesos.codecs.resources import (
     attributes_from_proto,
     attributes_to_proto,

@@ -6,37 +6,20 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.mesos.full_task import FULL
 from trimast.mesos.codecs.tasks import (
     limits_from_proto,
     limits_to_proto,
     task_info_from_proto,
     task_info_to_proto,
 )
-from trimast.model.command import CommandInfo, Uri
+from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
-
-FULL = TaskInfo(
-    task_id=TaskId("t1"),
-    name="a task",
-    agent_id=AgentId("a1"),
-    resources=Resources.of({"cpus": 100, "mem": 32_000}, {"ports": [(31_000, 31_001)]}),
-    command=CommandInfo(
-        "/bin/echo",
-        False,
-        ("echo", "hi"),
-        (("A", "1"), ("B", "")),
-        "nobody",
-        (Uri("http://h/a", True, False, True, "b/c"), Uri("/etc/hosts")),
-    ),
-    kill_grace_ms=1_500,
-    labels=(("k", "v"),),
-    data=b"\x00\xff",
-)
 
 
 def test_a_task_survives_encoding_and_decoding() -> None:

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from tests.trimast.mesos.proxy.fakes import FakeStream, as_any
-from tests.trimast.mesos.proxy.messages import launch, update
+from tests.harness.mesos.proxy_fakes import FakeStream, as_any
+from tests.harness.mesos.proxy_messages import launch, update
 from trimast.mesos.proxy import calls as subject
 from trimast.mesos.proxy.calls import CallQueue, UnconfirmedLaunches
 from trimast.protos.mesos.v1.mesos_pb2 import FrameworkID

@@ -7,8 +7,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from tests.trimast.mesos.proxy.fakes import FakeStream
-from tests.trimast.mesos.proxy.messages import offers, subscribed
+from tests.harness.mesos.proxy_fakes import FakeStream
+from tests.harness.mesos.proxy_messages import offers, subscribed
 from trimast.mesos.proxy import driver_api as subject
 from trimast.mesos.proxy.driver_api import Driver, DriverAddress, DriverApi, own_nodes
 from trimast.mesos.proxy.framework import ClientGone

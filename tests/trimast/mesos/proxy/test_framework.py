@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from tests.trimast.mesos.proxy.fakes import FakeDriver, FakeStream, as_any
-from tests.trimast.mesos.proxy.messages import launch, offers, subscribed
+from tests.harness.mesos.proxy_fakes import FakeDriver, FakeStream, as_any
+from tests.harness.mesos.proxy_messages import launch, offers, subscribed
 from trimast.mesos.proxy import framework as subject
 from trimast.mesos.proxy.framework import Framework
 from trimast.mesos.proxy.leader_stream import CallRefused

@@ -7,7 +7,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from tests.trimast.mesos.proxy.messages import subscribed
+from tests.harness.mesos.proxy_messages import subscribed
 from trimast.mesos.proxy.leader_stream import (
     STREAM_ID,
     CallRefused,

@@ -8,8 +8,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from tests.trimast.mesos.proxy.fakes import FakeStream
-from tests.trimast.mesos.proxy.messages import subscribed
+from tests.harness.mesos.proxy_fakes import FakeStream
+from tests.harness.mesos.proxy_messages import subscribed
 from trimast.mesos.proxy import framework, v1_api
 from trimast.mesos.proxy.leader_stream import STREAM_ID, CallRefused, StreamLost
 from trimast.mesos.proxy.v1_api import V1Api

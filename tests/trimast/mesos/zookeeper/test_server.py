@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 from prometheus_client import CollectorRegistry
 
-from tests.trimast.mesos.zookeeper.requests import connect, int32, read, request, set_watches
+from tests.harness.mesos.zookeeper_requests import connect, int32, read, request, set_watches
 from trimast.auth.local_users import LocalUsers
 from trimast.mesos.zookeeper import wire
 from trimast.mesos.zookeeper.nodes import GROUP, nodes_for

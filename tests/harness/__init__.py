@@ -1,0 +1,1 @@
+"""The harnesses that tests share. README.md says which one to use."""

@@ -1,0 +1,1 @@
+"""An agent's core, runtime and routes, without a real master."""

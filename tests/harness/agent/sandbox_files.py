@@ -1,0 +1,32 @@
+"""Creates files in sandboxes, and reads them through the agent's route."""
+
+import asyncio
+import os
+import threading
+from pathlib import Path
+
+from aiohttp import web
+from aiohttp.test_utils import TestClient, TestServer
+
+from trimast.agent.sandbox.job_files import add_job_files_route
+from trimast.agent.sandbox.sandboxes import Sandboxes
+
+
+def make_deep(root: Path, depth: int) -> None:
+    here = os.open(root, os.O_RDONLY)
+    for _ in range(depth):
+        os.mkdir("d", dir_fd=here)
+        below = os.open("d", os.O_RDONLY, dir_fd=here)
+        os.close(here)
+        here = below
+    os.close(here)
+
+
+def get_file(boxes: Sandboxes, path: str) -> tuple[int, bytes]:
+    async def ask() -> tuple[int, bytes]:
+        app = web.Application()
+        add_job_files_route(app, boxes, threading.Lock())
+        async with TestClient(TestServer(app)) as client, client.get(path) as response:
+            return response.status, await response.read()
+
+    return asyncio.run(ask())

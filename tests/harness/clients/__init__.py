@@ -1,0 +1,1 @@
+"""Fake and in-process masters for the command line and the SDKs."""

@@ -1,0 +1,1 @@
+"""Clusters of real processes, and workloads for them."""

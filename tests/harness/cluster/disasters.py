@@ -1,0 +1,29 @@
+"""Destroys masters of a local cluster, and recovers the quorum."""
+
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import cluster_in, kill_member
+
+
+def trimast(*arguments: str) -> "subprocess.CompletedProcess[str]":
+    command = [sys.executable, "-m", "trimast.cli", *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+def lose(cluster: ClusterFile, master_ids: Sequence[str], *, data: bool = True) -> None:
+    for master_id in master_ids:
+        kill_member(cluster_in(cluster.directory), master_id)
+        if data:
+            shutil.rmtree(cluster.directory / master_id)
+
+
+def recover(data_dir: Path, plan: Path) -> None:
+    trimast("recover", "plan", str(data_dir), "--out", str(plan))
+    trimast("recover", "apply", "--data-dir", str(data_dir), "--plan", str(plan), "--yes")

@@ -1,0 +1,217 @@
+"""A cluster with certificates, set up by `trimast init` and `trimast join`.
+
+Its machines are addresses of loopback, and its users have directories of their own.
+"""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import psutil
+
+from trimast.auth.authority import Authority, Seal, read_authority
+from trimast.auth.identity_directory import CERTIFICATE_FILE
+from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.recovery_key import KEY_PATTERN
+from trimast.cli.machines import directories
+from trimast.cli.machines.startup import is_running
+from trimast.cli.machines.token_input import STANDARD_INPUT
+from trimast.local.processes import keepers_under, launchers_under, stop
+from trimast.model.identity import IdentityKind
+from trimast.model.join_token import parse_token
+from trimast.net.http_peer import HttpPeer
+
+NETWORK = "127.77.0"
+TOKEN = re.compile(r"trimast1-\S+")
+RECOVERY_KEY = re.compile(KEY_PATTERN)
+WAIT_MAX_S = 60.0
+
+
+class JoinedCluster:
+    """The machines and users of one cluster.
+
+    Args:
+        separates_users: Keep the default of agents. Otherwise tasks run as the user of the tests,
+            so that they can use the private directory of their test.
+
+    Attributes:
+        variables: Additions to the environment of all commands.
+        agent_settings: The settings with which further agents join.
+    """
+
+    def __init__(self, directory: Path, *, separates_users: bool = False) -> None:
+        self.variables: dict[str, str] = {}
+        self.agent_settings: dict[str, str | int | list[str]] = {}
+        if not separates_users:
+            self.agent_settings["task_users"] = ["*"]
+        self.directory = directory
+        self.machines: list[Path] = []
+
+    def address(self, machine: Path) -> str:
+        return f"{NETWORK}.{self.machines.index(machine) + 1}"
+
+    def run(
+        self, *arguments: str, user: str = "admin", code: int = 0, identity: Path | None = None
+    ) -> str:
+        """Returns the output of `trimast` for this user.
+
+        Args:
+            arguments: tokens are passed on standard input, as users should do it.
+            identity: directory of a certificate to use instead of the user's own.
+        """
+        chosen = {} if identity is None else {"TRIMAST_IDENTITY": str(identity)}
+        shown = [STANDARD_INPUT if TOKEN.match(each) else each for each in arguments]
+        done = subprocess.run(
+            [sys.executable, "-P", "-m", "trimast.cli", *shown],
+            input="\n".join(filter(TOKEN.match, arguments)),
+            env=self._environment(user) | chosen,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_MAX_S,
+            check=False,
+        )
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout if code == 0 else done.stderr
+
+    def python(self, program: str, *, user: str) -> str:
+        """Returns the output of a Python program of this user."""
+        command = [sys.executable, "-P", "-c", program]
+        return subprocess.run(
+            command,
+            env=self._environment(user),
+            cwd=self.directory,
+            stdout=subprocess.PIPE,
+            text=True,
+            timeout=WAIT_MAX_S,
+            check=True,
+        ).stdout
+
+    def begin_python(self, program: str, *, user: str) -> subprocess.Popen[str]:
+        """Start a Python program of this user, with pipes for stdin and stdout."""
+        return subprocess.Popen(
+            [sys.executable, "-P", "-c", program],
+            env=self._environment(user),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+
+    def begin(self, *arguments: str, user: str = "admin") -> subprocess.Popen[str]:
+        """Starts a command that keeps running."""
+        return subprocess.Popen(
+            [sys.executable, "-P", "-m", "trimast.cli", *arguments],
+            env=self._environment(user),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+
+    def _environment(self, user: str) -> dict[str, str]:
+        return {
+            **{name: text for name, text in os.environ.items() if "TRIMAST" not in name},
+            "TRIMAST_CLUSTERS": str(self.directory / "users" / user),
+            **self.variables,
+        }
+
+    def set_up(self, command: str, *arguments: str) -> str:
+        """`trimast init` or `join`, on a new machine."""
+        self.machines.append(machine := self.directory / f"machine-{len(self.machines) + 1}")
+        if any(parse_token(token).kind == "agent" for token in filter(TOKEN.match, arguments)):
+            (machine / "agent").mkdir(parents=True, exist_ok=True)
+            directories.machine(machine, "agent").write_settings(self.agent_settings)
+        where = ("--dir", str(machine), "--address", self.address(machine))
+        return self.run(command, *arguments, *where)
+
+    def token(self, *arguments: str) -> str:
+        [token] = TOKEN.findall(self.run("token", *arguments))
+        return str(token)
+
+    def log_in(self, user: str, level: str) -> None:
+        self.run("login", self.token("user", user, "--level", level), user=user)
+
+    def pid(self, machine: Path, kind: str = "master") -> int:
+        return int(json.loads((machine / kind / "ready").read_text())["pid"])
+
+    def leader(self) -> Path:
+        for row in json.loads(self.run("masters", "--json")):
+            if row["leading"]:
+                host = row["grpc"].rpartition(":")[0]
+                return next(each for each in self.machines if self.address(each) == host)
+        raise AssertionError("no master leads")
+
+    def kill(self, machine: Path, kind: str = "master") -> None:
+        os.kill(self.pid(machine, kind), signal.SIGKILL)
+
+    def restart_leader(self) -> None:
+        self.restart(self.leader())
+
+    def restart(self, machine: Path, kind: str = "master") -> None:
+        """Kill a process, and start it again with the same settings and identity."""
+        self.kill(machine, kind)
+        until(lambda: not is_running(directories.machine(machine, kind)))
+        self.run("start", kind, "--dir", str(machine))
+
+    def let_expire(self, identity: Path) -> None:
+        """Replace the certificate by one for the same key that has expired a year ago."""
+        master = self.machines[0] / "master" / "identity"
+        kept = read_authority(master)
+        assert kept is not None
+        authority = Authority.load(kept[0], Seal.in_directory(master).open(kept[1]))
+        own = OwnIdentity(identity)
+        a_year_ago = datetime.now(UTC) - timedelta(days=365)
+        expired = authority.certify(own.identity, own.public_key, now=a_year_ago, days=30)
+        (identity / CERTIFICATE_FILE).write_bytes(expired)
+
+    def close(self) -> None:
+        # A process that has never become ready, such as a revoked agent, has no file with its pid.
+        numbers = {
+            str(machine / kind / "settings.toml"): number
+            for machine in self.machines
+            for kind, number in (("agent", signal.SIGUSR1), ("master", signal.SIGKILL))
+        }
+        for process in psutil.process_iter(["cmdline"], ad_value=[]):
+            for path in numbers.keys() & set(process.info["cmdline"] or ()):
+                with suppress(psutil.NoSuchProcess):
+                    process.send_signal(numbers[path])
+        directory = self.directory
+        until(lambda: not [*launchers_under(directory), *keepers_under(directory)], or_s=10)
+        stop([*launchers_under(directory), *keepers_under(directory)], 5)
+
+
+def until(is_true: Callable[[], bool], or_s: float = WAIT_MAX_S) -> bool:
+    end_s = time.monotonic() + or_s
+    while not is_true():
+        if time.monotonic() >= end_s:
+            return False
+        time.sleep(0.05)
+    return True
+
+
+def response_to(
+    cluster: JoinedCluster, user: str, url: str, body: dict[str, object] | None = None
+) -> tuple[int, str]:
+    """Return the status and body of the response to this user."""
+    kind, address, path = url.split(" ")
+    identity = OwnIdentity(cluster.directory / "users" / user / "prod")
+    peer = HttpPeer(address, identity, IdentityKind(kind))
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(str(peer.url(path)), data)
+    try:
+        with peer.opener().open(request, timeout=60) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode()
+
+
+CERTIFICATE_EXPIRY = "trimast_certificate_expiry_timestamp_seconds"

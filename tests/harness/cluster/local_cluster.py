@@ -1,0 +1,67 @@
+"""Starts and stops a local cluster, and runs commands against it."""
+
+import asyncio
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.harness.cluster.task_ports import TASK_PORTS
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in
+from trimast.local.startup import SETTINGS_NAME
+
+StartCluster = Callable[..., ClusterFile]
+
+
+@pytest.fixture
+def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
+    """`start_cluster(masters=3, agents=1)` starts a cluster, which is removed after the test."""
+    directory = tmp_path / "cluster"
+
+    def start(
+        *,
+        masters: int = 3,
+        agents: int = 1,
+        resources: str = RESOURCES,
+        settings: str = "",
+    ) -> ClusterFile:
+        if settings:
+            directory.mkdir(exist_ok=True)
+            (directory / SETTINGS_NAME).write_text(settings)
+        return asyncio.run(bring_up(directory, masters=masters, agents=agents, resources=resources))
+
+    yield start
+    if (directory / "cluster.json").exists():
+        stop_cluster(directory)
+
+
+def set_dns_port(directory: Path, port: int) -> None:
+    """For masters that are started from now on; 0 picks a free one. `dns_port` finds it."""
+    directory.mkdir(exist_ok=True)
+    (directory / SETTINGS_NAME).write_text(f"[master]\ndns_port = {port}\n")
+
+
+def stop_cluster(directory: Path) -> None:
+    bring_down(directory, grace_s=5)
+    assert cluster_in(directory).alive == ()
+
+
+RESOURCES = f"cpus:4;mem:2048;disk:1024;ports:[{TASK_PORTS}]"
+
+
+def trimast(
+    cluster: ClusterFile, *arguments: str, cwd: Path | None = None
+) -> "subprocess.CompletedProcess[str]":
+    command, *rest = arguments
+    return subprocess.run(
+        [sys.executable, "-m", "trimast.cli", command, *rest],
+        env={"TRIMAST_MASTERS": ",".join(cluster.master_addresses)},
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=60,
+        cwd=cwd,
+    )

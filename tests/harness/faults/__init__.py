@@ -1,0 +1,1 @@
+"""Faults of real disks, clocks, CPUs and machines."""

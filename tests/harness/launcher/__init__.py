@@ -1,0 +1,1 @@
+"""Real launchers, and their cgroups."""

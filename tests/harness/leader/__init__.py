@@ -1,0 +1,1 @@
+"""The cores of a master, with a log that commits at once."""

@@ -1,0 +1,54 @@
+"""Deliberate bugs in the scheduler, which the invariants must catch."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.invariants import Violation
+from trimast.master.leader.jobs import feasibility, placement, replacements
+from trimast.master.registry.jobs import lifecycle, reports
+from trimast.master.registry.jobs import starts as start_commands
+
+
+def ignore_max_per_agent(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(feasibility.Snapshot, "running_on", lambda *_: 0)
+    patch.setattr(start_commands, "_spare_slots", lambda *_: 99)
+
+
+def restart_everything(patch: pytest.MonkeyPatch) -> None:
+    def careless(job: Any, *others: Any) -> Any:
+        return lifecycle.next_step(replace(job, is_at_most_once=False), *others)
+
+    patch.setattr(reports, "next_step", careless)
+
+
+def stop_without_room(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(replacements, "count_placeable", lambda *_: 99)
+    patch.setattr(replacements, "assess_limits", lambda _, wanted: feasibility.Verdict(wanted))
+
+
+def miss_freed_resources(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr("trimast.master.leader.allocator.ledger.OfferLedger.take_freed", lambda _: [])
+
+
+def never_return_to_an_agent(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(placement.Placer, "place_again", lambda *_, **__: None)
+
+
+def forget_avoided_agents(patch: pytest.MonkeyPatch) -> None:
+    place_again = placement.Placer.place_again
+    patch.setattr(
+        placement.Placer, "place_again", lambda self, _, **more: place_again(self, (), **more)
+    )
+
+
+def is_caught(invariant: str, test: Callable[[int], None]) -> bool:
+    for seed in range(100):
+        try:
+            test(seed)
+        except Violation as violation:
+            if str(violation).startswith(invariant):
+                return True
+    return False

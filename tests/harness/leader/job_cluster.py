@@ -1,0 +1,196 @@
+"""A leader with jobs and simulated agents, which run tasks until a test finishes them."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+from msgspec.structs import replace
+
+from tests.harness.leader.led_cluster import AGENT_INFO, LedCluster, a_report
+from trimast.master.leader import events as ev
+from trimast.master.leader.effects import LeaderEffect, SendOrder
+from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.records import JobRecord, JobState
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.records import TaskRecord
+from trimast.model import agent_link
+from trimast.model.agent import AgentInfo, HeldTask
+from trimast.model.agent_link import KillTask, LinkId, ReportsTaken, RunTask
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.resources import Resources
+from trimast.model.status_update import StatusUpdate
+from trimast.model.task_lifecycle import TaskState
+
+_REQUEST = 900
+
+
+def an_agent(
+    cpus: float = 2, mem_mib: float = 1024, ports: tuple[int, int] | None = None
+) -> AgentInfo:
+    scalars = {"cpus": round(cpus * 1000), "mem": round(mem_mib * 1000)}
+    resources = Resources.of(scalars, {"ports": [ports] if ports else []})
+    return AgentInfo("host", 5051, resources, boot_id="boot-1")
+
+
+@dataclass
+class JobCluster(LedCluster):
+    """
+    Attributes:
+        running: tasks that agents run, with their fences.
+        prefetched: tasks that wait for a predecessor, by the id of the predecessor.
+        killed: tasks that agents were asked to stop, and that still run.
+        sequences: number of the last report about each task.
+        unresponsive: agents that answer no pings, although their connection is open.
+        confirmed: ids of reports that agents need not repeat.
+    """
+
+    running: dict[AgentId, dict[TaskId, int]] = field(default_factory=dict)
+    prefetched: dict[TaskId, RunTask] = field(default_factory=dict)
+    killed: set[TaskId] = field(default_factory=set)
+    sequences: dict[TaskId, int] = field(default_factory=dict)
+    unresponsive: set[AgentId] = field(default_factory=set)
+    confirmed: set[bytes] = field(default_factory=set)
+    started: list[RunTask] = field(default_factory=list)
+
+    def _perform(self, effects: list[LeaderEffect]) -> list[LeaderEffect]:
+        seen = super()._perform(effects)
+        for effect in seen:
+            match effect:
+                case SendOrder(link_id, RunTask() as run):
+                    self._run(self._agent_at(link_id), run)
+                case SendOrder(link_id, KillTask(unless_started=True) as kill):
+                    self._give_back(self._agent_at(link_id), kill.task_id)
+                case SendOrder(_, KillTask() as kill):
+                    self.killed.add(kill.task_id)
+                case SendOrder(_, ReportsTaken(uuids)):
+                    self.confirmed.update(uuids)
+                case _:
+                    pass
+        return seen
+
+    def _answer_ping(self, link_id: LinkId) -> list[LeaderEffect]:
+        return (
+            [] if self._links.get(link_id) in self.unresponsive else super()._answer_ping(link_id)
+        )
+
+    def _run(self, agent_id: AgentId, run: RunTask) -> None:
+        task_id, tasks = run.task.task_id, self.running[agent_id]
+        line = {each.task.task_id for each in self.prefetched.values()}
+        if run.predecessor is not None and (run.predecessor in tasks or run.predecessor in line):
+            self.prefetched[run.predecessor] = run
+        elif task_id not in tasks:
+            tasks[task_id] = run.fence
+            self.started.append(run)
+
+    def _give_back(self, agent_id: AgentId, task_id: TaskId) -> None:
+        if any(run.task.task_id == task_id for run in self.prefetched.values()):
+            self.report_from(agent_id, self.returned(task_id, agent_id))
+
+    def returned(self, task_id: TaskId, agent_id: AgentId) -> StatusUpdate:
+        """Return the only report about a prefetched task that will not start."""
+        for behind, run in list(self.prefetched.items()):
+            if run.task.task_id == task_id:
+                del self.prefetched[behind]
+        fence = self.registry.tasks[TaskKey(JOBS, task_id)].fence
+        return a_report(
+            TaskState.DROPPED, 1, fence=fence, task_id=task_id, agent_id=agent_id, framework_id=JOBS
+        )
+
+    def connect(self, name: str, info: AgentInfo = AGENT_INFO) -> AgentId:
+        """Connect an agent, also again, with the tasks that it runs."""
+        agent_id = AgentId(name)
+        tasks = self.running.setdefault(agent_id, {})
+        prefetched = [run for run in self.prefetched.values() if run.task.agent_id == agent_id]
+        known = tasks | {run.task.task_id: run.fence for run in prefetched}
+        held = tuple(HeldTask(JOBS, task_id, fence) for task_id, fence in known.items())
+        link_id = LinkId(max(self.leader.state.agents.links, default=0) + 100 + len(self.running))
+        self._links[link_id] = agent_id
+        self.agent_connects(agent_id, link_id=link_id, info=info, holding=held)
+        self.feed(agent_link.Inventory(link_id, held))
+        return agent_id
+
+    def disconnect(self, agent_id: AgentId) -> None:
+        self.feed(ev.AgentDisconnected(self._link_of(agent_id)))
+
+    def submit(self, **fields: Any) -> JobName:
+        fields = {"name": "job", "command": ["true"], "cpus": 1, "memory": 100, **fields}
+        info = job_from_fields(fields)
+        self.decide(SubmitJob(info))
+        self.wait(30)
+        return info.name
+
+    def order(self, name: JobName, order: JobAction) -> None:
+        self.decide(ControlJob(name, order))
+        self.wait(50)
+
+    def decide(self, command: Command) -> list[LeaderEffect]:
+        return self.feed(ev.CommandRequested(_REQUEST, command))
+
+    def end(self, *task_ids: str, state: TaskState = TaskState.FINISHED, wait_ms: int = 30) -> None:
+        """Finish tasks, with one report for all tasks of an agent."""
+        for agent_id, tasks in self.running.items():
+            mine = [TaskId(task_id) for task_id in task_ids if task_id in tasks]
+            updates = [self.ended(task_id, state, agent_id) for task_id in mine]
+            if state is not TaskState.FINISHED:
+                updates += [each for task in mine for each in self._revoke_line(task, agent_id)]
+            if updates:
+                self.report_from(agent_id, *updates)
+        self.wait(wait_ms)
+
+    def _revoke_line(self, task_id: TaskId, agent_id: AgentId) -> Iterator[StatusUpdate]:
+        """Revoke the tasks that were prefetched behind a failed one, as a real agent does."""
+        while task_id in self.prefetched:
+            task_id = self.prefetched[task_id].task.task_id
+            yield self.returned(task_id, agent_id)
+
+    def report_from(self, agent_id: AgentId, *updates: StatusUpdate) -> None:
+        self.feed(agent_link.StatusReports(self._link_of(agent_id), updates))
+
+    def ended(self, task_id: TaskId, state: TaskState, agent_id: AgentId) -> StatusUpdate:
+        """The task's last report. It does not run any more."""
+        fence = self.running[agent_id].pop(task_id)
+        self.killed.discard(task_id)
+        if state is TaskState.FINISHED and task_id in self.prefetched:
+            self._run(agent_id, self.prefetched.pop(task_id))
+        self.sequences[task_id] = sequence = self.sequences.get(task_id, 0) + 1
+        return a_report(
+            state,
+            sequence,
+            fence=fence,
+            task_id=task_id,
+            agent_id=agent_id,
+            framework_id=JOBS,
+        )
+
+    def running_report(self, task: TaskRecord, healthy: bool | None = None) -> StatusUpdate:
+        task_id = task.info.task_id
+        self.sequences[task_id] = sequence = self.sequences.get(task_id, 0) + 1
+        update = a_report(
+            TaskState.RUNNING,
+            sequence,
+            fence=task.fence,
+            task_id=task_id,
+            agent_id=task.agent_id,
+            framework_id=JOBS,
+        )
+        return replace(update, healthy=healthy)
+
+    def job(self, name: str = "job") -> JobRecord:
+        return self.registry.jobs.records[JobName(name)]
+
+    def state(self, name: str = "job") -> JobState:
+        return self.registry.jobs.state_of(self.job(name))
+
+    @property
+    def all_running(self) -> list[str]:
+        return sorted(task_id for tasks in self.running.values() for task_id in tasks)
+
+    _links: dict[LinkId, AgentId] = field(default_factory=dict)
+
+    def _agent_at(self, link_id: LinkId) -> AgentId:
+        return self._links[link_id]
+
+    def _link_of(self, agent_id: AgentId) -> LinkId:
+        return self.leader.state.agents.link_of[agent_id].link_id

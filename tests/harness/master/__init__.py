@@ -1,0 +1,1 @@
+"""The routes, services and data directories of a master, in the test's process."""

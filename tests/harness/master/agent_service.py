@@ -1,0 +1,59 @@
+"""The service for agents, with a leader that only records events."""
+
+from collections.abc import AsyncIterator, Callable
+from types import SimpleNamespace
+from typing import Any, cast
+
+from prometheus_client import CollectorRegistry
+
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, SETTINGS
+from tests.harness.master.fake_context import FakeContext
+from trimast.master.leader.events import LeaderEvent
+from trimast.master.server.admission import Admission
+from trimast.master.server.agent_service import AgentService
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.streams import IdleStreams, Streams
+from trimast.mesos.codecs.agents import agent_info_to_proto
+from trimast.model.agent_link import Order
+from trimast.protos.trimast.v1 import agent_link_pb2
+from trimast.protos.trimast.v1.cluster_pb2 import GetLeaderReply
+
+HELLO = agent_link_pb2.AgentMessage(
+    hello=agent_link_pb2.Hello(agent_id=AGENT, info=agent_info_to_proto(AGENT_INFO))
+)
+
+
+class Master:
+    """The service with one agent, and a leader that only records events."""
+
+    def __init__(self) -> None:
+        self.events: list[LeaderEvent] = []
+        self.links = Streams[Order]()
+        state = SimpleNamespace(epoch=3, settings=SETTINGS)
+        leader: Any = SimpleNamespace(state=state, submit=self.events.append)
+        directory: Any = SimpleNamespace(own_id="m1")
+        leader_check = LeaderCheck(cast(Any, SimpleNamespace(leader=leader)), directory, leader)
+        self.service = AgentService(
+            leader_check,
+            self.links,
+            IdleStreams("hello"),
+            Admission(lambda: True, CollectorRegistry()),
+            GetLeaderReply,
+            lambda: 1,
+            lambda order: order,
+        )
+
+    async def talk(
+        self, *said: agent_link_pb2.AgentMessage, then: Callable[[], None] = lambda: None
+    ) -> list[agent_link_pb2.MasterMessage]:
+        """Returns what the agent receives."""
+
+        async def requests() -> AsyncIterator[agent_link_pb2.AgentMessage]:
+            for message in said:
+                yield message
+            then()
+
+        context: Any = FakeContext[agent_link_pb2.MasterMessage]()
+        invitation, *rest = [each async for each in self.service.Connect(requests(), context)]
+        assert (invitation.epoch, invitation.greeting.is_invitation) == (3, True)
+        return rest

@@ -1,0 +1,63 @@
+"""A leader with jobs, as the services for jobs see it."""
+
+import asyncio
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+from tests.harness.leader.job_cluster import JobCluster
+from trimast.master.api.job_waiters import JobWaiters
+from trimast.master.leader.effects import RespondToOperator
+from trimast.master.leader.events import LeaderEvent
+from trimast.net.http_peer import HttpPeer
+
+REQUEST = 7
+
+
+class JobEdge:
+    """
+    Attributes:
+        leader: None while this master follows.
+        has_quorum: whether others still follow this leader.
+    """
+
+    def __init__(self, cluster: JobCluster | None = None) -> None:
+        self.cluster = cluster or JobCluster()
+        if cluster is None:
+            self.cluster.connect("a1")
+        self.leader: Any = SimpleNamespace(
+            state=self.cluster.leader.state, submit=self.cluster.feed
+        )
+        self.audited: list[str] = []
+        self.has_quorum = True
+        self.waits = JobWaiters(self.cluster.registry)
+
+    async def execute(self, _leader: Any, event: Callable[[int], LeaderEvent]) -> RespondToOperator:
+        """Like `OperatorRequests.ask`."""
+        effects = self.cluster.feed(event(REQUEST))
+        await asyncio.sleep(0)
+        [response] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
+        self.cluster.wait(30)
+        return response
+
+    async def record(self, _leader: Any, action: str) -> None:
+        self.audited.append(action)
+
+    @property
+    def leader_check(self) -> Any:
+        """Like `LeaderCheck`, for a cluster that is led by m2 if not by this master."""
+        m2 = SimpleNamespace(http="10.0.0.2:5050")
+
+        async def is_confirmed() -> bool:
+            return self.has_quorum
+
+        return SimpleNamespace(
+            leadership=SimpleNamespace(leader=self.leader),
+            replicated_log=SimpleNamespace(
+                status=lambda: SimpleNamespace(leader_id="m2", applied_index=0)
+            ),
+            is_confirmed=is_confirmed,
+            directory=SimpleNamespace(
+                own_id="m1", masters={}, find=lambda _id: m2, master_at=HttpPeer
+            ),
+        )

@@ -1,0 +1,1 @@
+"""Messages of Mesos and ZooKeeper, and fakes for the proxy."""

@@ -1,0 +1,1 @@
+"""Real programs with which Trimast works, such as browsers, podman and Slurm."""

@@ -1,0 +1,121 @@
+"""Runs HAProxy, nginx and Traefik with the settings of `deploy/`, in front of a local cluster."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from pathlib import Path
+from random import Random
+from urllib.request import urlopen
+
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.lifecycle import free_ports
+from trimast.local.startup import log_of
+
+DEPLOY = Path(__file__).parents[3] / "deploy"
+TRAEFIK = shutil.which("traefik") or shutil.which(f"{sys.prefix}/traefik/bin/traefik")
+
+
+def dns_port(cluster: ClusterFile, master: Master) -> int:
+    """The cluster was started with `dns_port = 0`."""
+    return int(
+        re.findall(r"dns_listening address=\S+:(\d+)", log_of(cluster, master).read_text())[-1]
+    )
+
+
+@contextmanager
+def running(command: Sequence[str | Path], directory: Path) -> Iterator[None]:
+    with (directory / "log").open("wb") as log:
+        process = subprocess.Popen(
+            command, cwd=directory, stdout=log, stderr=log, start_new_session=True
+        )
+    try:
+        yield
+    finally:
+        os.killpg(process.pid, signal.SIGTERM)
+        process.wait()
+
+
+def adapted(config: Path, service: str, dns_ports: Sequence[int], port: int) -> str:
+    """The configuration with the names and ports of this cluster."""
+    text = re.sub(r"\bweb\b", service, config.read_text(encoding="utf-8"))
+    for number, dns_port in enumerate(dns_ports, start=1):
+        text = text.replace(f"10.0.0.{number}:5054", f"127.0.0.1:{dns_port}")
+    return re.sub(r"(listen|bind) :?80\b", rf"\1 127.0.0.1:{port}", text)
+
+
+@contextmanager
+def haproxy(service: str, dns_ports: Sequence[int], directory: Path) -> Iterator[int]:
+    """Yields its port."""
+    directory.mkdir()
+    [port] = free_ports(1, Random())
+    config = adapted(DEPLOY / "haproxy" / "haproxy.cfg", service, dns_ports, port)
+    (directory / "haproxy.cfg").write_text(config, encoding="utf-8")
+    with running(["haproxy", "-f", "haproxy.cfg"], directory):
+        yield port
+
+
+@contextmanager
+def traefik(master: Master, directory: Path) -> Iterator[int]:
+    """Yields its port."""
+    assert TRAEFIK is not None
+    directory.mkdir()
+    [port] = free_ports(1, Random())
+    config = (DEPLOY / "traefik" / "traefik.yml").read_text(encoding="utf-8")
+    config = config.replace(":80", f"127.0.0.1:{port}").replace("127.0.0.1:5050", master.http)
+    (directory / "traefik.yml").write_text(config, encoding="utf-8")
+    with running([TRAEFIK, "--configFile=traefik.yml"], directory):
+        yield port
+
+
+def nginx_version() -> tuple[int, ...]:
+    """(0,) if it is not installed."""
+    if shutil.which("nginx") is None:
+        return (0,)
+    about = subprocess.run(["nginx", "-v"], capture_output=True, text=True, check=True).stderr
+    return tuple(map(int, re.findall(r"\d+", about)[:3]))
+
+
+def _servers(service: str, cluster: ClusterFile) -> str:
+    with urlopen(
+        f"http://{cluster.masters[0].http}/v1/jobs/{service}/addresses", timeout=20
+    ) as page:
+        return " ".join(f"server {each['address']};" for each in json.load(page)["addresses"])
+
+
+@contextmanager
+def nginx(
+    service: str, cluster: ClusterFile, dns_ports: Sequence[int], directory: Path
+) -> Iterator[int]:
+    """Yields its port. Versions that cannot follow DNS get the addresses from a script.
+
+    They begin with those that the service has now. After a reload, old workers accept connections
+    for a moment longer: without addresses, they could fail a request after others have succeeded.
+    """
+    (directory / "logs").mkdir(parents=True)
+    [port] = free_ports(1, Random())
+    site = adapted(DEPLOY / "nginx" / "web.conf", service, dns_ports, port)
+    follower: AbstractContextManager[None] = nullcontext()
+    command = ["nginx", "-p", str(directory), "-c", str(directory / "nginx.conf")]
+    if nginx_version() < (1, 27, 3):
+        site = f"include upstream.conf;\n{site[site.index('server {') :]}"
+        upstream = directory / "upstream.conf"
+        upstream.write_text(f"upstream {service} {{ {_servers(service, cluster)} }}")
+        masters = ",".join(master.http for master in cluster.masters)
+        script = DEPLOY / "nginx" / "follow-service.sh"
+        reload = f"NGINX_COMMAND={' '.join(command)}"
+        follower = running(["env", reload, script, service, masters, upstream], directory / "logs")
+    temporary = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    paths = " ".join(f"{each}_temp_path {directory}/{each};" for each in temporary)
+    (directory / "nginx.conf").write_text(
+        f"daemon off; user root; pid {directory}/pid; error_log {directory}/errors; events {{}}\n"
+        f"http {{ access_log off; {paths} include site.conf; }}"
+    )
+    (directory / "site.conf").write_text(site)
+    with running(command, directory), follower:
+        yield port

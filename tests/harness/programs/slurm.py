@@ -1,0 +1,79 @@
+"""A real Slurm with one node, from the packages of Debian.
+
+It needs root, and a machine with an IPv4 address besides 127.0.0.1, or it resolves no address.
+"""
+
+import os
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.harness.cluster.joined_cluster import until
+
+CONFIGURATION = """\
+ClusterName=test
+SlurmctldHost={host}(127.0.0.1)
+SlurmctldPort=26817
+SlurmdPort=26818
+AuthType=auth/munge
+AuthInfo=socket={directory}/munge.socket
+SlurmUser=root
+StateSaveLocation={directory}/state
+SlurmdSpoolDir={directory}/spool
+SlurmctldPidFile={directory}/slurmctld.pid
+SlurmdPidFile={directory}/slurmd.pid
+ProctrackType=proctrack/linuxproc
+TaskPlugin=task/none
+MpiDefault=none
+SelectType=select/cons_tres
+SelectTypeParameters=CR_CPU_Memory
+SlurmdParameters=config_overrides
+SchedulerParameters=batch_sched_delay=0,sched_interval=1
+CommunicationParameters=NoInAddrAny,NoCtldInAddrAny
+ReturnToService=2
+NodeName={host} NodeAddr=127.0.0.1 CPUs=16 RealMemory=16000
+PartitionName=batch Nodes=ALL Default=YES State=UP
+"""
+
+
+class Slurm:
+    def __init__(self, directory: Path) -> None:
+        self.configuration = directory / "slurm.conf"
+        self.environment = {**os.environ, "SLURM_CONF": str(self.configuration)}
+
+    def run(self, *command: str) -> str:
+        done = subprocess.run(command, env=self.environment, capture_output=True, check=False)
+        return done.stdout.decode()
+
+
+@contextmanager
+def start_slurm(directory: Path) -> Iterator[Slurm]:
+    for name in ("state", "spool"):
+        (directory / name).mkdir(parents=True)
+    slurm, host = Slurm(directory), socket.gethostname().partition(".")[0]
+    slurm.configuration.write_text(CONFIGURATION.format(host=host, directory=directory))
+    (directory / "munge.key").touch(0o600)
+    (directory / "munge.key").write_bytes(os.urandom(64))
+    files = (f"--{name}-file={directory}/munge.{name}" for name in ("key", "pid", "seed"))
+    daemons: list[subprocess.Popen[bytes]] = []
+
+    def start(*command: str) -> None:
+        with (directory / f"{command[0]}.log").open("w") as log:
+            daemons.append(subprocess.Popen(command, env=slurm.environment, stdout=log, stderr=log))
+
+    try:
+        start("munged", "--foreground", "--force", f"--socket={directory}/munge.socket", *files)
+        assert until((directory / "munge.socket").exists, or_s=10)
+        start("slurmctld", "-D")
+        start("slurmd", "-D")
+        assert until(lambda: slurm.run("sinfo", "-ho", "%t").strip() == "idle", or_s=30)
+        yield slurm
+    finally:
+        if slurm.run("squeue", "-h"):
+            slurm.run("scancel", "--me")
+            until(lambda: not slurm.run("squeue", "-h"), or_s=10)
+        for daemon in reversed(daemons):
+            daemon.terminate()
+            daemon.wait()

@@ -1,0 +1,1 @@
+"""Registries without a leader, and examples of their commands."""

@@ -1,0 +1,245 @@
+"""One command of each kind at least, with all of its fields."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from tests.harness.leader.led_cluster import (
+    AGENT,
+    AGENT_INFO,
+    FRAMEWORK,
+    FRAMEWORK_INFO,
+    ONE_CORE,
+    TASK,
+    TWO_CORES,
+    a_report,
+    a_task,
+)
+from tests.harness.registry.access_commands import ACCESS_COMMANDS
+from trimast.framework.operations import reserve, tracked
+from trimast.master.registry.agents import (
+    AdmitAgent,
+    DrainAgent,
+    MarkAgentUnreachable,
+    RecordAgentStall,
+    RecordBrokenGpus,
+    RemoveAgent,
+    TrustAgent,
+)
+from trimast.master.registry.auth import MapAccount
+from trimast.master.registry.backups import (
+    RecordBackup,
+    RecordBackupFailure,
+    ReleaseHold,
+    SetRecoveryKey,
+)
+from trimast.master.registry.command import Command
+from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
+from trimast.master.registry.failovers import (
+    BeginDiskDrill,
+    BeginDrill,
+    BeginIsolationDrill,
+    Reconnection,
+    Reconnections,
+    RecordFailover,
+)
+from trimast.master.registry.frameworks import (
+    AdmitFramework,
+    MarkFrameworkDisconnected,
+    RemoveFramework,
+    RetireTasks,
+)
+from trimast.master.registry.jobs.cron import RunCronJob
+from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.jobs.starts import (
+    AgentAssignment,
+    PrefetchInstances,
+    PrefetchQueue,
+    StartInstances,
+)
+from trimast.master.registry.jobs.submission import (
+    ControlJob,
+    FinishUpdate,
+    JobAction,
+    ScaleJob,
+    SubmitJob,
+)
+from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
+from trimast.master.registry.logins import CreateLink, ExpireLogins, ExpireSessions, OpenSession
+from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.pool_records import PoolInfo, Stage
+from trimast.master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
+from trimast.master.registry.records import Drain, MachineId, MachineRecord, SecretKey
+from trimast.master.registry.reservations import (
+    AcknowledgeOperation,
+    ConvertResources,
+    RemoveDestroyedVolumes,
+)
+from trimast.master.registry.roles import RoleChange, SetRoles
+from trimast.master.registry.secrets import DeleteSecret, SetSecret
+from trimast.master.registry.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchGroup,
+    LaunchTask,
+    MarkTaskGone,
+    RequestKill,
+    UpdateTaskStatus,
+)
+from trimast.master.registry.versions import AdoptRules
+from trimast.model.agent import BrokenGpu, HeldVolume
+from trimast.model.command import CommandInfo
+from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId
+from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.resource_syntax import Quantities, Quantity
+from trimast.model.status_update import StatusSource, StatusUpdate
+from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
+from trimast.model.task_lifecycle import TaskState
+
+JOB: Final = JobName("job")
+FULL_JOB: Final = job_from_fields(
+    {
+        "name": "job",
+        "command": ["x"],
+        "items": ["a", "b"],
+        "constraints": ["rack=r1", "!ssd"],
+        "retries": 3,
+        "lost_after": "never",
+        "priority": -7,
+        "max_per_agent": 2,
+        "strategy": "balance",
+        "after": ["first", "second:any"],
+        "ports": 2,
+        "secrets": [{"name": "PASSWORD", "env": "PW", "file": "pw"}],
+        "gang": True,
+        "update": {"max_parallel": 3, "min_healthy_time": "1m"},
+        "health": {"http": "/", "port": "PORT1"},
+    }
+)
+_SERVICE: Final = job_from_fields(
+    {"name": "j", "command": "x", "service": True, "lost_after": "1m", "scale": {"max": 2}}
+)
+_CRON: Final = {
+    "schedule": "@daily",
+    "time_zone": "Asia/Tokyo",
+    "overlap": "allow",
+    "max_delay": "2m",
+}
+_SCHEDULE: Final = job_from_fields({"name": "j", "command": "x", "cron": _CRON, "lost_after": "5m"})
+_ENDED: Final = StatusUpdate(
+    JOBS,
+    TASK,
+    AgentId(""),
+    TaskState.FAILED,
+    StatusSource.AGENT,
+    0,
+    sequence=2,
+    fence=7,
+    message="why",
+    exit_code=3,
+)
+_TWO_STARTS: Final = (
+    AgentAssignment(AgentId("a1"), (0, 1), ports=(7, 5, 8, 9)),
+    AgentAssignment(AgentId("a2"), (5,)),
+)
+_ONE_CPU: Final = Quantities((Quantity("cpus", 1_000), Quantity("gpus", 0)))
+_SHARED: Final = ExecutorInfo(ExecutorId("x"), ExecutorKind.DEFAULT, resources=ONE_CORE)
+_CUSTOM: Final = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"))
+_GROUPED: Final = replace(a_task(), executor=_SHARED)
+
+EVERY_COMMAND: Final[list[Command]] = [
+    BeginEpoch(MasterId("m1")),
+    AdmitAgent(AGENT, AGENT_INFO),
+    MarkAgentUnreachable(AGENT),
+    DrainAgent(AGENT, Drain(5)),
+    DrainAgent(AGENT, Drain(None)),
+    DrainAgent(AGENT, None),
+    RemoveAgent(AGENT),
+    TrustAgent(AGENT, AGENT_INFO.traits),
+    AdmitFramework(FRAMEWORK, FRAMEWORK_INFO),
+    MarkFrameworkDisconnected(FRAMEWORK, 1),
+    RemoveFramework(FRAMEWORK, None),
+    RemoveFramework(FRAMEWORK, 3),
+    RetireTasks(FRAMEWORK, (TASK, TaskId("t2"))),
+    LaunchTask(FRAMEWORK, a_task(TaskId("t2"))),
+    LaunchTask(FRAMEWORK, replace(a_task(), command=NO_COMMAND, executor=_CUSTOM), True),
+    LaunchGroup(FRAMEWORK, (_GROUPED, replace(_GROUPED, task_id=TaskId("t2"))), True),
+    LaunchTask(FRAMEWORK, a_task(TaskId("t3")), role="eng"),
+    LaunchGroup(FRAMEWORK, (_GROUPED,), role="eng"),
+    UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=4)),
+    UpdateTaskStatus(
+        a_report(TaskState.FINISHED, 2, fence=4), (a_report(TaskState.RUNNING, 1, fence=4),)
+    ),
+    AcknowledgeStatusUpdate(FRAMEWORK, TASK, b"x" * 16),
+    AcknowledgeStatusUpdate(FRAMEWORK, TASK, b"x" * 16, covers_earlier=True),
+    RequestKill(FRAMEWORK, TASK, None),
+    RequestKill(FRAMEWORK, TASK, 0),
+    MarkTaskGone(4, a_report(TaskState.GONE, 0, fence=0)),
+    MarkTaskGone(9, replace(a_report(TaskState.GONE, 0, fence=0), exit_code=3)),
+    ConvertResources(FRAMEWORK, AGENT, reserve("db", cpus=0.1)),
+    ConvertResources(FRAMEWORK, AGENT, tracked(reserve("db", cpus=0.1), "op-1")),
+    AcknowledgeOperation(FRAMEWORK, OperationId("op-1"), b"x" * 16),
+    RemoveDestroyedVolumes(AGENT, (HeldVolume("db", "v", 7),)),
+    SubmitJob(FULL_JOB),
+    SubmitJob(_SERVICE),
+    SubmitJob(_SCHEDULE),
+    StartInstances(JOB, _TWO_STARTS, version=3),
+    StartInstances(JOB, _TWO_STARTS, version=3, role="eng/ml"),
+    PrefetchInstances(
+        JOB,
+        (PrefetchQueue(TaskId("job.1.0"), (4, 5)), PrefetchQueue(TaskId("job.2.0"), (6,))),
+        "eng",
+    ),
+    ScheduleMaintenance((MachineRecord(MachineId("host", "10.0.0.1"), 1, 5, 6, True),)),
+    SetMachineMode((MachineId("host"), MachineId(ip="10.0.0.1")), True),
+    SetRoles((RoleChange("eng", 2_000), RoleChange("ops", None, _ONE_CPU, _ONE_CPU)), True),
+    UpdateInstanceStatuses((_ENDED, replace(_ENDED, exit_code=None, signal=9))),
+    UpdateInstanceStatuses((a_report(TaskState.RUNNING, 1, fence=1, framework_id=JOBS),)),
+    StopInstances(JOB, (1, 2), StopReason.LOST),
+    ControlJob(JOB, JobAction.CANCEL, "why"),
+    ControlJob(JOB, JobAction.RETRY, lost=((1, 2),)),
+    FinishUpdate(JOB, 3, "why"),
+    ScaleJob(JOB, 3, "why"),
+    SurgeInstances(JOB, (1, 2), SurgeStep.BEGIN),
+    RunCronJob(JOB, 60_000),
+    SetPool(PoolInfo("cpu", "local", TWO_CORES, env=(("NAME", "value"),))),
+    RequestMachines("cpu", ((AGENT, b"digest"),), "why"),
+    MoveMachine(AGENT, Stage.REQUESTED, Stage.RELEASING, "why", is_failure=True),
+    RemovePool("cpu"),
+    AdoptRules(2),
+    MapAccount("ann", "asmith"),
+    ConfirmQuorum(),
+    BeginDrill(MasterId("m1"), 5, JobName("drill-1")),
+    BeginDiskDrill(MasterId("m1"), 5, JobName("drill-1")),
+    BeginIsolationDrill(MasterId("m1"), 5, JobName("drill-1")),
+    RecordFailover(
+        epoch=2,
+        old_leader=MasterId("m1"),
+        new_leader=MasterId("m2"),
+        is_handover=False,
+        began_at_ms=1_700_000_000_000,
+        candidate_ms=20,
+        elected_ms=30,
+        committed_ms=60,
+        first_offer_ms=None,
+        agents=Reconnections(2, 1, 90, (Reconnection("a1", "host-1", 90),)),
+        frameworks=Reconnections(0),
+        tasks=7,
+        lost=1,
+    ),
+    RecordInternalError(b"digest", MasterId("m1")),
+    *ACCESS_COMMANDS,
+    CreateLink(b"link", b"key"),
+    OpenSession(b"link", b"session"),
+    ExpireSessions(),
+    ExpireLogins(),
+    RecordAgentStall(AGENT, "why"),
+    RecordBrokenGpus(AGENT, (BrokenGpu("1", "why"),)),
+    SetRecoveryKey("age1recipient"),
+    RecordBackup(MasterId("m1"), "age1recipient", "/backups/prod.backup"),
+    RecordBackupFailure(MasterId("m1"), "the disk is full"),
+    ReleaseHold((JobName("train"),), is_last=True),
+    SetSecret(SecretKey("PASSWORD", user="alice"), b"sealed", is_text=True),
+    DeleteSecret(SecretKey("PASSWORD", role="eng")),
+]

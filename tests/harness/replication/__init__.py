@@ -1,0 +1,1 @@
+"""Replicated logs: in memory, simulated, and on real files and sockets."""

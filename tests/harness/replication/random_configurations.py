@@ -1,0 +1,14 @@
+"""Draws configurations of a quorum at random."""
+
+from hypothesis import strategies as st
+
+from trimast.replication.config import PeerAddress
+from trimast.replication.membership import Configuration, Member
+from trimast.replication.storage.configuration_codec import MEMBERS_MAX, NOTE_CHARACTERS_MAX
+
+numbers = st.integers(0, 2**62 - 1)
+texts = st.text(max_size=NOTE_CHARACTERS_MAX)
+addresses = st.builds(PeerAddress, texts, st.integers(0, 65_535))
+names = st.from_regex(r"[a-z0-9]{1,8}", fullmatch=True)
+groups = st.dictionaries(names, st.builds(Member, texts, addresses, texts), max_size=MEMBERS_MAX)
+configurations = st.builds(Configuration, numbers, groups, groups, numbers, numbers)

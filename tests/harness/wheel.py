@@ -1,0 +1,68 @@
+"""Builds and installs the wheel, so that tests can run processes in the form that users get."""
+
+import fcntl
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+import venv
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from trimast.process import modules
+
+_ROOT: Final = Path(__file__).parents[2]
+_PIP: Final = (sys.executable, "-m", "pip", "--disable-pip-version-check", "-q")
+
+
+def build_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return the wheel, which is built once per session and shared by all xdist workers."""
+    base = tmp_path_factory.getbasetemp()
+    directory = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / "built-wheel"
+    directory.mkdir(exist_ok=True)
+    with (directory / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not any(directory.glob("*.whl")):
+            # setuptools writes into the source tree, so it gets a copy.
+            source = tmp_path_factory.mktemp("source")
+            for name in ("agent", "master", "protos", "replication", "trimast"):
+                caches = shutil.ignore_patterns("__pycache__")
+                shutil.copytree(_ROOT / name, source / name, symlinks=True, ignore=caches)
+            for name in ("LICENSE", "README.md", "pyproject.toml", "setup.py"):
+                shutil.copy(_ROOT / name, source)
+            options = ("--no-deps", "--no-build-isolation", "-w", directory)
+            subprocess.run([*_PIP, "wheel", *options, source], check=True)
+            shutil.rmtree(source)
+    [wheel] = directory.glob("*.whl")
+    return wheel
+
+
+def install_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a new virtual environment that has the wheel and sees our dependencies."""
+    environment = tmp_path_factory.mktemp("installed")
+    venv.create(environment, symlinks=True)
+    install = ("--python", environment / "bin" / "python", "install", "--no-deps", "--no-compile")
+    subprocess.run([*_PIP, *install, build_wheel(tmp_path_factory)], check=True)
+    # Python ignores the .pth files of that directory, and so the editable installation.
+    (site_packages(environment) / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    return environment
+
+
+def site_packages(environment: Path) -> Path:
+    [directory] = environment.glob("lib/python*/site-packages")
+    return directory
+
+
+def run_from(environment: Path) -> Iterator[None]:
+    """Make child processes use the environment's Python, as the body of a fixture."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sys, "executable", str(environment / "bin" / "python"))
+        patch.setattr(modules, "IS_INSTALLED", True)
+        patch.delenv("PYTHONPATH", raising=False)
+        # `python -m` and `python -c` would find the checkout in the current directory.
+        patch.chdir(environment)
+        yield
