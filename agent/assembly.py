@@ -216,7 +216,8 @@ class RunningAgent:
         self._usage = UsageMetrics(self._has_cgroups)
         registry.register(self._usage)
         self._executors = ExecutorStreams()
-        exec_processes, metrics = self._containerizer.exec_processes, self._metrics
+        exec_processes = self._containerizer.exec_processes
+        metrics = self._metrics
         self._prober = Prober(self._sandboxes, exec_processes, self.submit, metrics.count_probe)
         self._uploader = Uploader(
             self.submit,

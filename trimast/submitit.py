@@ -213,8 +213,10 @@ class TrimastJobEnvironment(job_environment.JobEnvironment):  # type: ignore[mis
 
 def _run_task() -> None:
     """Run the call of this instance, unless an earlier attempt has written its outcome."""
-    folder, task = os.environ["SUBMITIT_FOLDER"], TrimastJobEnvironment()
-    paths, is_merged = task.paths, os.environ["SUBMITIT_STDERR_TO_STDOUT"]
+    folder = os.environ["SUBMITIT_FOLDER"]
+    task = TrimastJobEnvironment()
+    paths = task.paths
+    is_merged = os.environ["SUBMITIT_STDERR_TO_STDOUT"]
     try:
         paths.submitted_pickle.open("rb").close()
         logs = paths.stdout.open("ab"), (paths.stdout if is_merged else paths.stderr).open("ab")

@@ -137,7 +137,8 @@ def add_audit_routes(app: web.Application, file: ChainedFile) -> None:
     """
 
     async def entries(request: web.Request) -> web.StreamResponse:
-        by, last = request.query.get("by", ""), request.query.get("last", "0")
+        by = request.query.get("by", "")
+        last = request.query.get("last", "0")
         if not last.isdecimal() or len(last) > 9:
             return json_error(400, "last must be a number")
         try:

@@ -142,7 +142,8 @@ class Agent:
         return self.state.timers.next_ms()
 
     def _react(self, event: ev.AgentEvent, now_ms: int) -> list[AgentEffect]:
-        state, stamps = self.state, self.stamps
+        state = self.state
+        stamps = self.stamps
         match event:
             case ev.OrderReceived():
                 return on_order_received(state, event, stamps, now_ms)

@@ -19,17 +19,21 @@ class Reconfiguration(StrEnum):
 
 def forbidden_changes(state: AgentState, allowed: Reconfiguration) -> str:
     """Return a description of the changes that are not allowed, or "" if there are none."""
-    before, now = state.described, _description(state)
+    before = state.described
+    now = _description(state)
     has_tasks = any(task.is_live for task in state.tasks.values())
     if before is None or before == now or not has_tasks or allowed is Reconfiguration.ANY:
         return ""
     errors: list[str] = []
-    had, has = resources_from_text(before.resources), state.info.resources
+    had = resources_from_text(before.resources)
+    has = state.info.resources
     is_less = not has.covers(had)
     if is_less or (allowed is Reconfiguration.EQUAL and has != had):
         errors.append(f"resources were {before.resources} and are now {now.resources}")
-    old, new = set(before.attributes), set(now.attributes)
-    gone, added = sorted(old - new), sorted(new - old)
+    old = set(before.attributes)
+    new = set(now.attributes)
+    gone = sorted(old - new)
+    added = sorted(new - old)
     errors += [f"attribute {name}:{text} was removed" for name, text in gone]
     if allowed is Reconfiguration.EQUAL:
         errors += [f"attribute {name}:{text} is new" for name, text in added]

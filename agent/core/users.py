@@ -57,7 +57,8 @@ EVERY_USER: Final = TaskUsers()
 
 
 def _users_in(run: RunTask) -> Iterator[str]:
-    info, command = run.task, run.task.command
+    info = run.task
+    command = run.task.command
     if info.executor is not None and info.executor.kind is ExecutorKind.CUSTOM:
         command = info.executor.command or command
     yield command.user or run.user

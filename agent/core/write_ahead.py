@@ -16,7 +16,8 @@ def write(
     Args:
         consequences: Released once these records and all earlier ones are on disk.
     """
-    deferred, state.deferred = state.deferred, []
+    deferred = state.deferred
+    state.deferred = []
     state.batch_id += 1
     state.unwritten.append((state.batch_id, tuple(consequences)))
     return WriteRecords(state.batch_id, (*deferred, *records))

@@ -87,7 +87,8 @@ def call_plugin(
         "CNI_IFNAME": "eth0",
         "CNI_PATH": bridge.directory,
     }
-    stdin, stdout = memfd_create("config"), memfd_create("response")
+    stdin = memfd_create("config")
+    stdout = memfd_create("response")
     try:
         os.write(stdin, json.dumps(config).encode())
         os.lseek(stdin, 0, os.SEEK_SET)

@@ -64,7 +64,8 @@ class ProcessContext:
 
 def context_of_task(launch: Launch) -> ProcessContext:
     """Return a task's context. Raise OSError if it has exited or its privileges are unknown."""
-    found, order = context_of(launch.pid), launch.order
+    found = context_of(launch.pid)
+    order = launch.order
     if order is None:
         _check_unchanged(found, launch.directory)
         return found
@@ -384,7 +385,8 @@ def _inspect_task(launch: Launch) -> tuple[ProcessContext, TaskNamespaces]:
     except PermissionError as error:
         if error.errno != errno.EACCES:
             raise
-    libc, status = ctypes.CDLL(None), _status_of(launch.pid)
+    libc = ctypes.CDLL(None)
+    status = _status_of(launch.pid)
     libc.setfsgid(int(status["Gid"].split()[0]))
     libc.setfsuid(int(status["Uid"].split()[0]))
     try:

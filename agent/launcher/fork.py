@@ -102,7 +102,8 @@ class Spawner:
         os.close(errors_out)
         launch = launch_of_child(order, pid, self._boot_id)
         # Its start may still fail.
-        launch.is_reported, launch.errors = False, errors
+        launch.is_reported = False
+        launch.errors = errors
         return launch
 
     def _run_child(self, order: StartTask, errors: int) -> NoReturn:

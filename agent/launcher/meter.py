@@ -98,7 +98,8 @@ class Meter:
             return None, None
         own_peak = peak if peak > counters.peak_bytes else None
         own_cpu_us = None if cpu_us is None else cpu_us - counters.cpu_us
-        counters.peak_bytes, counters.cpu_us = peak, cpu_us or 0
+        counters.peak_bytes = peak
+        counters.cpu_us = cpu_us or 0
         return own_peak, own_cpu_us
 
 

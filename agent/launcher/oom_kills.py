@@ -24,9 +24,11 @@ class OomKillCounter:
         if now_s < self.due_s:
             return False
         self.due_s = now_s + INTERVAL_S
-        before, self._count = self._count, _read_count()
+        before = self._count
+        self._count = _read_count()
         # The kernel counts a kill for the machine first, so each change is reported twice.
-        was_recent, self._is_recent = self._is_recent, self._count is None or self._count != before
+        was_recent = self._is_recent
+        self._is_recent = self._count is None or self._count != before
         return was_recent or self._is_recent
 
 

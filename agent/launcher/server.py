@@ -102,7 +102,8 @@ class Launcher:
         return self._is_detached or now_s - self._disconnected_since_s >= self._idle_s
 
     def _wait_s(self) -> float | None:
-        wait_s, check_s = self._wait_without_checks_s(), self._supervisor.next_check_s
+        wait_s = self._wait_without_checks_s()
+        check_s = self._supervisor.next_check_s
         if check_s is None:
             return wait_s
         return max(0.0, min(check_s - time.monotonic(), math.inf if wait_s is None else wait_s))
@@ -450,7 +451,8 @@ class Outbox:
         due = list(takewhile(lambda name: self._starts[name][0] <= now_s, self._starts))
         reports = self._reports + [self._starts.pop(name)[1] for name in due]
         if reports:
-            self._reports, self._due_s = [], now_s + DELAY_S
+            self._reports = []
+            self._due_s = now_s + DELAY_S
         return reports
 
 

@@ -168,7 +168,8 @@ class Supervisor:
             self.live += 1
             self._exiting.append(launch)
             return
-        launch.phase, launch.handle = LaunchPhase.RUNNING, handle
+        launch.phase = LaunchPhase.RUNNING
+        launch.handle = handle
         self._cgroups.read_paused(launch)
         self.live += 1
         self._selector.register(handle, selectors.EVENT_READ, launch)
@@ -318,7 +319,8 @@ class Supervisor:
         if self.live and self._cgroups.kind != PROCESS and self._oom_kills.has_changed():
             self._kill_partial_tasks()
         # A shell dies of the signal at once, while the program that it has started saves its state.
-        lingering, self._lingering = self._lingering, []
+        lingering = self._lingering
+        self._lingering = []
         for launch in lingering:
             while launch.in_grace and not is_running(*launch.in_grace[-1]):
                 launch.in_grace.pop()
@@ -354,7 +356,8 @@ class Supervisor:
     def kill_leftovers(self) -> None:
         """Kill the remaining processes of tasks whose main process is gone."""
         self._cgroups.remove_pending()
-        ending, self._exiting = self._exiting, []
+        ending = self._exiting
+        self._exiting = []
         for launch in ending:
             is_reaped = launch.is_child or self._orphans.is_reaped(launch)
             is_kept = self._slots.keep(launch)  # Only if it has had no kill for memory.
@@ -377,7 +380,8 @@ class Supervisor:
 
         Children are reaped only after they are recorded, so a record never refers to a reused pid.
         """
-        ended, self._exited = self._exited, []
+        ended = self._exited
+        self._exited = []
         if not ended:
             return
         self._journal.append_exits(ended)
@@ -433,7 +437,8 @@ def set_orphan_exit(launch: Launch, status: OrphanExit | None) -> None:
         return
     if status.is_at_shutdown and launch.is_of_job:
         # Many programs exit with 0 on SIGTERM, without having finished their work.
-        launch.phase, launch.reason = LaunchPhase.VANISHED, MACHINE_RESTARTED
+        launch.phase = LaunchPhase.VANISHED
+        launch.reason = MACHINE_RESTARTED
         return
     launch.phase, launch.reason, code = LaunchPhase.ENDED, "", status.code
     if code < 0:

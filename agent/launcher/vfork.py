@@ -51,7 +51,8 @@ class WorkerThread:
         self._job = job
         self._has_job.release()
         self._is_done.acquire()
-        failure, self._failure = self._failure, None
+        failure = self._failure
+        self._failure = None
         if failure is not None:
             raise failure
 
@@ -106,7 +107,8 @@ class Vforker:
         self._leave = leave
         self._on_left = on_left
         self._own_shm = own_shm
-        self._on_start, self._on_started = on_start, on_started
+        self._on_start = on_start
+        self._on_started = on_started
         self._own_limits = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._own_rss = resource.getrlimit(resource.RLIMIT_RSS)
         self._devnull = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)

@@ -314,7 +314,8 @@ def message_to_proto(
 def _fill_subscribed(
     proto: executor_pb2.Event.Subscribed, message: Subscribed, state: AgentState
 ) -> None:
-    framework_id, info = message.framework_id, message.metadata.info
+    framework_id = message.framework_id
+    info = message.metadata.info
     proto.executor_info.CopyFrom(executor_info_to_proto(info))
     proto.executor_info.framework_id.value = framework_id
     proto.framework_info.CopyFrom(listed_framework(message.metadata.framework, framework_id))

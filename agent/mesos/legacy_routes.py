@@ -83,7 +83,8 @@ def _document(
     reserved = total_of(map(reserved_part, in_use))
     unreserved = total - plain(reserved) if total.covers(plain(reserved)) else NOTHING
     used = total_of(in_use)
-    held, completed = group_by_framework(state, all_held), list_completed_entries(state)
+    held = group_by_framework(state, all_held)
+    completed = list_completed_entries(state)
     for framework_id, live in held.items():
         live += completed.pop(framework_id, [])
     return {

@@ -115,7 +115,8 @@ class MetricsSnapshot:
         }
 
     def _resources(self) -> dict[str, float]:
-        total, used_milli = self._state.info.resources, milli_in_use(self._state)
+        total = self._state.info.resources
+        used_milli = milli_in_use(self._state)
         found: dict[str, float] = {}
         for name in RESOURCES:
             amounts = total.scalar_milli(name) / 1000, used_milli[name] / 1000

@@ -169,7 +169,8 @@ class NestedContainers:
         self._held.pop(nested.name, None)
 
     async def _read_until_exit(self, nested: NestedContainer) -> None:
-        pipes, process = nested.pipes, nested.process
+        pipes = nested.pipes
+        process = nested.process
         pumps = [
             start_critical_task(_pump(nested, source, name))
             for source, name in ((pipes.stdout, "stdout"), (pipes.stderr, "stderr"))

@@ -222,22 +222,19 @@ def fill_executors(state: AgentState, message: _Response.GetExecutors) -> Steps:
 
 
 def fill_frameworks(state: AgentState, message: _Response.GetFrameworks) -> Steps:
-    held, completed = (
-        group_by_framework(state, list_executor_entries(state)),
-        list_completed_entries(state),
-    )
+    held = group_by_framework(state, list_executor_entries(state))
+    completed = list_completed_entries(state)
     yield from _fill_frameworks(state, held, completed, message)
 
 
 def fill_state(state: AgentState, message: _Response.GetState) -> Steps:
     for part in (message.get_tasks, message.get_executors, message.get_frameworks):
         part.SetInParent()
-    tasks, held, completed = (
-        list(state.tasks.values()),
-        list_executor_entries(state),
-        _completed(state),
-    )
-    frameworks, ended = group_by_framework(state, held), list_completed_entries(state)
+    tasks = list(state.tasks.values())
+    held = list_executor_entries(state)
+    completed = _completed(state)
+    frameworks = group_by_framework(state, held)
+    ended = list_completed_entries(state)
     yield from _fill_tasks(state, tasks, completed, message.get_tasks)
     yield from _fill_executors([*held, *completed], message.get_executors)
     yield from _fill_frameworks(state, frameworks, ended, message.get_frameworks)

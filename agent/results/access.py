@@ -34,7 +34,8 @@ def locate_object(source: str, owner: str, stores: Sequence[str]) -> tuple[str, 
         parts = source.partition("://")[2].split("/")
     else:
         return None
-    owners, own = owners_in(parts), owner_directory(owner)
+    owners = owners_in(parts)
+    own = owner_directory(owner)
     if scheme == "file" and not owners:
         return None
     # Azure ignores a final dot, and takes a backslash for a slash.

@@ -164,9 +164,12 @@ class Transfer:
             )
 
     def _copy(self, files: Iterable[_File], store: Bucket | DirectoryWriter) -> None:
-        prefix, self._position, self._read_error = self._plan.prefix, 0, None
+        prefix = self._plan.prefix
+        self._position = 0
+        self._read_error = None
         for fields, contents in files:
-            path, size = fields["path"], fields.get("size", 0)
+            path = fields["path"]
+            size = fields.get("size", 0)
             if path in self._stored:
                 self._position += size + 1
                 continue
@@ -178,7 +181,8 @@ class Transfer:
                     raise self._read_error or error from None
             self._advance(1)
             mode = 0o755 if fields.get("is_executable") else 0o644
-            dropped, link = fields.get("dropped", 0), fields.get("link", "")
+            dropped = fields.get("dropped", 0)
+            link = fields.get("link", "")
             self._stored[path] = StoredFile(path, size, digest.hexdigest(), mode, dropped, link)
         manifest = encode_manifest(prefix, Manifest([*self._stored.values()], self._plan.outputs))
         store.write(prefix + MANIFEST_SUFFIX, len(manifest), [manifest])

@@ -64,7 +64,8 @@ class _Queue:
 
     def take(self) -> tuple["_Upload", ...]:
         """Remove the next upload or batch, and return what is not abandoned."""
-        taken, waiting = [self.waiting.popleft()], self.waiting
+        taken = [self.waiting.popleft()]
+        waiting = self.waiting
         while taken[0].may_batch and waiting and waiting[0].may_batch and len(taken) < BATCH_MAX:
             taken.append(waiting.popleft())
         for upload in taken:
@@ -165,7 +166,8 @@ class Uploader:
             self._timer.cancel()
 
     def _enqueue(self, upload: _Upload) -> None:
-        name, upload.is_queued = upload.queue_name, True
+        name = upload.queue_name
+        upload.is_queued = True
         self._queues.setdefault(name, _Queue(name[0])).waiting.append(upload)
         if not self._is_dispatch_due:
             self._is_dispatch_due = True
@@ -268,7 +270,8 @@ class Uploader:
         return max(upload.begun_s, upload.waited_s, upload.transfer.progress_s)
 
     def _end(self, upload: _Upload, error: str) -> None:
-        order, metrics = upload.order, self._metrics
+        order = upload.order
+        metrics = self._metrics
         del self._uploads[LaunchId(order.key, order.fence)]
         upload.transfer.is_abandoned = True
         if error:

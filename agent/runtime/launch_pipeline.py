@@ -215,7 +215,8 @@ def termination_event(
 ) -> ContainerEvent:
     match report.phase:
         case LaunchPhase.ENDED:
-            memory, (summary, line) = _memory_exceeded(report), _summarize(report, sandbox, secrets)
+            memory = _memory_exceeded(report)
+            summary, line = _summarize(report, sandbox, secrets)
             return ev.ProcessExited(*run, report.exit_code, report.signal, memory, summary, line)
         case LaunchPhase.FAILED:
             return start_failed(run, report.reason, is_declined=_lacks_descriptors(report.reason))
@@ -245,7 +246,8 @@ def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[
         return NO_SUMMARY, ""
     has_succeeded = report.exit_code == 0 and not report.mark and not report.memory
     line = "" if has_succeeded else read_last_line("stderr")
-    totals, calls = report.totals, read_call_counts(sandbox)
+    totals = report.totals
+    calls = read_call_counts(sandbox)
     summary = RunSummary(totals.run_ms, totals.peak_bytes, totals.cpu_ms, line, calls=calls)
     return summary, "" if has_succeeded or line else read_last_line("stdout")
 

@@ -253,7 +253,8 @@ class LauncherContainerizer:
         self._to_forget.append(LaunchId(key, fence))
 
     def _send_forget(self) -> None:
-        names, self._to_forget = self._to_forget, []
+        names = self._to_forget
+        self._to_forget = []
         if names:
             self.link.send(msg.ForgetTasks(tuple(names)))
 

@@ -112,13 +112,15 @@ class LauncherLink:
         await self._has_responded.wait()
 
     def _flush(self) -> None:
-        frames, self._unsent = self._unsent, []
+        frames = self._unsent
+        self._unsent = []
         if frames and self._writer is not None and not self._writer.is_closing():
             self._writer.write(b"".join(frames))
 
     async def close(self, last: msg.Order) -> None:
         """Send `last` and disconnect. If `last` is `Shutdown`, wait for the launcher to exit."""
-        running, self._running = self._running, None
+        running = self._running
+        self._running = None
         if running is None:
             return
         self.send(last)
@@ -132,7 +134,8 @@ class LauncherLink:
 
     def _disconnect(self) -> None:
         self._flush()
-        writer, self._writer = self._writer, None
+        writer = self._writer
+        self._writer = None
         if writer is not None:
             writer.close()
 

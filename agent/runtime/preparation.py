@@ -230,7 +230,8 @@ class LaunchPreparer:
         self, launch: LaunchId, variables: dict[str, str], *, has_image: bool
     ) -> Streams | None:
         """Return what the task's variables request of a relay. Raises CannotStart, OSError."""
-        output, error = variables.get(OUTPUT, ""), variables.get(ERROR, "")
+        output = variables.get(OUTPUT, "")
+        error = variables.get(ERROR, "")
         if has_image and (output or error):
             # The relay would open the files as the user of podman, not as that of the task.
             raise CannotStart(f"a task with an image cannot have {OUTPUT} or {ERROR}")

@@ -70,7 +70,8 @@ class TaskSecrets:
         """
         if error := next((each.error for each in order.secrets if each.error), None):
             raise CannotStart(f"secrets: {error}")
-        container, command = order.task.container, order.task.command
+        container = order.task.container
+        command = order.task.command
         has_image = container is not None and container.image is not None
         variables = {x.variable: to_variable(x.value) or "" for x in order.secrets if x.variable}
         contents = {each.file: each.value for each in order.secrets if each.file}

@@ -145,7 +145,8 @@ def delete_input(sandbox: Path) -> None:
     """Delete the unchanged copies of input after the task has terminated. Raises OSError."""
     contents = Contents.load(sandbox)
     # Classify all files first: deleting one changes the ctime of its other hard links.
-    doomed, files = set[str](), list[bytes]()
+    doomed = set[str]()
+    files = list[bytes]()
     for _, path, info in _walk(sandbox, lambda path: os.fsencode(path) in contents.inputs):
         if stat.S_ISDIR(info.st_mode):
             doomed.update([path] if os.fsencode(path) in contents.inputs else ())
@@ -175,7 +176,8 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
     """Return the size of a sandbox, and of the files in it that are not results. Raises OSError."""
     contents = Contents.load(sandbox)
     # Two parent directories, a link and a note are deleted with the sandbox.
-    total, other = Size(3 * os.lstat(sandbox).st_blocks * _BLOCK_BYTES, 5), Size()
+    total = Size(3 * os.lstat(sandbox).st_blocks * _BLOCK_BYTES, 5)
+    other = Size()
     for _, path, info in _walk(sandbox):
         is_directory = stat.S_ISDIR(info.st_mode)
         size = Size(info.st_blocks * _BLOCK_BYTES // (1 if is_directory else info.st_nlink or 1), 1)

@@ -141,7 +141,8 @@ def bytes_used(sandbox: Path) -> int:
 
 
 def _measure_tree(root: int) -> int:
-    blocks, entries = 0, 0
+    blocks = 0
+    entries = 0
     seen: set[tuple[int, int]] = set()
     pending = [""]
     while pending and entries < ENTRIES_MAX:

@@ -103,7 +103,8 @@ class FilesApi:
         return checked
 
     async def _browse(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
-        path, limit = request.query["path"], _optional_number(request, "limit", ENTRIES_MAX)
+        path = request.query["path"]
+        limit = _optional_number(request, "limit", ENTRIES_MAX)
         limit_max = ENTRIES_MAX if limit == -1 else limit
         files, omitted = await asyncio.to_thread(list_directory, resolved, path, limit_max)
         more = {OMITTED_HEADER: str(omitted)} if omitted else {}

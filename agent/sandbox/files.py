@@ -83,7 +83,8 @@ class PathLookup:
         if len(parts) < 8 or parts[0:7:2] != ["slaves", "frameworks", "executors", "runs"]:
             return None
         agent_id, framework_id, executor_id, run = parts[1:8:2]
-        rest, key = parts[8:], _key(framework_id, executor_id)
+        rest = parts[8:]
+        key = _key(framework_id, executor_id)
         if run == "latest":
             return self._latest(key, chosen, rest)
         fence = fence_of(run, key)

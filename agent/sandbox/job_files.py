@@ -158,7 +158,9 @@ def newest_runs(
     last_denial = ""
     for key, path in sandboxes.all_of(JOBS):
         instance = InstanceId.parse(key.task_id)
-        name, number, attempt = instance.job, instance.number, instance.attempt
+        name = instance.job
+        number = instance.number
+        attempt = instance.attempt
         run = Run(attempt, int(path.name), path)
         is_wanted = name == job and (numbers is None or number in numbers)
         if is_wanted and run.fence >= max(since, newest.get(number, run).fence):
@@ -196,7 +198,8 @@ def _response_parts(
 ) -> Iterator[bytes]:
     for number, run in found.items():
         head = f'{{"number": {number}, "attempt": {run.attempt}, "fence": {run.fence}'
-        files, error = read_results(run.sandbox, pattern, rotation, part=part), ""
+        files = read_results(run.sandbox, pattern, rotation, part=part)
+        error = ""
         may_lack_files = pattern not in NAMES
         while True:
             try:
@@ -394,8 +397,10 @@ class WholeOutput:
         """Yield the kept output in chunks. Raises OSError if a part is deleted meanwhile."""
         first, last = part.clip(self.kept_bytes, self.dropped_bytes)
         for start, stop in self._ranges:
-            begin, end = start + max(0, first), min(stop, start + last)
-            first, last = first - (stop - start), last - (stop - start)
+            begin = start + max(0, first)
+            end = min(stop, start + last)
+            first = first - (stop - start)
+            last = last - (stop - start)
             while begin < end:
                 data = self._read(begin, min(BATCH_BYTES, end - begin))
                 begin += len(data)

@@ -22,7 +22,8 @@ _FILE: Final = ".running"
 
 def mark_unsynced(root: Path, sandboxes: Iterable[Path]) -> None:
     """Mark what was written shortly before a crash, if there was one; then begin a new run."""
-    path, this_boot = root / _FILE, boot_id().encode()
+    path = root / _FILE
+    this_boot = boot_id().encode()
     with suppress(FileNotFoundError):
         if path.read_bytes() != this_boot:
             since_s = path.stat().st_mtime - WRITEBACK_S

@@ -150,7 +150,8 @@ class Sandboxes:
 
     def written_paths(self) -> tuple[list[Path], list[Path]]:
         """Return the sandboxes of live tasks, and those that were released since the last call."""
-        released, self._newly_released = self._newly_released, []
+        released = self._newly_released
+        self._newly_released = []
         return list(self._live.values()), released
 
     def find(self, key: TaskKey, fence: int | None = None) -> Path | None:
@@ -202,7 +203,8 @@ class Sandboxes:
             return
         self._newly_released.append(path)
         record = self._records[path]
-        record.since_ms, record.is_stored = wall_ms(), is_stored
+        record.since_ms = wall_ms()
+        record.is_stored = is_stored
         self._released.append(record)
         if record.has_input:
             self.has_work.set()
@@ -214,13 +216,15 @@ class Sandboxes:
 
     def take_released(self) -> list[SandboxRecord]:
         """Return the sandboxes that were released since the last call, oldest first."""
-        released, self._released = self._released, []
+        released = self._released
+        self._released = []
         self.has_work.clear()
         return released
 
     async def recover(self, held: Collection[tuple[TaskKey, int]]) -> None:
         """Find the sandboxes from before a restart, and release those that are not `held`."""
-        held, found = frozenset(held), list[SandboxRecord]()
+        held = frozenset(held)
+        found = list[SandboxRecord]()
         for record in await asyncio.to_thread(self._scan):
             if (record.key, record.fence) in self._creating or record.path in self._records:
                 continue  # It was created meanwhile.

@@ -83,7 +83,8 @@ class ExecChecks:
             raise ExecRefused(403, reason)
         names = request.match_info
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
-        task, sandbox = self._state.tasks.get(key), self._sandboxes.find(key)
+        task = self._state.tasks.get(key)
+        sandbox = self._sandboxes.find(key)
         if task is None or sandbox is None or task.phase is not Phase.RUNNING:
             raise ExecRefused(404, "no such task runs on this agent")
         return task, sandbox

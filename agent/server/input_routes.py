@@ -52,7 +52,8 @@ class InputHandler:
         return handle
 
     async def _write(self, request: web.Request, launch: LaunchId, data: bytes) -> tuple[int, bool]:
-        offset, is_last = _parse_number(request, "offset"), bool(_parse_number(request, "eof"))
+        offset = _parse_number(request, "offset")
+        is_last = bool(_parse_number(request, "eof"))
         try:
             async with asyncio.timeout(WAIT_S):
                 receipt = await self._terminals.send_input(launch, offset, data, is_last=is_last)

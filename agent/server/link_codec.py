@@ -81,7 +81,8 @@ class OrderDecoder:
             self._parts.MergeFrom(message)
             if message.access.has_more:
                 return None
-            message, self._parts = self._parts, pb.MasterMessage()
+            message = self._parts
+            self._parts = pb.MasterMessage()
         return order_from_proto(message)
 
 
@@ -269,7 +270,8 @@ def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
         if message.HasField("framework"):
             framework = framework_info_from_proto(message.framework)
     except Exception as error:  # Catch our own bugs too: the master would resend forever.
-        task, decode_error = _placeholder_task(task_id, message.task), describe_decode_error(error)
+        task = _placeholder_task(task_id, message.task)
+        decode_error = describe_decode_error(error)
     return RunTask(
         FrameworkId(message.framework_id),
         task,

@@ -254,7 +254,8 @@ class MasterLink:
 
         This finds new masters and dead streams, reports a partition, and explains other failures.
         """
-        searched_s, in_vain = time.monotonic(), 0
+        searched_s = time.monotonic()
+        in_vain = 0
         for attempt in count():
             size = self._standby.cluster_size
             is_small = size <= SMALL_CLUSTER
@@ -299,7 +300,8 @@ class MasterLink:
         self, invitation: Invitation, link_id: LinkId, heartbeats: Heartbeats
     ) -> tuple[str, bool]:
         """Submit orders until the link closes. Return why, and whether the agent was registered."""
-        is_registered, decoder = False, OrderDecoder()
+        is_registered = False
+        decoder = OrderDecoder()
         try:
             async for message in invitation.messages:
                 heartbeats.received()

@@ -157,7 +157,8 @@ class _Gauges(Collector):
         yield family
 
     def _resources(self) -> Iterable[Metric]:
-        total, used_milli = self._state.info.resources, milli_in_use(self._state)
+        total = self._state.info.resources
+        used_milli = milli_in_use(self._state)
         for resource, name, description, unit in (
             ("cpus", "cpus", "CPU cores", 1),
             ("mem", "memory_bytes", "Memory", 1024 * 1024),
@@ -215,7 +216,8 @@ class UsageMetrics(Collector):
             await asyncio.sleep(SAMPLE_INTERVAL_S)
 
     def _should_sample(self) -> bool:
-        unseen, self._unscraped_rounds = self._unscraped_rounds, self._unscraped_rounds + 1
+        unseen = self._unscraped_rounds
+        self._unscraped_rounds = self._unscraped_rounds + 1
         return unseen < UNSCRAPED_ROUNDS_MAX or unseen % UNSCRAPED_ROUNDS_MAX == 0
 
     def take(self, usage: Mapping[Any, TaskUsage]) -> None:

@@ -135,7 +135,8 @@ def add_routes(
     checks = ExecChecks(
         state, sandboxes, is_allowed=may_exec(config), in_container=containerizer.in_container
     )
-    execs, count = containerizer.exec_processes, metrics.count_command
+    execs = containerizer.exec_processes
+    count = metrics.count_command
     ExecHandler(checks, execs, count).mount(app)
     TerminalHandler(checks, containerizer.terminals, execs, count).mount(app)
     InputHandler(checks, containerizer.terminals).mount(app)

@@ -113,7 +113,8 @@ class StandbyStreams:
             await asyncio.wait(tasks)
 
     async def _keep_open(self, address: str) -> None:
-        failures, channel = 0, None
+        failures = 0
+        channel = None
         try:
             while address in self._finder.addresses:
                 master_id, was_registered = "", False
@@ -140,7 +141,8 @@ class StandbyStreams:
         """Wait on one stream. Return the master's id, or "", and whether the agent registered."""
         call: Call = agent_link_pb2_grpc.AgentLinkStub(channel).Connect()
         messages: AsyncIterator[agent_link_pb2.MasterMessage | None] = aiter(call)
-        master_id, is_waiting = "", False
+        master_id = ""
+        is_waiting = False
         try:
             async for message in messages:
                 if message is None or not message.greeting.master.master_id:
@@ -176,7 +178,8 @@ class StandbyStreams:
         return master_id, False
 
     async def _on_greeting(self, address: str, greeting: agent_link_pb2.Greeting) -> None:
-        self.cluster_size, self.has_heard = greeting.agents, True
+        self.cluster_size = greeting.agents
+        self.has_heard = True
         self._refusals.pop(address, None)
         known = self._finder.addresses
         await self._finder.learn_from(greeting.master)

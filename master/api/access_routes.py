@@ -303,7 +303,8 @@ class AccessRoutes:
     @route("POST", "/v1/authority/rotate", Verb.ADMIN)
     async def begin_rotation(self, call: Call, body: NextAuthority) -> None:
         """Trust a new certificate authority in addition to the current one."""
-        signer, access = self.access.signer, call.registry.access
+        signer = self.access.signer
+        access = call.registry.access
         if signer is None or not access.has_authority:
             raise ApiError(409, "this master has no key for the authority of the cluster")
         from trimast.auth.authority import NoAuthority  # See `master/auth/guard.py`.

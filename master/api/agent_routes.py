@@ -119,7 +119,8 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        agent, registry = _find(call, agent_id), call.registry
+        agent = _find(call, agent_id)
+        registry = call.registry
         return AgentDetails(
             agent_row(registry, agent, agent_state_of(call.state)(agent), call.state),
             reservation_rows(registry, agent.agent_id),
@@ -168,7 +169,8 @@ class AgentRoutes:
     async def show_brake(self, call: Call) -> Brake:
         """Show whether the brake against mass loss is engaged."""
         state = call.leader.state
-        unresponsive, connected = brake.count_unresponsive(state), state.agents.working_count
+        unresponsive = brake.count_unresponsive(state)
+        connected = state.agents.working_count
         return Brake(brake.is_engaged(state), unresponsive, connected)
 
     @route("POST", "/v1/brake/release", Verb.OPERATE)

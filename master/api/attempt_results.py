@@ -96,7 +96,8 @@ class StoredAttempt:
 
 @lru_cache(64)  # The web UI polls the same part.
 def _read_part(url: str, prefix: str, file: StoredFile, begin: int, end: int) -> bytes:
-    part, position = bytearray(), 0
+    part = bytearray()
+    position = 0
     for chunk in read_verified(open_confined(url), prefix, file):
         part += chunk[max(0, begin - position) : max(0, end - position)]
         position += len(chunk)
@@ -165,7 +166,8 @@ async def read_attempt(
     """Read from the agent while it is active, and from the store what it does not deliver."""
     if attempt is None:
         return await from_agent()
-    job, location = attempt.job, attempt.location
+    job = attempt.job
+    location = attempt.location
     cause = ApiError(404, f"agent {location.agent_id} is {location.agent_state}")
     if is_agent_asked(location.agent_state, is_stored=location.is_stored):
         try:

@@ -62,7 +62,8 @@ class BackupRoutes:
     @route("GET", "/v1/hold", Verb.VIEW)
     async def show_hold(self, call: Call) -> Hold:
         """List what the release of the hold after a restore would run again, roll back or kill."""
-        restore, rows = call.registry.restore, []
+        restore = call.registry.restore
+        rows = []
         if restore.is_held:
             for row in hold_rows(call.leader.state):
                 rows.append(row)

@@ -242,7 +242,8 @@ class DrillRoutes:
         # A master whose disk has just begun to stall still looks healthy.
         if (drill := self.changes.find_active_drill(wall_ms())) is not None:
             return f"the fault of the last drill has not ended yet ({drill})"
-        directory, replicated_log = self.leader_check.directory, self.leader_check.replicated_log
+        directory = self.leader_check.directory
+        replicated_log = self.leader_check.replicated_log
         followers = [each for each in self.health.members() if each.id != directory.own_id]
         # Only a follower itself knows whether it has the files of jobs.
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(PROBE_TIMEOUT_S)) as session:

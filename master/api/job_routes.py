@@ -279,7 +279,8 @@ class JobRoutes:
         last = _newest_own(call) if LAST in body.names else LAST
         names = [JobName(last if name == LAST else name) for name in body.names]
         await self._waiters.wait(names, wait_ms / 1000, for_all=body.until == "all")
-        rows, part = list[JobRow | None](), Slice()
+        rows = list[JobRow | None]()
+        part = Slice()
         for name in names:
             job = call.registry.jobs.find(name)
             rows.append(
@@ -426,7 +427,8 @@ class JobRoutes:
         Args:
             name: The name of the job, or `last`.
         """
-        job, state = find_job(call, name), call.leader.state
+        job = find_job(call, name)
+        state = call.leader.state
         name = job.info.name
         response = await call.commit(ScaleJob(name, body.count))
         is_changed = not isinstance(response.outcome, Refused)
@@ -461,7 +463,8 @@ class JobRoutes:
             number: The number of the instance, from 0.
         """
         job = find_job(call, name)
-        name, index = job.info.name, parse_number(job, number)
+        name = job.info.name
+        index = parse_number(job, number)
         if job.info.is_service or job.info.is_gang or job.schedule is not None:
             raise ApiError(
                 409,
@@ -483,7 +486,8 @@ class JobRoutes:
             number: The number of the instance, from 0.
         """
         job = find_job(call, name)
-        name, index = job.info.name, parse_number(job, number)
+        name = job.info.name
+        index = parse_number(job, number)
         instance = call.registry.jobs.instance(name, index)
         is_running = instance is not None and instance.is_running and not instance.stopping
         if is_running and not can_move(call.leader.state, job, index):
@@ -526,7 +530,8 @@ async def _control(
 
 async def find_like(call: Call, job: JobRecord, number: int) -> list[int]:
     """Return the instances that have failed for the same cause as this one."""
-    name, registry = job.info.name, call.registry
+    name = job.info.name
+    registry = call.registry
     example = deciding_attempt(registry, job, parse_number(job, str(number)))
     if example is None or example.is_success:
         raise ApiError(409, f"{name}.{number} has not failed; see: trimast job show {name}")
@@ -553,7 +558,8 @@ def refresh_job(call: Call, job: JobRecord) -> JobRecord:
 
 
 def find_with_attempts(call: Call, name: str) -> JobRecord:
-    job, jobs = find_job(call, name), call.registry.jobs
+    job = find_job(call, name)
+    jobs = call.registry.jobs
     name = job.info.name
     if job.schedule is not None:
         runs = job.schedule.runs
@@ -593,7 +599,8 @@ def _suggest_name(call: Call, name: str) -> str | None:
 
 def _newest_own(call: Call) -> str:
     """Return the name of the caller's newest job that is not a run of a cron job, or `last`."""
-    user, jobs = current_principal().by, call.registry.jobs
+    user = current_principal().by
+    jobs = call.registry.jobs
     own = (name for name, job in reversed(jobs.records.items()) if job.owner == user)
     return next((name for name in own if not jobs.records[name].is_run), LAST)
 

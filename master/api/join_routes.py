@@ -167,7 +167,9 @@ class JoinRoutes:
             raise ApiError(400, str(error)) from None
 
     async def _enroll(self, leader: ActiveLeader, body: JoinRequest, key: bytes) -> IdentityKey:
-        kind, name, addresses = body.kind, body.name, body.addresses
+        kind = body.kind
+        name = body.name
+        addresses = body.addresses
         secret = bytes.fromhex(body.secret)
         digest = JoinToken(kind, b"", secret, ()).digest
         token = self._access().tokens.get(digest)
@@ -223,7 +225,8 @@ class JoinRoutes:
             )
         except NoAuthority as error:
             raise ApiError(409, f"the authority of the cluster cannot sign: {error}") from None
-        record, is_master = access.authorities[0], kind is IdentityKind.MASTER
+        record = access.authorities[0]
+        is_master = kind is IdentityKind.MASTER
         stored = authority_to_json(record.certificate_pem, record.sealed_key)
         return Enrollment(
             certificate=certificate.decode("ascii"),

@@ -144,9 +144,12 @@ class LogRoutes:
         job = find_with_attempts(call, name)
         check_may_read(job, f"the output of {job.info.name}")
         states = InstanceStates(call.registry, job, 0, max(job.info.count, job.next)).letters
-        letters, wanted = states[: job.next], state[0] if state else "dfcwr"
+        letters = states[: job.next]
+        wanted = state[0] if state else "dfcwr"
         numbers = (each.start() for each in re.compile(f"[{wanted}]").finditer(letters, start))
-        outputs, examined, end = list[InstanceOutput](), 0, start
+        outputs = list[InstanceOutput]()
+        examined = 0
+        end = start
         deadline_s = monotonic() + SEARCH_S
         while batch := list(islice(numbers, BATCH_SIZE)):
             job = refresh_job(call, job)
@@ -158,7 +161,8 @@ class LogRoutes:
                 for each in streams
             ]
             outputs += filter(None, await asyncio.gather(*reads))
-            examined, end = examined + len(batch), batch[-1] + 1
+            examined = examined + len(batch)
+            end = batch[-1] + 1
             if not search or len(outputs) >= OUTPUTS_MAX or monotonic() >= deadline_s:
                 break
             await asyncio.sleep(0)  # A batch may have nothing to read.
@@ -172,7 +176,10 @@ class LogRoutes:
     ) -> InstanceOutput | None:
         searched_bytes = SEARCHED_BYTES_OF_ONE if is_only else SEARCHED_BYTES
         wanted = FileRange(None, searched_bytes if search else TAIL_BYTES)
-        lines, omitted, unread, error = list[LogLine](), 0, 0, ""
+        lines = list[LogLine]()
+        omitted = 0
+        unread = 0
+        error = ""
         slots = self._large_reads if is_only else self._reads
         try:
             async with asyncio.timeout(READ_TIMEOUT_S), slots.hold(current_user()):
@@ -201,7 +208,9 @@ def select_lines(text: str, begin: int, search: str, limit: int) -> tuple[list[L
     Args:
         text: A part of a file, which starts at the offset `begin`.
     """
-    wanted, lines, matches = search.lower(), list[LogLine](), 0
+    wanted = search.lower()
+    lines = list[LogLine]()
+    matches = 0
     offset = begin + len(text.encode()) + (not text.endswith("\n"))
     for line in reversed(text.removesuffix("\n").split("\n")):
         offset -= len(line.encode()) + 1

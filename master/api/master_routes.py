@@ -161,10 +161,8 @@ class MasterRoutes:
     @route("POST", "/v1/leader/transfer", Verb.OPERATE)
     async def transfer_leader(self, call: Call, body: TransferRequest) -> Leader:
         """Transfer the leadership to another master, and wait for it. No request is lost."""
-        own_id, replicated_log = (
-            self.leader_check.directory.own_id,
-            self.leader_check.replicated_log,
-        )
+        own_id = self.leader_check.directory.own_id
+        replicated_log = self.leader_check.replicated_log
         if body.to != own_id:
             await call.audit(f"transfer leadership to {body.to[:64] or 'anybody'}")
             outcome = await transfer_leadership(replicated_log, to=body.to or None)

@@ -58,7 +58,8 @@ async def encode_page(listing: Listing[Any], page: PageRequest) -> bytes:
     """Return `{"items": [...], "next": KEY}` as JSON. `next` is null on the last page."""
     chosen = await _select(listing, page)
     following = chosen[page.limit - 1][0] if len(chosen) > page.limit else None
-    items, part = [], Slice()
+    items = []
+    part = Slice()
     for _, record in chosen[: page.limit]:
         items.append(msgspec.json.encode(listing.row(record)))
         if part.is_over:
@@ -69,8 +70,11 @@ async def encode_page(listing: Listing[Any], page: PageRequest) -> bytes:
 
 async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, Any]]:
     """Return the keys and records of the page, and of the record after it if there is one."""
-    wanted, chosen = page.limit + 1, list[tuple[str, Any]]()
-    first, last, part = page.after, "", Slice()
+    wanted = page.limit + 1
+    chosen = list[tuple[str, Any]]()
+    first = page.after
+    last = ""
+    part = Slice()
 
     def precedes(one: str, other: str) -> bool:
         return one > other if page.reverse else one < other

@@ -119,7 +119,8 @@ class ReportRoutes:
 
         is_final = job.ended_at_ms is not None
         report = await self._cache.get(_version_of(job), steps, is_final=is_final)
-        age_ms, timing = 0 if is_final else max(0, self._now_ms() - report.at_ms), report.timing
+        age_ms = 0 if is_final else max(0, self._now_ms() - report.at_ms)
+        timing = report.timing
         left_ms = timing.left_ms and max(0, timing.left_ms - age_ms)
         timing = dataclasses.replace(timing, elapsed_ms=timing.elapsed_ms + age_ms, left_ms=left_ms)
         groups = without_output(job, report.failure_groups)
@@ -159,7 +160,8 @@ class ReportRoutes:
             like: Only the failure group of the failed instance with this number.
             start: Only instances with this number or a higher one.
         """
-        job, registry = find_job(call, name), call.registry
+        job = find_job(call, name)
+        registry = call.registry
         group = None if like is None else set(await find_like(call, job, like))
         size = 0 if job.schedule is not None else max(job.info.count, job.next)
         letters = InstanceStates(registry, job, 0, size).letters
@@ -209,7 +211,8 @@ class ReportRoutes:
             to_ms: The end of the range; 0 for the end of the job, or the present.
             agent_id: Only this agent.
         """
-        job, registry = find_job(call, name), call.registry
+        job = find_job(call, name)
+        registry = call.registry
         _check_range(from_ms, to_ms)
 
         def steps() -> Generator[None, None, Timeline]:
@@ -243,7 +246,8 @@ class ReportRoutes:
         _check_range(from_ms, to_ms)
 
         def steps() -> Generator[None, None, Timeline]:
-            jobs, end_ms = list(registry.jobs.records.values()), to_ms or self._now_ms()
+            jobs = list(registry.jobs.records.values())
+            end_ms = to_ms or self._now_ms()
             limit_ms = end_ms - CLUSTER_RANGE_MS
             recent = (e for e in jobs if e.next and (e.ended_at_ms or end_ms) > limit_ms)
             first_ms = min((each.submitted_at_ms for each in recent), default=limit_ms)

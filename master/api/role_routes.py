@@ -94,7 +94,9 @@ class RoleRoutes:
             period_ms: The length of the period that ends now. Its first day counts in full.
             by: What to sum the usage by.
         """
-        now_ms, rows, part = wall_ms(), [], Slice()
+        now_ms = wall_ms()
+        rows = []
+        part = Slice()
         for row in usage_rows(call.registry, max(0, now_ms - period_ms), now_ms, by):
             if row is not None:
                 rows.append(row)

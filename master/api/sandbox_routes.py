@@ -484,7 +484,9 @@ class SandboxRoutes:
         self, call: Call, found: LocatedAttempt, path: str, part: FileRange | None
     ) -> AsyncIterator[tuple[int, int, AsyncIterator[bytes]]]:
         """Yield the size, the dropped bytes and the contents of a file on the attempt's agent."""
-        job, location, agent_id = found.job, found.location, found.location.agent_id
+        job = found.job
+        location = found.location
+        agent_id = found.location.agent_id
         if not location.has_output and location.state != "running":
             raise ApiError(404, f"{found.task_id} never started; see: trimast job attempts")
         again = f"; to compute it again: trimast job retry --lost {job.info.name}"
@@ -513,7 +515,8 @@ class SandboxRoutes:
                 raise ApiError(404, head["error"] or f"{found.task_id} has no file {path:.300}")
             if head.get("link"):
                 raise ApiError(404, f"{path} is a symbolic link; name the file that it points to")
-            size, dropped = head["size"], head.get("dropped", 0)
+            size = head["size"]
+            dropped = head.get("dropped", 0)
             begin, end = (0, size) if part is None else part.clip(size, dropped)
             yield size, dropped, _read_exactly(response, end - begin)
 
@@ -569,7 +572,8 @@ class SandboxRoutes:
         # A slash could reach another task's files.
         if "/" in framework_id + task_id or (framework_id == JOBS and task_id.count(".") < 2):
             raise ApiError(404, "there is no such task")
-        principal, owner = current_principal(), None
+        principal = current_principal()
+        owner = None
         what = f"the output of task {task_id} of {framework_id}"
         if principal.is_enrolled and self._identity is not None:
             refusal = principal.validate_any_permission(Verb.LOGS)
@@ -617,7 +621,8 @@ async def _relay(
     request: web.Request, path: str, size: int, chunks: AsyncIterator[bytes]
 ) -> web.StreamResponse:
     """Stream a file at the client's pace. Only an error in its first chunk is raised."""
-    data, name = await anext(chunks, b""), path.rpartition("/")[2]
+    data = await anext(chunks, b"")
+    name = path.rpartition("/")[2]
     response = web.StreamResponse(
         headers={
             "Content-Type": "application/octet-stream",

@@ -77,7 +77,8 @@ class SecretRoutes:
     @route("GET", "/v1/secrets", Verb.RUN)
     async def list_secrets(self, call: Call) -> Listing[Secret]:
         """List your secrets and those of your roles. Administrators see all."""
-        user, registry = current_principal().by, call.registry
+        user = current_principal().by
+        registry = call.registry
         return Listing(
             list(registry.secrets.values()),
             key=lambda each: f"{each.key.name} {each.key.role} {each.key.user}",
@@ -95,7 +96,8 @@ class SecretRoutes:
             name: The name of the secret.
             role: The role that owns it. By default, you do.
         """
-        key, value = _parse_key(name, role, ""), body.value
+        key = _parse_key(name, role, "")
+        value = body.value
         if not 0 < len(value) <= VALUE_BYTES_MAX:
             raise ApiError(400, f"value: must have 1 to {VALUE_BYTES_MAX} bytes, not {len(value)}")
         try:

@@ -114,7 +114,8 @@ class StatusRoutes:
     async def show_master_status(self, call: Call) -> MasterStatus:
         """Show the state of this master, and of the quorum as it sees it."""
         replicated_log = self._leader_check.replicated_log
-        status, membership = replicated_log.status(), replicated_log.membership()
+        status = replicated_log.status()
+        membership = replicated_log.membership()
         return MasterStatus(
             id=status.replica_id,
             cluster=self._config.cluster,
@@ -140,7 +141,8 @@ class StatusRoutes:
     async def show_cluster_summary(self, _call: Call) -> ClusterSummary:
         """Summarize the agents, jobs and backups in this master's registry."""
         self._require_current()
-        agents, registry = await self._summarize_agents(), self._reader.registry
+        agents = await self._summarize_agents()
+        registry = self._reader.registry
         backups = BackupSummary(
             made_at_ms=registry.backups.made_at_ms or None,
             made_by=registry.backups.made_by,
@@ -168,7 +170,8 @@ class StatusRoutes:
         ]
 
     async def _summarize_agents(self) -> AgentSummary:
-        states, versions = Counter[str](), Counter[str]()
+        states = Counter[str]()
+        versions = Counter[str]()
         missing: list[MissingAgent] = []
         distrusted: dict[str, str] = {}
         leader = self._leader_check.leadership.leader

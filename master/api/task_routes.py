@@ -189,14 +189,18 @@ class TaskRoutes:
         events = (_until_next_launch(events, fence) if fence else events)[-EVENTS_MAX:]
         principal = current_principal()
         if task is not None:
-            row, attempt = task_row(registry, task), None
-            command, owner = task.info.command, registry.owner_of(task)
+            row = task_row(registry, task)
+            attempt = None
+            command = task.info.command
+            owner = registry.owner_of(task)
         elif finished is not None:
             job, record = finished
             is_deciding = deciding_attempt(registry, job, record.number) == record
             recorded = attempt_row(registry, job, record, is_deciding=is_deciding)
             [attempt] = without_output(job, [recorded])
-            row, command, owner = finished.to_row(), job.info.template.command, job.owner
+            row = finished.to_row()
+            command = job.info.template.command
+            owner = job.owner
         elif events:
             # A revoked attempt has no record. Without its job, only the agent knows the owner.
             listed = registry.jobs.find(InstanceId.parse(key.task_id).job) if is_of_job else None
@@ -256,7 +260,8 @@ class TaskRoutes:
 
 
 def _find_launch(registry: RegistryState, key: TaskKey, fence: int) -> TaskRecord | None:
-    live, completed = registry.tasks.get(key), registry.completed_tasks
+    live = registry.tasks.get(key)
+    completed = registry.completed_tasks
     if fence:
         return live if live and live.fence == fence else completed.get((key, fence))
     return live or next((task for task in reversed(completed.values()) if task.key == key), None)

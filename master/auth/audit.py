@@ -133,12 +133,14 @@ class _Range:
             self._reset()
         elif index in self._bounds:
             self.count += 1
-            self.first, self.last = self.first or index, index
+            self.first = self.first or index
+            self.last = index
             self.digest.update(line)
 
 
 def _position_of(record: Mapping[str, Any]) -> tuple[int, int]:
-    index, place = record.get("index"), record.get("place")
+    index = record.get("index")
+    place = record.get("place")
     return (index, place) if isinstance(index, int) and isinstance(place, int) else (0, 0)
 
 

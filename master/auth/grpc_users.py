@@ -49,7 +49,8 @@ class GrpcUsers:
         found = _PEER.fullmatch(unquote(peer))
         if found is None:  # gRPC has no peer address for a closed connection.
             raise Unidentified("the connection is closed")
-        host, port = found["host"], int(found["port"])
+        host = found["host"]
+        port = int(found["port"])
         return self._users.principal("grpc", (host, port), (self._own_host(host), self.port))
 
     def _own_host(self, their_host: str) -> str:

@@ -261,8 +261,10 @@ class MasterAccess:
 
         if self._is_of_replaced_authority(certificate):
             return True
-        parsed, access = x509.load_der_x509_certificate(certificate), self._access()
-        key, identity = key_digest(parsed.public_key()), facts_of(parsed).identity
+        parsed = x509.load_der_x509_certificate(certificate)
+        access = self._access()
+        key = key_digest(parsed.public_key())
+        identity = facts_of(parsed).identity
         holder = access.identities.get((identity.kind, identity.name)) if identity else None
         return key in access.revoked_masters or (holder is not None and key not in holder.keys)
 
@@ -272,7 +274,8 @@ class MasterAccess:
         Raises:
             CannotListen: The address is unavailable.
         """
-        host, port = self._config.host, self._config.grpc_port
+        host = self._config.host
+        port = self._config.grpc_port
         credentials = None if self.identity is None else self.identity.server_credentials()
         port = await start_grpc_server(server, host=host, port=port, credentials=credentials)
         self._grpc_users.port = port

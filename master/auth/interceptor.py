@@ -109,7 +109,8 @@ class CallLimits(grpc.aio.ServerInterceptor):
     ) -> None:
         self._remedies = {kind: f"raise {name} on every master" for kind, name in _SETTING.items()}
         if room_for_agents is not None and room_for_agents < agents_max:
-            agents_max, self._remedies[Caller.AGENT] = room_for_agents, REMEDY
+            agents_max = room_for_agents
+            self._remedies[Caller.AGENT] = REMEDY
         self._clients = clients or ClientCalls(operator_calls_max)
         self._begin_access_log = begin_access_log
         self._own_id = own_id
@@ -346,7 +347,8 @@ class CallCounts:
             method: The full method name, such as /trimast.v1.Cluster/GetLeader.
             is_timed: False for calls that stay open as long as their client runs.
         """
-        name, started_s = method.removeprefix(PACKAGE), perf_counter()
+        name = method.removeprefix(PACKAGE)
+        started_s = perf_counter()
         code = grpc.StatusCode.OK.name
         try:
             yield

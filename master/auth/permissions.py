@@ -63,7 +63,8 @@ def validate_event_access(
         case ev.CommandRequested(command=CreateLink()):
             return principal.validate_permission(Verb.VIEW)
         case ev.CommandRequested() if isinstance(event.command, OWNED_COMMANDS):
-            name, grant = principal.name, principal.grant
+            name = principal.name
+            grant = principal.grant
             error = validate_access(registry, event.command, name, grant)
             if error is None and grant is not None and isinstance(event.command, SubmitJob):
                 return grant.validate_priority(event.command.info.priority)
@@ -171,7 +172,8 @@ def check_framework(principal: Principal, call: scheduler_pb2.Call) -> None:
         return
     # Calls that name no role use the granted ones. The framework's own roles were checked when it
     # subscribed.
-    roles, users = list(grant.roles) or [DEFAULT_ROLE], list(_unix_users(call))
+    roles = list(grant.roles) or [DEFAULT_ROLE]
+    users = list(_unix_users(call))
     if call.type in {_Call.SUBSCRIBE, _Call.UPDATE_FRAMEWORK}:
         info = _info(call)
         may_have_none = any(each.type == _MULTI_ROLE for each in info.capabilities)

@@ -107,7 +107,8 @@ class ContentReplicator:
     async def sync(self, *, collect: bool = False) -> None:
         """Scan the jobs, and try once to copy each missing file. Raises OSError."""
         # From here on `on_applied` reports new jobs, so that none falls between two scans.
-        snapshots, before = self._snapshots, set(self._missing)
+        snapshots = self._snapshots
+        before = set(self._missing)
         self._is_watching = True
         references = await find_references(self._jobs())
         needed = references.owners

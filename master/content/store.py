@@ -328,7 +328,8 @@ class ContentStore:
                 " into a directory that the agents share, or name them with `uris`"
             )
         await self._measure_free_space()
-        user, counts = budget.user, self._counts
+        user = budget.user
+        counts = self._counts
         is_exceeded = self._charged[user] + more > budget.user_bytes
         if is_exceeded or self._excess(size, more, budget) > 0:
             async with self._counting:
@@ -363,7 +364,8 @@ class ContentStore:
         self._counts += 1
         references = await find_references(self._jobs())
         files = await self._writers.run(lambda: list(self._files()))
-        charged, unused = Counter(self._uploading), list[tuple[float, str, int]]()
+        charged = Counter(self._uploading)
+        unused = list[tuple[float, str, int]]()
         held = charged.total()
         for number, (name, file_stat) in enumerate(files, 1):
             if number % JOBS_PER_BATCH == 0:
@@ -375,7 +377,8 @@ class ContentStore:
             charged.update(dict.fromkeys(users, _size_of(file_stat)))
             if not users:
                 unused.append((file_stat.st_mtime, name, _size_of(file_stat)))
-        self._charged, self.held_bytes = charged, held
+        self._charged = charged
+        self.held_bytes = held
         excess = self._excess(size, more, budget)
         if excess > 0:
             # Make room for the rest of the file too, so that not every chunk triggers a scan.

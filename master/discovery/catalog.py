@@ -81,7 +81,8 @@ class AddressReader:
         rest.
         """
         if not self._is_current:
-            status, (index, term) = self._log.status(), self._log.applied_position()
+            status = self._log.status()
+            index, term = self._log.applied_position()
             # A new leader does not know which earlier entries are committed before it has committed
             # one of its own term. Source: Ongaro and Ousterhout, "In Search of an Understandable
             # Consensus Algorithm", section 8.
@@ -92,7 +93,8 @@ class AddressReader:
     async def addresses_of(self, name: JobName) -> ServiceAddresses:
         """Return the addresses of a service, or raise StaleRegistry."""
         self.check_current()
-        now_s, (index, _) = asyncio.get_running_loop().time(), self._log.applied_position()
+        now_s = asyncio.get_running_loop().time()
+        index, _ = self._log.applied_position()
         entry = self._cache.get(name)
         if entry is None or not entry.is_fresh(index, now_s):
             task = asyncio.create_task(read_addresses(self.registry, name))

@@ -25,7 +25,8 @@ OFFERS_MAX: Final = 300
 
 def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Make offers and start instances, as much as fits into one event loop iteration."""
-    allocator, pacer = state.allocator, state.allocator.pacer
+    allocator = state.allocator
+    pacer = state.allocator.pacer
     state.last_offers_ms = now_ms
     state.allocation_runs += 1
     wake_for_changes(state, now_ms)

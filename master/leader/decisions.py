@@ -89,7 +89,9 @@ _RETRIED = (
 def on_command_requested(
     state: LeaderState, event: CommandRequested, now_ms: int
 ) -> list[LeaderEffect]:
-    command, by, is_enrolled = event.command, event.by, event.is_enrolled
+    command = event.command
+    by = event.by
+    is_enrolled = event.is_enrolled
     budget = None
     if isinstance(command, SubmitJob):
         access = state.registry.access

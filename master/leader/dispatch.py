@@ -146,7 +146,8 @@ def on_request_refused(
     state: LeaderState, event: RequestRefused, now_ms: int
 ) -> list[LeaderEffect]:
     """Reject the request. One that expects no response is dropped, as if it had been lost."""
-    request, reason = event.request, event.reason
+    request = event.request
+    reason = event.reason
     match request:
         case OffersAccepted():
             steps = tuple(_invalid(step, reason) for step in request.launches)

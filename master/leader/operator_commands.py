@@ -33,7 +33,8 @@ _OPERATORS: Final = Participant(NO_FRAMEWORK, DEFAULT_ROLE)
 def on_conversion_requested(
     state: LeaderState, event: ConversionRequested, now_ms: int
 ) -> list[LeaderEffect]:
-    agent_id, operation = event.agent_id, event.operation
+    agent_id = event.agent_id
+    operation = event.operation
     refusal = _validate_conversion(state, event)
     if refusal is not None:
         return [RespondToOperator(event.request, refusal, 0)]
@@ -51,7 +52,8 @@ def on_conversion_requested(
 def on_operators_conversion_decided(
     state: LeaderState, command: ConvertResources, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
-    agent_id, operation = command.agent_id, command.operation
+    agent_id = command.agent_id
+    operation = command.operation
     is_refused = isinstance(event.outcome, Refused)
     if not is_refused:
         state.ledger.convert(agent_id, operation.consumed, operation.converted)
@@ -72,7 +74,8 @@ def on_operators_conversion_decided(
 
 
 def _validate_conversion(state: LeaderState, event: ConversionRequested) -> Refused | None:
-    agent_id, operation = event.agent_id, event.operation
+    agent_id = event.agent_id
+    operation = event.operation
     if state.agents.active_link(agent_id) is None:
         return refused(RefusalReason.AGENT_UNKNOWN, f"{agent_id} is not connected")
     error = validate_operation(operation)

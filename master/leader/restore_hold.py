@@ -78,5 +78,6 @@ def resolve_differences(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     effects += [
         SendOrder(link.link_id, KillTask(*key, grace_ms=None)) for key in link.unknown_tasks
     ]
-    link.missing_tasks, link.unknown_tasks = {}, {}
+    link.missing_tasks = {}
+    link.unknown_tasks = {}
     return effects

@@ -74,11 +74,14 @@ def _resume_shares(state: LeaderState) -> None:
 
 def _resume_accounts(state: LeaderState) -> None:
     """Give each agent an account, from copies because the registry changes before the ledger."""
-    registry, ledger = state.registry, state.ledger
-    agents, used = dict(registry.agents), dict(registry.used)
+    registry = state.registry
+    ledger = state.ledger
+    agents = dict(registry.agents)
+    used = dict(registry.used)
 
     def inherit(agent_id: AgentId) -> AgentAccount:
-        total, taken = agents.pop(agent_id).info.resources, used.pop(agent_id, NOTHING)
+        total = agents.pop(agent_id).info.resources
+        taken = used.pop(agent_id, NOTHING)
         return AgentAccount(total=total, free=total - taken, used=taken)
 
     ledger.accounts = Accounts(agents, inherit)

@@ -63,7 +63,8 @@ def next_deadline_ms(state: LeaderState) -> int:
 
 def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Ping a batch of the agents that are due."""
-    agents, interval_ms = state.agents, state.settings.agent_ping_ms
+    agents = state.agents
+    interval_ms = state.settings.agent_ping_ms
     effects: list[LeaderEffect] = []
     for link in list(islice(agents.links.values(), PINGS_MAX)):
         if now_ms < link.ping_at_ms:

@@ -259,7 +259,8 @@ def _fields(
 def role_document(row: RoleRow, ports: RolePorts) -> dict[str, Any]:
     """Return a role as in Mesos, with the additional fields `set_by` and `waiting_jobs`."""
     settings = row.settings
-    used, offered = ports.used[settings.name], ports.offered[settings.name]
+    used = ports.used[settings.name]
+    offered = ports.offered[settings.name]
     return {
         "name": settings.name,
         "weight": settings.weight_milli / 1000,

@@ -117,7 +117,8 @@ def _tasks(request: web.Request, _leader: ActiveLeader) -> _Listing:
 
 def task_query(query: Mapping[str, str]) -> TaskQuery:
     """Parse a query. As in Mesos, invalid values are ignored, and negative numbers are huge."""
-    limit, offset = _number(query, "limit", LIMIT_DEFAULT), _number(query, "offset", 0)
+    limit = _number(query, "limit", LIMIT_DEFAULT)
+    offset = _number(query, "offset", 0)
     return TaskQuery(
         framework_id=FrameworkId(query.get("framework_id", "")) or None,
         task_id=TaskId(query.get("task_id", "")) or None,

@@ -194,7 +194,8 @@ def _update_quota(registry: RegistryState, call: _Call) -> SetRoles:
     changes = []
     for config in call.update_quota.quota_configs:
         check_role(config.role)
-        limit, guarantee = _quantities(config.limits), _quantities(config.guarantees)
+        limit = _quantities(config.limits)
+        guarantee = _quantities(config.guarantees)
         changes.append(RoleChange(config.role, limit=limit, guarantee=guarantee))
     command = SetRoles(tuple(changes), call.update_quota.force)
     problem = validate_guarantees(registry, command)
@@ -341,7 +342,8 @@ class OperatorCommands:
         except LeadershipLost as lost:
             raise Refusal(503, str(lost)) from None
         if isinstance(response.outcome, Refused):
-            reason, detail = response.outcome.reason, response.outcome.detail
+            reason = response.outcome.reason
+            detail = response.outcome.detail
             text = _MESSAGES.get(reason, f"{reason}: {detail}")
             raise Refusal(mesos_status_of(reason), text)
 

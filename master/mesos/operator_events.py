@@ -130,14 +130,16 @@ class ClusterWatch:
 
     def join(self, content_type: str) -> tuple[int, Watcher]:
         """Add a watcher. Raises `NoFreeSlot` if there is no room."""
-        principal, watching = current_principal(), len(self._watchers)
+        principal = current_principal()
+        watching = len(self._watchers)
         if is_limited(principal) and watching >= usable_limit(principal, WATCHERS_MAX):
             raise NoFreeSlot(
                 f"{watching} clients watch this master; the remaining slots are reserved"
             )
         if len(self._watchers) >= WATCHERS_MAX:
             self._disconnect_oldest()
-        watcher, number = Watcher(content_type), next(self._numbers)
+        watcher = Watcher(content_type)
+        number = next(self._numbers)
         self._watchers[number] = watcher
         return number, watcher
 

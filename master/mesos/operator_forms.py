@@ -51,7 +51,8 @@ class OperatorForms:
     def _make_handler(self, call_name: str, listed: str) -> Handler:
         async def convert(request: web.Request) -> web.Response:
             leader, form = await self._read_form(request)
-            agent_id, resources = _value(form, "slaveId"), _value(form, listed)
+            agent_id = _value(form, "slaveId")
+            resources = _value(form, listed)
             log_command(request, call_name)
             call = await read_input(len(resources), _call, call_name, agent_id, listed, resources)
             return await self._commands.execute(leader, call)

@@ -44,7 +44,8 @@ class MesosEndpoints:
     forwarding: CallForwarder
 
     def mount(self, app: web.Application) -> None:
-        leader_check, description = self.leader_check, self.description
+        leader_check = self.leader_check
+        description = self.description
         renderer = Renderer(self.prometheus, "master")
         commands = OperatorCommands(self.operator_requests)
         app.on_cleanup.append(self.forwarding.close)

@@ -271,7 +271,8 @@ def _accepted(stream_id: StreamId, accept: scheduler_pb2.Call.Accept) -> ev.Lead
             steps.append(decode_operation(operation))
             continue
         steps += [_launch(task) for task in operation.launch.task_infos]
-    offer_ids, refuse_ms = _offer_ids(accept.offer_ids), _refuse_ms(accept.filters)
+    offer_ids = _offer_ids(accept.offer_ids)
+    refuse_ms = _refuse_ms(accept.filters)
     if not steps:
         return ev.OffersDeclined(stream_id, offer_ids, refuse_ms)
     return ev.OffersAccepted(stream_id, offer_ids, tuple(steps), refuse_ms)

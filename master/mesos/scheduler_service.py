@@ -171,7 +171,8 @@ class _Receiver:
         self._has_subscribed = False
 
     def receive(self, received: _Received) -> None:
-        call, event = received.request, received.event
+        call = received.request
+        event = received.event
         is_subscribe = isinstance(event, FrameworkSubscribed)
         if not is_subscribe and not self._has_subscribed:
             raise BadMessage("Framework is not subscribed: the first call is SUBSCRIBE")

@@ -65,7 +65,8 @@ class LeaderPublisher:
             self._epoch_begun.clear()
 
     async def _nodes(self) -> Nodes:
-        epoch, leader_id = self._registry.epoch, self._registry.leader_id
+        epoch = self._registry.epoch
+        leader_id = self._registry.leader_id
         leader = self._leader_check.directory.find(leader_id)
         if leader_id is None or leader is None or not leader.http:
             return Nodes(epoch)

@@ -55,7 +55,8 @@ class StateCollector:
         self._leader = leader
 
     def collect(self) -> Iterator[Metric]:
-        status, leader = self._log_status(), self._leader()
+        status = self._log_status()
+        leader = self._leader()
         yield _gauge(
             "trimast_master_leading", "1 on the leader, 0 on followers.", leader is not None
         )
@@ -238,7 +239,8 @@ def _log_metrics(status: LogStatus) -> Iterator[Metric]:
 
 def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
     """Yield the metrics of unfinished jobs and their instances."""
-    jobs, summary = registry.jobs, summarize_jobs(registry, wall_ms())
+    jobs = registry.jobs
+    summary = summarize_jobs(registry, wall_ms())
     yield _gauge("trimast_master_jobs_waiting", "Jobs without a running instance.", summary.waiting)
     yield _gauge("trimast_master_jobs_running", "Jobs with running instances.", summary.running)
     yield _gauge(

@@ -137,7 +137,9 @@ class TaskStartMetrics:
 
     def _observe_queue(self, task: TaskRecord) -> None:
         instance_id = task.instance_id
-        job, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
+        job = instance_id.job
+        number = instance_id.number
+        attempt = instance_id.attempt
         # Instances are started in the order of their numbers.
         record = self._state.jobs.records.get(job) if number == attempt == 0 else None
         if record is not None and not record.info.after:

@@ -105,7 +105,9 @@ def open_backup(path: Path, key_file: str) -> Iterator[VerifiedBackup]:
 
 def _verify(path: Path, file: BackupFile, *, is_age: bool) -> VerifiedBackup:
     info = file.check()
-    decoder, registry_chunks, seal_key = SnapshotDecoder(), 0, b""
+    decoder = SnapshotDecoder()
+    registry_chunks = 0
+    seal_key = b""
     digests: dict[str, hashlib._Hash] = {}
     try:
         for chunk in file.chunks():

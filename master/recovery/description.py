@@ -19,7 +19,9 @@ _UNREADABLE: Final = "Permission denied"
 
 def directory_fields(found: InspectedDirectory) -> dict[str, Any]:
     findings = found.findings
-    identity, ballot, log = findings.identity, findings.ballot, findings.log
+    identity = findings.identity
+    ballot = findings.ballot
+    log = findings.log
     registry, unreadable = _registry(findings)
     return {
         "directory": str(found.path),
@@ -73,7 +75,9 @@ def directory_fields(found: InspectedDirectory) -> dict[str, Any]:
 
 
 def directory_lines(fields: dict[str, Any]) -> list[str]:
-    identity, ballot, log = fields["identity"], fields["ballot"], fields["log"]
+    identity = fields["identity"]
+    ballot = fields["ballot"]
+    log = fields["log"]
     lines = [f"data directory {fields['directory']}"]
     if fields["in_use"]:
         lines.append("  in use       by a running master: it may have written more since")

@@ -79,7 +79,8 @@ class BackupSource:
     async def begin(self) -> tuple[BackupHeader, RegistrySnapshot, ArchiveWriter]:
         """Capture the registry. Raises BackupRefused."""
         # Both calls run in one event loop iteration, so the position matches the captured state.
-        position, snapshot = self.position(), capture(self.registry)
+        position = self.position()
+        snapshot = capture(self.registry)
         header = BackupHeader(
             self.config.cluster,
             position.configuration,
@@ -175,8 +176,10 @@ class BackupScheduler:
             self._is_stopped = True
 
     async def back_up_if_due(self, calendar_ms: int, now_ms: int) -> None:
-        registry, interval_ms = self._source.registry, self._config.backup_interval_ms
-        backups, own_id = registry.backups, MasterId(self._config.id)
+        registry = self._source.registry
+        interval_ms = self._config.backup_interval_ms
+        backups = registry.backups
+        own_id = MasterId(self._config.id)
         # A last backup in the future was recorded by a master whose clock was wrong.
         is_recent = abs(calendar_ms - backups.scheduled_at_ms) < interval_ms
         if backups.path and backups.made_by not in self._source.position().configuration.members:

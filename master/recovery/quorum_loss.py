@@ -204,7 +204,9 @@ def _survivors(inspected: Sequence[InspectedDirectory]) -> tuple[list[Survivor],
                 f"{found.path} is in use by a running master; stop all of them first"
             )
         findings = found.findings
-        identity, log, ballot = findings.identity, findings.log, findings.ballot
+        identity = findings.identity
+        log = findings.log
+        ballot = findings.ballot
         if not findings.is_sound or identity is None or ballot is None:
             first = next(each for each in findings.damages if each.was_synced)
             unusable.append(f"{found.path} is damaged and cannot be used: {first.what}")
@@ -330,7 +332,8 @@ def _is_done(findings: Findings, target: _Target) -> bool:
 def _check_as_planned(found: InspectedDirectory, fields: dict[str, Any], target: _Target) -> None:
     findings = found.findings
     chosen = fields["chosen"]
-    identity, log = findings.identity, findings.log
+    identity = findings.identity
+    log = findings.log
     if identity is None or log is None or not findings.is_sound:
         raise Failed(f"{found.path} is damaged; see: trimast inspect {found.path}")
     now = {

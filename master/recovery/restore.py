@@ -124,7 +124,8 @@ def restore_command(
     masters of the lost cluster must never run again. A cluster with certificates is restored by
     `trimast init --restore`.
     """
-    masters, now_s = _parse_masters(peers, own_id), wall_ms() // 1000
+    masters = _parse_masters(peers, own_id)
+    now_s = wall_ms() // 1000
     _check_empty(data_dir)
     with open_backup(file, key_file) as backup:
         if backup.authorities:
@@ -252,7 +253,9 @@ def choose_administrator(access: AccessState, wanted: str) -> str:
 
 def _enroll(backup: VerifiedBackup, kind: IdentityKind, name: str, addresses: str = "") -> Issued:
     """Add a new key for this name to the registry of the backup, and certify it."""
-    access, key, keys = backup.state.access, new_key(), tuple[bytes, ...]()
+    access = backup.state.access
+    key = new_key()
+    keys = tuple[bytes, ...]()
     if (known := access.identities.get((kind, name))) is not None:
         access.remove_identity((kind, name))
         keys = known.keys[1 - KEYS_MAX :]

@@ -34,7 +34,8 @@ class AdmitAgent(Command):
         """
         known = state.agents.get(self.agent_id)
         identity = state.access.identities.get((IdentityKind.AGENT, self.agent_id))
-        info, trusted = self.info, None
+        info = self.info
+        trusted = None
         if identity is not None:
             first = info if known is None else known.info
             trusted = (identity.trusted or AgentTraits()).completed(first.traits)
@@ -76,7 +77,8 @@ class TrustAgent(Command):
                 "always trusted"
             )
             return refused(RefusalReason.AGENT_UNKNOWN, detail)
-        known, trusted = state.agents.get(self.agent_id), self.trusted
+        known = state.agents.get(self.agent_id)
+        trusted = self.trusted
         if known is not None:
             trusted = trusted.completed(known.info.traits)
             claimed = known.claimed_info

@@ -19,7 +19,8 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
     Raises:
         Exception: The command has a bug. The state is rolled back.
     """
-    command, version = entry.command, state.command_version
+    command = entry.command
+    version = state.command_version
     if entry.epoch != state.epoch and not isinstance(command, BeginEpoch):
         return stale_epoch(state, entry.epoch)
     state.changes.commit()

@@ -130,7 +130,8 @@ class EnrollIdentity(AccessCommand):
         if moved := self._find_moved_master(access):
             access.put_identity(replace(moved, addresses=self.identity.addresses))
             return APPLIED
-        wanted, token = self.identity, access.tokens[self.token]
+        wanted = self.identity
+        token = access.tokens[self.token]
         known = access.identities.get((wanted.kind, wanted.name))
         keys = wanted.keys if known is None else (*known.keys, *wanted.keys)
         access.put_identity(replace(wanted, keys=keys, enrolled_at_ms=at_ms, trusted=token.trusted))
@@ -200,7 +201,8 @@ class RevokeIdentity(AccessCommand):
     name: str
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
-        key, is_user = (self.kind, self.name), self.kind is IdentityKind.USER
+        key = (self.kind, self.name)
+        is_user = self.kind is IdentityKind.USER
         tokens = access.tokens_of(self.name) if is_user else []
         has_grant = is_user and self.name in access.grants
         if key not in access.identities and not tokens and not has_grant:
@@ -234,7 +236,8 @@ class GrantAccess(AccessCommand):
     grant: Grant | None
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
-        user, grant = self.user, self.grant
+        user = self.user
+        grant = self.grant
         if access.grants.get(user) == grant:
             return nothing(f"{user} has these permissions already")
         if user in access.revoked_users:

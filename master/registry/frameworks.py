@@ -23,7 +23,8 @@ class AdmitFramework(Command):
     info: FrameworkInfo
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        framework_id, info = self.framework_id, self.info
+        framework_id = self.framework_id
+        info = self.info
         if framework_id in state.completed_frameworks:
             return refused(RefusalReason.FRAMEWORK_REMOVED, FRAMEWORK_REMOVED_MESSAGE)
         known = state.frameworks.get(framework_id)

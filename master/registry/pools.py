@@ -95,7 +95,9 @@ class RequestMachines(Command):
     reason: str
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        pool, known, at_ms = state.pools.get(self.pool), state.pool_machines, commit.at_ms
+        pool = state.pools.get(self.pool)
+        known = state.pool_machines
+        at_ms = commit.at_ms
         if pool is None or any(name in known or name in state.agents for name, _ in self.machines):
             return invalid("the pool was removed, or an id is taken")
         count = sum(e.pool == self.pool and e.stage is not Stage.RELEASED for e in known.values())
@@ -134,8 +136,10 @@ class MoveMachine(Command):
     if_idle: bool = False
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        name, stage = self.machine_id, self.stage
-        machine, agent = state.pool_machines.get(name), state.agents.get(name)
+        name = self.machine_id
+        stage = self.stage
+        machine = state.pool_machines.get(name)
+        agent = state.agents.get(name)
         if machine is None or machine.stage is not self.before or stage not in _NEXT[self.before]:
             return nothing(f"{name} is not {self.before}")
         if self.if_idle and (agent is None or agent.drain is None or is_in_use(state, name)):
@@ -176,12 +180,14 @@ def admit_machine(state: RegistryState, agent_id: AgentId, info: AgentInfo, at_m
     if machine is None or not (machine.stage.is_pending or machine.stage.is_leaving):
         return
     machine, shape = replace(machine, has_registered=True, changed_at_ms=at_ms), machine.shape
-    stage, reason = Stage.RELEASING, "its agent registered after its release"
+    stage = Stage.RELEASING
+    reason = "its agent registered after its release"
     if machine.stage.is_pending:
         pool = state.pools[machine.pool]
         has_attributes = set(shape.attributes) <= set(info.attributes)
         if has_attributes and info.resources.covers(shape.resources.amounts):
-            stage, reason = Stage.ACTIVE, ""
+            stage = Stage.ACTIVE
+            reason = ""
             if machine.requested_at_ms >= pool.failed_at_ms:
                 state.pools[machine.pool] = PoolRecord(pool.info)
         else:  # More of these would be requested for the same instances, again and again.

@@ -26,7 +26,8 @@ class ConvertResources(Command):
     operation: Operation
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        agent_id, operation = self.agent_id, self.operation
+        agent_id = self.agent_id
+        operation = self.operation
         refusal = _validate_conversion(state, self)
         if refusal is not None:
             return refusal
@@ -109,7 +110,8 @@ def validate_parts(wanted: Resources, available: Resources) -> str | None:
 
 
 def _validate_conversion(state: RegistryState, command: ConvertResources) -> Refused | None:
-    agent_id, operation = command.agent_id, command.operation
+    agent_id = command.agent_id
+    operation = command.operation
     if command.framework_id and command.framework_id not in state.frameworks:
         return refused(RefusalReason.FRAMEWORK_UNKNOWN, command.framework_id)
     agent = state.agents.get(agent_id)

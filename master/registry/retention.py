@@ -30,7 +30,8 @@ def truncate_task(task: TaskRecord) -> TaskRecord:
 
     Status updates, including the latest one, stay intact until they are acknowledged.
     """
-    info, latest = _truncate_info(task.info), task.latest
+    info = _truncate_info(task.info)
+    latest = task.latest
     if latest is not None and not task.reports:
         latest = truncate_update(latest)
     if info is task.info and latest is task.latest:
@@ -56,8 +57,10 @@ def truncate_framework_info(info: FrameworkInfo) -> FrameworkInfo:
 
 
 def _truncate_info(info: TaskInfo) -> TaskInfo:
-    command, resources = _truncate_command(info.command), _truncate_resources(info.resources)
-    container, executor = info.container, info.executor
+    command = _truncate_command(info.command)
+    resources = _truncate_resources(info.resources)
+    container = info.container
+    executor = info.executor
     has_more = bool(info.data or info.labels or container or executor or info.discovery)
     has_more = has_more or bool(info.check or info.health_check)
     is_same = command is info.command and resources is info.resources
@@ -145,7 +148,8 @@ def extra_size_of(task: TaskRecord | None) -> int:
     """
     if task is None:
         return 0
-    info, command = task.info, task.info.command
+    info = task.info
+    command = task.info.command
     size = len(info.data) + len(info.name) + len(command.value)
     if command.arguments or command.environment or command.uris:
         size += size_of_strings(command)

@@ -218,7 +218,8 @@ class RegistryState:
             if not task.holds_resources:
                 continue
             amounts = task.info.resources
-            key, executor = task.executor_key, task.info.executor
+            key = task.executor_key
+            executor = task.info.executor
             if key is not None and executor is not None and key not in executors:
                 executors.add(key)
                 amounts += executor.resources
@@ -323,12 +324,15 @@ class RegistryState:
         in_roles: Counter[tuple[FrameworkId, str, TaskState, Resources]] = Counter()
         put = dict.__setitem__
         for task in tasks:
-            info, framework_id = task.info, task.framework_id
+            info = task.info
+            framework_id = task.framework_id
             if info.executor is not None or task.reports or not task.holds_resources:
                 self.index_task(task)
                 continue
-            key, agent_id = TaskKey(framework_id, info.task_id), info.agent_id
-            of_agent, of_framework = self._keys_of_agent, self._keys_of_framework
+            key = TaskKey(framework_id, info.task_id)
+            agent_id = info.agent_id
+            of_agent = self._keys_of_agent
+            of_framework = self._keys_of_framework
             put(self.tasks, key, task)
             put(of_agent.get(agent_id) or of_agent.setdefault(agent_id, {}), key, None)
             put(
@@ -409,7 +413,8 @@ class RegistryState:
             add(self.extra_bytes, framework_id, grown)
 
     def _release(self, task: TaskRecord, amounts: Resources) -> None:
-        framework_id, role = task.framework_id, task.role
+        framework_id = task.framework_id
+        role = task.role
         self._count_for_job(task, -1)
         add(self._holding_of, framework_id, -1)
         held = self.held[framework_id]

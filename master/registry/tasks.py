@@ -45,7 +45,9 @@ class UpdateTaskStatus(Command):
         known = state.tasks.get(TaskKey(newest.framework_id, newest.task_id))
         if known is None or known.fence != newest.fence:
             return refused(RefusalReason.TASK_UNKNOWN, newest.task_id)
-        task_state, sequence, may_lack = known.state, known.sequence, known.may_lack_reports
+        task_state = known.state
+        sequence = known.sequence
+        may_lack = known.may_lack_reports
         taken: list[StatusUpdate] = []
         refusal: Refused | None = None
         for update in self.updates:
@@ -58,7 +60,8 @@ class UpdateTaskStatus(Command):
                 detail = f"{update.task_id}: report {update.sequence} came before {sequence + 1}"
                 refusal = refused(RefusalReason.OUT_OF_ORDER, detail)
                 continue
-            sequence, may_lack = update.sequence, False
+            sequence = update.sequence
+            may_lack = False
             if task_state is TaskState.KILLING and update.state is TaskState.FINISHED:
                 update = replace(
                     update, state=TaskState.KILLED
@@ -94,7 +97,8 @@ class MarkTaskGone(Command):
         task = state.tasks.get(TaskKey(update.framework_id, update.task_id))
         if task is None or task.fence != self.fence or task.state.is_terminal:
             return refused(RefusalReason.NOTHING_TO_DO, f"{update.task_id} has already ended")
-        sequence, may_lack = task.sequence, task.may_lack_reports
+        sequence = task.sequence
+        may_lack = task.may_lack_reports
         return _record_updates(state, task, [update], sequence=sequence, may_lack_reports=may_lack)
 
     def __str__(self) -> str:
@@ -123,7 +127,8 @@ class AcknowledgeStatusUpdate(Command):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.task_id}: no such report")
         place = uuids.index(self.uuid)
         earlier = () if self.covers_earlier else task.reports[:place]
-        left, latest = earlier + task.reports[place + 1 :], task.latest
+        left = earlier + task.reports[place + 1 :]
+        latest = task.latest
         if not left and latest is not None and not task.state.is_terminal:
             # Share strings with the task itself: it may run for years, next to a million others.
             latest = replace(latest, task_id=task.info.task_id, fence=task.fence)
@@ -188,7 +193,8 @@ def _record_updates(
 
 def _earlier_updates(task: TaskRecord, updates: list[StatusUpdate]) -> tuple[StatusUpdate, ...]:
     """Return the new value of `task.earlier` after these updates."""
-    earlier, latest = task.earlier, task.latest
+    earlier = task.earlier
+    latest = task.latest
     for update in updates:
         if latest is not None and latest.state is not update.state:
             earlier = (*earlier, truncate_update(latest))[-EARLIER_MAX:]

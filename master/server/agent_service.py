@@ -100,7 +100,8 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
     async def Connect(  # noqa: N802 - gRPC's name
         self, request_iterator: AsyncIterator[agent_link_pb2.AgentMessage], context: _Context
     ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
-        admission, leadership = self._admission, self._leader_check.leadership
+        admission = self._admission
+        leadership = self._leader_check.leadership
         ticket = admission.enqueue()
         try:
             if not ticket.invited.done():
@@ -230,7 +231,8 @@ class _Receiver:
                 raise BadMessage(f"an agent may have at most {INVENTORY_TASKS_MAX} tasks")
             if message.inventory.has_more:
                 return
-            event, self._inventory = replace(event, tasks=tuple(self._inventory)), []
+            event = replace(event, tasks=tuple(self._inventory))
+            self._inventory = []
         self._leader.submit(event)
 
 

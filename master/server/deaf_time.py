@@ -51,7 +51,8 @@ class DeafTime:
         now_ms = self._now_ms()
         total_ms = self.total_ms(now_ms)
         self._seconds.inc((total_ms - self._total_ms) / 1000)
-        self._total_ms, self._probed_ms = total_ms, now_ms
+        self._total_ms = total_ms
+        self._probed_ms = now_ms
         self._gap_max_ms = 0 if self._has_backlog() else GAP_MAX_MS
 
     async def run(self, throttle: Throttle) -> None:

@@ -54,7 +54,8 @@ class FailoverRecorder:
 
     def epoch_begun(self) -> None:
         """Handle a new epoch. Every master calls this when it applies a leader's first command."""
-        old_leader, self._known_leader = self._known_leader, self._registry.leader_id
+        old_leader = self._known_leader
+        self._known_leader = self._registry.leader_id
         self._stop()
         own_id = self._leadership.master_id
         # A leader that does not know the outcome of its own command begins a new epoch. That is not

@@ -53,7 +53,9 @@ class FileWatch:
             self.check()
 
     def check(self) -> None:
-        shares, agents, http = self._shares, self._agents(), self._http()
+        shares = self._shares
+        agents = self._agents()
+        http = self._http()
         try:
             files = self._count_files()
         except OSError:  # Counting needs a file descriptor too.

@@ -69,7 +69,8 @@ class HookRunner:
             task.cancel()
 
     async def _run(self, call: RunHook) -> None:
-        machine, pool = call.machine, call.pool
+        machine = call.machine
+        pool = call.pool
         masters = self._directory.masters.values()
         inherited = {k: v for k, v in os.environ.items() if not k.startswith(_OWN_VARIABLES)}
         environment = inherited | self._defaults | dict(pool.env)

@@ -512,7 +512,8 @@ class TimedAllocation:
     def handle(self, event: LeaderEvent, now_ms: int) -> list[LeaderEffect]:
         if not isinstance(event, DeadlinePassed):
             return self._leader.handle(event, now_ms)
-        runs, started_s = self._leader.state.allocation_runs, perf_counter()
+        runs = self._leader.state.allocation_runs
+        started_s = perf_counter()
         effects = self._leader.handle(event, now_ms)
         if self._leader.state.allocation_runs != runs:
             self._observe(perf_counter() - started_s)

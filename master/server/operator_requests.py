@@ -122,7 +122,8 @@ class OperatorRequests:
         They may or may not still be committed.
         """
         self._requesters.clear()
-        waiting, self._waiting = self._waiting, {}
+        waiting = self._waiting
+        self._waiting = {}
         for future in waiting.values():
             if not future.done():
                 future.set_result(None)

@@ -89,14 +89,17 @@ async def transfer_when_partitioned(leader_check: LeaderCheck, admission: Admiss
 
     Nothing happens on a follower, while all agents are connected, or while some wait their turn.
     """
-    better, checks, reached = "", 0, 0
+    better = ""
+    checks = 0
+    reached = 0
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
         leader = leader_check.leadership.leader
         if leader is None or admission.backlog or not _has_missing_agents(leader):
             checks = 0
             continue
-        before, reached = reached, len(leader.state.agents.link_of)
+        before = reached
+        reached = len(leader.state.agents.link_of)
         found = await _find_better_connected(leader_check, reached)
         # While agents are reconnecting, for example after a failover, nothing is wrong.
         checks = checks + 1 if found and found == better and reached <= before else 0

@@ -182,7 +182,8 @@ def snapshot_chunks(snapshot: RegistrySnapshot) -> Iterator[bytes]:
             size += len(data)
             if len(batch) == _RECORDS_PER_CHUNK or size >= _CHUNK_BYTES:
                 yield _encode((section, batch))
-                batch, size = [], 0
+                batch = []
+                size = 0
         if batch:
             yield _encode((section, batch))
     yield _encode(("end", []))
@@ -287,7 +288,8 @@ class SnapshotDecoder:
         self.is_complete = section == "end"
 
     def _add(self, section: str, record: Any) -> None:
-        state, access = self.state, self.state.access
+        state = self.state
+        access = self.state.access
         match section:
             case "header":
                 state.epoch, state.leader_id = record.epoch, record.leader_id
@@ -354,7 +356,8 @@ class SnapshotDecoder:
     def _deduplicate(self, tasks: list[TaskRecord]) -> None:
         share = self._seen.setdefault
         for task in tasks:
-            info, latest = task.info, task.latest
+            info = task.info
+            latest = task.latest
             force_setattr(task, "framework_id", intern(task.framework_id))
             force_setattr(task, "role", intern(task.role))
             force_setattr(info, "agent_id", intern(info.agent_id))

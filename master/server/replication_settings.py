@@ -58,7 +58,8 @@ def named_masters(config: MasterConfig) -> dict[MasterId, MasterAddress]:
     Raises:
         ValueError: A setting is invalid.
     """
-    own_id, peers = MasterId(config.id), peers_from_text(config.peers)
+    own_id = MasterId(config.id)
+    peers = peers_from_text(config.peers)
     last = {}
     # The founding file has the identities of all provisioned masters, but `peers` may name fewer.
     if config.identity is not None and not (peers and (config.identity / FOUNDING_FILE).exists()):

@@ -100,7 +100,8 @@ class InstanceStates:
     """
 
     def __init__(self, registry: RegistryState, job: JobRecord, start: int, end: int) -> None:
-        self._start, size = start, end - start
+        self._start = start
+        size = end - start
         new = (1 << size) - (1 << min(size, max(0, job.next - start)))
         # One hexadecimal digit per instance, since testing a bit of a large integer copies it.
         failed, withdrawn, idle = (
@@ -140,7 +141,8 @@ def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Ite
 
     def iterate() -> Iterator[AttemptRow]:
         for number in numbers:
-            rows, latest = earlier.get(number, []), records.latest(number)
+            rows = earlier.get(number, [])
+            latest = records.latest(number)
             if latest is not None:
                 rows.append(
                     attempt_row(registry, job, latest, is_deciding=states.is_decided(number))
@@ -160,10 +162,8 @@ def first_successes(registry: RegistryState, job: JobRecord) -> list[Attempt]:
     end = min(job.next, INSTANCES_SHOWN)
     if not job.done:
         return []
-    records, states = (
-        registry.jobs.attempts.of(job.info.name),
-        InstanceStates(registry, job, 0, end),
-    )
+    records = registry.jobs.attempts.of(job.info.name)
+    states = InstanceStates(registry, job, 0, end)
     found = (records.latest(number) for number in range(end) if states.of(number) == "done")
     return [each for each in found if each is not None]
 
@@ -196,7 +196,8 @@ def locate_outputs(
     registry: RegistryState, job: JobRecord, start: int, end: int
 ) -> list[OutputLocation]:
     """Return where the output of each instance in a range is."""
-    name, states = job.info.name, InstanceStates(registry, job, start, end)
+    name = job.info.name
+    states = InstanceStates(registry, job, start, end)
     latest = dict(registry.jobs.attempts.of(name).locations(start, end))
     instances = registry.jobs.instances.get(name, {})
     groups: dict[_Group, list[int]] = {}
@@ -217,7 +218,8 @@ def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> Out
     state, (attempt, agent_id, is_stored, has_output) = group
     agent = registry.agents.get(agent_id)
     if agent is None:
-        agent_state, http = "removed" if agent_id else "", ""
+        agent_state = "removed" if agent_id else ""
+        http = ""
     else:
         agent_state = "active" if agent.state is AgentState.ACTIVE else "unreachable"
         http = agent.info.http_address if agent.info.http_port else ""

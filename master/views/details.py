@@ -54,7 +54,8 @@ class FrameworkDetails:
 def framework_details(
     state: LeaderState, framework: FrameworkRecord, now_ms: int
 ) -> FrameworkDetails:
-    framework_id, ledger = framework.framework_id, state.ledger
+    framework_id = framework.framework_id
+    ledger = state.ledger
     held = ledger.held_by_framework(framework_id).amounts.scalars
     share = dominant_share(held, state.allocator.order.cluster)
     offers = ledger.offers_to(framework_id)

@@ -63,7 +63,9 @@ def select_events(
     events: Iterable[LogEvent], *, search: str, subject: Subject | None, group: str, fold: bool
 ) -> Generator[None, None, list[EventRow]]:
     """Return the rows of the matching events, and yield after each small step."""
-    wanted, rows, folded = search.lower(), list[EventRow](), dict[str, EventRow]()
+    wanted = search.lower()
+    rows = list[EventRow]()
+    folded = dict[str, EventRow]()
     fences: dict[tuple[str, str], int] = {}
     states: dict[tuple[str, str, int], str] = {}
     index = position = 0
@@ -71,14 +73,16 @@ def select_events(
         if number % EVENTS_PER_STEP == 0:
             yield
         index, position = event.index, position + 1 if event.index == index else 0
-        key, its_group = (event.framework_id, event.id), _group_of(event)
+        key = (event.framework_id, event.id)
+        its_group = _group_of(event)
         if event.subject is Subject.TASK and event.state == LAUNCHED:
             fences[key] = index
         if subject not in (None, event.subject) or group not in ("", its_group):
             continue
         if wanted and wanted not in _describe(event).lower():
             continue
-        fence, listed = fences.get(key, 0), ListedEvent(*astuple(event))
+        fence = fences.get(key, 0)
+        listed = ListedEvent(*astuple(event))
         if not (fold and its_group):
             rows.append(EventRow(listed, position, fence, its_group))
             continue

@@ -93,7 +93,8 @@ def log_events(
     """Return the events that a command causes. Call this right after applying it."""
     if isinstance(outcome, Refused):
         return ()
-    command, at = entry.command, (index, entry.at_ms)
+    command = entry.command
+    at = (index, entry.at_ms)
     match command:
         case UpdateTaskStatus() | MarkTaskGone() | UpdateInstanceStatuses():
             return [_reported(at, update) for update in outcome.reports]
@@ -121,7 +122,8 @@ def log_events(
             names = (name for name, _ in command.machines)
             return [LogEvent(*at, Subject.MACHINE, n, "requested", command.reason) for n in names]
         case MoveMachine():
-            name, detail = command.machine_id, command.reason[:DETAIL_MAX]
+            name = command.machine_id
+            detail = command.reason[:DETAIL_MAX]
             moved = LogEvent(*at, Subject.MACHINE, name, command.stage.value, detail)
             return [moved, *_backoff_events(at, registry, name)]
         case BeginEpoch():
@@ -223,14 +225,17 @@ def _agent_event(
 ) -> LogEvent:
     match command:
         case MarkAgentUnreachable():
-            state, detail = "unreachable", ""
+            state = "unreachable"
+            detail = ""
         case DrainAgent():
-            state, detail = "activated" if command.drain is None else "draining", ""
+            state = "activated" if command.drain is None else "draining"
+            detail = ""
         case RecordBrokenGpus():
             state = "GPUs broken" if command.gpus else "GPUs repaired"
             detail = ",".join(each.gpu for each in command.gpus)
         case ConvertResources():
-            state, detail = command.operation.kind.value, str(command.operation.resources)
+            state = command.operation.kind.value
+            detail = str(command.operation.resources)
         case _:
             assert_never(command)
     return LogEvent(*at, Subject.AGENT, command.agent_id, state, detail[:DETAIL_MAX])
@@ -241,11 +246,14 @@ def _framework_event(
 ) -> LogEvent:
     match command:
         case AdmitFramework():
-            state, detail = "subscribed", command.info.name
+            state = "subscribed"
+            detail = command.info.name
         case MarkFrameworkDisconnected():
-            state, detail = "disconnected", ""
+            state = "disconnected"
+            detail = ""
         case RemoveFramework():
-            state, detail = "removed", ""
+            state = "removed"
+            detail = ""
         case _:
             assert_never(command)
     return LogEvent(*at, Subject.FRAMEWORK, command.framework_id, state, detail[:DETAIL_MAX])

@@ -120,7 +120,8 @@ class FailureCounter:
 
 
 def _group(registry: RegistryState, job: JobRecord, tally: _Tally) -> FailureGroup:
-    example, most = tally.example, tally.agents.most_common(AGENTS_SHOWN)
+    example = tally.example
+    most = tally.agents.most_common(AGENTS_SHOWN)
     return FailureGroup(
         tally.count,
         tally.retried,
@@ -155,7 +156,9 @@ def select_like(
     Args:
         letters: See `InstanceStates`.
     """
-    cause, is_alike, found = cause_of(example), dict[Hashable, bool](), list[int]()
+    cause = cause_of(example)
+    is_alike = dict[Hashable, bool]()
+    found = list[int]()
     for spans in records.spans():
         failed = [(span[0], span[-1]) for span in spans if letters[span[0]] == "f"]
         for number, ending in failed:

@@ -97,7 +97,8 @@ def seek_tasks(
 
 def _find_candidates(job: JobRecord, search: str) -> list[range]:
     """Return ascending ranges with all instances whose `NAME.NUMBER.ATTEMPT` may contain this."""
-    prefix, end = f"{job.info.name}.", job.next
+    prefix = f"{job.info.name}."
+    end = job.next
     if search in prefix or _NUMBERS.fullmatch(search):
         return [range(end)]
     # The search must begin with the end of the name, and continue with the start of a number.
@@ -105,5 +106,6 @@ def _find_candidates(job: JobRecord, search: str) -> list[range]:
     digits, dot, _ = search[size:].partition(".")
     if not size or not re.fullmatch("[0-9]{1,9}", digits):
         return []
-    number, scales = int(digits), [1] if dot or not int(digits) else [10**n for n in range(9)]
+    number = int(digits)
+    scales = [1] if dot or not int(digits) else [10**n for n in range(9)]
     return [range(number * n, min(end, (number + 1) * n)) for n in scales if number * n < end]

@@ -18,7 +18,9 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         may_read_output: Include the fields that may contain secrets, as the output may. The
             values of `env` are never included.
     """
-    info, task, scale = job.info, job.info.template, job.info.scale
+    info = job.info
+    task = job.info.template
+    scale = job.info.scale
     amounts = {name: milli / 1000 for name, milli in task.resources.amounts.scalars}
     cpus, memory, gpus = (amounts.pop(name, 0) for name in ("cpus", "mem", "gpus"))
     image, mappings = (
@@ -70,7 +72,8 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
 
 
 def _describe_command(info: JobInfo) -> dict[str, Any]:
-    command, check = info.template.command, info.template.health_check
+    command = info.template.command
+    check = info.template.health_check
     probe = check and check.check.probe
     health = probe and {"http": probe.path, "command": probe.command and probe.command.value}
     return {

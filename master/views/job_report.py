@@ -202,7 +202,8 @@ def report_job(
         calls: The current counts of a job with `calls`.
         now_ms: The wall clock time.
     """
-    name, size = job.info.name, max(job.info.count, job.next)
+    name = job.info.name
+    size = max(job.info.count, job.next)
     records = registry.jobs.attempts.of(name)
     letters = InstanceStates(registry, job, 0, size).letters
     instances = list(registry.jobs.instances.get(name, {}).items())
@@ -211,7 +212,8 @@ def report_job(
         task = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
         running += [task] if task is not None and letters[number] == "r" else []
         yield
-    totals, failures = _Totals(), FailureCounter(records)
+    totals = _Totals()
+    failures = FailureCounter(records)
     stride = -(-max(1, job.done) // SAMPLES_MAX)
     if earlier := list(map(span_of, records.earlier)):
         totals.add(earlier, (), stride)
@@ -250,7 +252,8 @@ def _describe_durations(
         return None
     sample = sorted(totals.sample)
     median, p95 = (sample[math.ceil(share * len(sample)) - 1] for share in (0.5, 0.95))
-    shortest, longest = round(totals.shortest_ms), round(max(totals.slowest)[0])
+    shortest = round(totals.shortest_ms)
+    longest = round(max(totals.slowest)[0])
     width = max(1, -(-(longest + 1 - shortest) // BINS))
     bounds = list(range(shortest, longest + width + 1, width))
     ranks = [round(bisect_left(sample, each - 0.5) * totals.done / len(sample)) for each in bounds]
@@ -279,7 +282,8 @@ def _describe_timing(
 ) -> Timing:
     end_ms = job.ended_at_ms or now_ms
     first_ms = min(totals.first_start_ms, end_ms - max(ages_ms, default=0))
-    rate, left_ms = _find_rate(totals), None
+    rate = _find_rate(totals)
+    left_ms = None
     if calls is not None:
         finished = calls.done + calls.failed
         rate = finished / max(1, end_ms - first_ms) if finished else None
@@ -305,7 +309,8 @@ def _find_rate(totals: _Totals) -> float | None:
     recent = {
         s: totals.ends[s] for s in range(last_s - RATE_WINDOW_S, last_s + 1) if totals.ends[s]
     }
-    count, mean_ms = sum(recent.values()), totals.decided_ms / totals.decided
+    count = sum(recent.values())
+    mean_ms = totals.decided_ms / totals.decided
     if count == totals.decided or mean_ms >= RATE_WINDOW_S * 100:
         return totals.decided / max(1, totals.last_end_ms - totals.first_start_ms)
     return count / max(mean_ms, 1, totals.last_end_ms - min(recent) * 1000)
@@ -328,9 +333,11 @@ def _estimate_left_ms(
 
 def _describe_sizing(job: JobRecord, totals: _Totals, groups: Sequence[FailureGroup]) -> Sizing:
     amounts = job.info.template.resources.amounts
-    cpus, memory_mib = amounts.scalar_milli("cpus") / 1000, amounts.scalar_milli("mem") / 1000
+    cpus = amounts.scalar_milli("cpus") / 1000
+    memory_mib = amounts.scalar_milli("mem") / 1000
     used = round(totals.cpu_ms / totals.measured_ms, 2) if totals.measured_ms else None
-    peak_mib, hints = totals.peak_bytes / _MIB, list[str]()
+    peak_mib = totals.peak_bytes / _MIB
+    hints = list[str]()
     enough = _round_up_mib(1.25 * peak_mib)
     compared = (
         f"requested {_format_mib(memory_mib)} of memory, used at most {_format_mib(peak_mib)}"

@@ -195,7 +195,8 @@ def job_rows(registry: RegistryState, *, completed: bool) -> Iterator[JobRow]:
 
 def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None = None) -> JobRow:
     """Return the row of a job. The leader's `state` adds the calls of running instances."""
-    jobs, info = registry.jobs, job.info
+    jobs = registry.jobs
+    info = job.info
     unreachable = registry.number_unreachable(info.name)
     idle = job.unstarted + jobs.number_idle(info.name)
     waiting = 0 if job.cancelled else idle
@@ -228,7 +229,8 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
 
 
 def _describe_state(registry: RegistryState, job: JobRecord) -> str:
-    failure, cron = find_failure(registry, job, now_ms=None), job.info.cron
+    failure = find_failure(registry, job, now_ms=None)
+    cron = job.info.cron
     schedule = "" if cron is None else f"runs at {cron.schedule} ({cron.time_zone})"
     reasons = (schedule, "" if failure is None else failure.reason)
     return job.cancelled or job.held or "; ".join(filter(None, reasons))
@@ -276,7 +278,8 @@ def instance_row(registry: RegistryState, job: JobRecord, number: int) -> Instan
     state = InstanceStates(registry, job, number, number + 1).of(number)
     if state == "waiting" and job.schedule is None:  # It is beyond a lowered `count`.
         state = "cancelled"
-    exit_code, item = 0 if state == "done" else None, item_of(job, number)
+    exit_code = 0 if state == "done" else None
+    item = item_of(job, number)
     return InstanceRow(number, TaskId(""), state, AgentId(""), "", exit_code, item=item)
 
 
@@ -381,7 +384,8 @@ def job_details(
         now_ms: The wall clock time.
     """
     registry = state.registry
-    failures, successes = job.failures, first_successes(registry, job) if only is None else []
+    failures = job.failures
+    successes = first_successes(registry, job) if only is None else []
     if only is not None:
         decided = tuple(filter(None, [deciding_attempt(registry, job, only)]))
         failures = tuple(each for each in decided if not each.is_success)
@@ -418,14 +422,16 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
     """Return why a job waits or fails, with or without the messages of its tasks."""
     if job.update_error and not with_messages:
         job = replace(job, update_error="its last update has failed")
-    jobs, name = state.registry.jobs, job.info.name
+    jobs = state.registry.jobs
+    name = job.info.name
     if job.schedule is not None:
         next_run_ms = state.jobs.next_run_ms.get(name, 0)
         lines = list(explain_cron_job(job, job.schedule, next_run_ms))
     else:
         rooms = _all_rooms(state, job.info)
         retrying = len(jobs.waiting.get(name, ()))
-        running, queue = jobs.number_running(name), _queue_before(state, job)
+        running = jobs.number_running(name)
+        queue = _queue_before(state, job)
         lines = list(explain(job, running, retrying, rooms, queue, partial(holder_of, state)))
     if surging := len(jobs.surging.get(name, ())):
         lines.append(
@@ -475,7 +481,8 @@ def _all_rooms(state: LeaderState, job: JobInfo) -> list[Room]:
 
 
 def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
-    snapshot, count = Snapshot(state, job), job.min_started
+    snapshot = Snapshot(state, job)
+    count = job.min_started
     needed = job.template.resources.amounts.times(count)
     if find_lasting_obstacle(snapshot) is Obstacle.QUOTA_TOO_SMALL:
         return [
@@ -525,7 +532,8 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
 
 def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[AgentId], int]:
     """Return the agents that all waiting instances avoid, and when the first of them gives in."""
-    jobs, name = state.registry.jobs, job.info.name
+    jobs = state.registry.jobs
+    name = job.info.name
     waiting = [jobs.instances[name][n] for n in islice(jobs.waiting.get(name, ()), WAITING_CHECKED)]
     until_ms = min((avoids_until_ms(state, job.info, each) for each in waiting), default=0)
     if job.unstarted or job.info.is_gang or not until_ms:
@@ -544,7 +552,8 @@ def _is_braked(state: LeaderState, job: JobRecord) -> bool:
 
 def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
     """Return the wall-clock time at which the first unreachable instance is replaced."""
-    registry, lost = state.registry, state.jobs.lost_since_ms
+    registry = state.registry
+    lost = state.jobs.lost_since_ms
     since_ms = [
         lost[agent_id]
         for agent_id in registry.jobs.running_on(job.info.name)

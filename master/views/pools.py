@@ -107,7 +107,8 @@ def can_pools_run(state: LeaderState, job: JobInfo, count: int) -> bool:
 
 def explain_pools(state: LeaderState, job: JobInfo) -> Iterator[str]:
     """Yield what the pools do for the waiting instances of a job, or why they do nothing."""
-    registry, memory = state.registry, state.pools
+    registry = state.registry
+    memory = state.pools
     if not registry.pools:
         return
     if not can_pools_run(state, job, job.min_started):
@@ -116,7 +117,8 @@ def explain_pools(state: LeaderState, job: JobInfo) -> Iterator[str]:
     if registry.restore.is_held:
         yield "pools request no machines during the hold after a restore; see: trimast hold"
         return
-    wall_ms, since_ms = state.wall_ms(memory.now_ms), memory.demand.since_ms.get(job.name)
+    wall_ms = state.wall_ms(memory.now_ms)
+    since_ms = memory.demand.since_ms.get(job.name)
     found = map(registry.pool_machines.get, memory.demand.awaited.get(job.name, ()))
     awaited = [each for each in found if each is not None and each.stage.is_pending]
     if awaited:
@@ -126,7 +128,8 @@ def explain_pools(state: LeaderState, job: JobInfo) -> Iterator[str]:
         yield f"waiting for {machines}, requested {ago_s} s ago from pool {names}"
     sizes = Counter(e.pool for e in registry.pool_machines.values() if e.stage != Stage.RELEASED)
     for pool, _ in find_pools(state, job):
-        name, delay_ms = pool.info.name, pool.info.delay_ms
+        name = pool.info.name
+        delay_ms = pool.info.delay_ms
         if wall_ms < pool.retry_at_ms:
             verb = "is paused" if pool.is_paused else "backs off"
             yield f"pool {name} {verb} until {format_clock(pool.retry_at_ms)}: {pool.error}"

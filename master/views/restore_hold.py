@@ -101,7 +101,8 @@ def _job_row(state: LeaderState, job: JobRecord, newer: int, missing: int) -> Ho
         newer: The number of its running tasks that the backup does not know.
         missing: The number of its tasks that have terminated, but still count as running.
     """
-    name, info = job.info.name, job.info
+    name = job.info.name
+    info = job.info
     if info.cron is not None:
         detail = f"continues at its next time ({info.cron.schedule}); missed runs are skipped"
         return HoldRow(HoldAction.RESUME, "cron job", name, detail)

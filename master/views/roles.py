@@ -198,7 +198,8 @@ class RolePorts:
 
 def ports_by_role(view: RegistryView) -> Generator[Any, None, RolePorts]:
     """Count ports by role. Yield "" periodically to let other work run."""
-    ports, reserved_in_use = RolePorts(), Counter[str]()
+    ports = RolePorts()
+    reserved_in_use = Counter[str]()
     executors: set[AgentExecutorKey] = set()
     for number, task in enumerate(view.tasks, 1):
         for held in _held_by(task, executors):
@@ -230,7 +231,8 @@ def _held_by(task: TaskRecord, counted: set[AgentExecutorKey]) -> tuple[Resource
     """
     if not task.holds_resources:
         return ()
-    key, executor = task.executor_key, task.info.executor
+    key = task.executor_key
+    executor = task.info.executor
     if key is None or executor is None or key in counted:
         return (task.info.resources,)
     counted.add(key)

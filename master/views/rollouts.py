@@ -35,7 +35,8 @@ def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Ro
     update = job.is_updating, job.newest_version, job.update_error
     if reason := _find_failure(registry, job):
         return Rollout("failed", reason, *update)
-    name, started_by_ms = job.info.name, now_ms - job.info.update.healthy_ms
+    name = job.info.name
+    started_by_ms = now_ms - job.info.update.healthy_ms
     instances = registry.jobs.instances.get(name, {})
     tasks = (serving_task(registry, name, number) for number in range(job.info.count))
     is_complete = (

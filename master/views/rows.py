@@ -211,7 +211,8 @@ def framework_row(
 
 
 def task_row(registry: RegistryState, task: TaskRecord) -> TaskRow:
-    latest, state = task.latest, registry.state_of(task)
+    latest = task.latest
+    state = registry.state_of(task)
     return TaskRow(
         id=task.info.task_id,
         state=state.value,

@@ -110,11 +110,13 @@ class _Load:
 
     def __init__(self) -> None:
         self.count = 0
-        self.parts, self.steps = [0.0] * (BUCKETS + 1), [0] * (BUCKETS + 1)
+        self.parts = [0.0] * (BUCKETS + 1)
+        self.steps = [0] * (BUCKETS + 1)
         self.failures = [0] * (BUCKETS + 1)
 
     def add(self, begin: float, end: float) -> None:
-        first, last = int(begin), int(end)
+        first = int(begin)
+        last = int(end)
         self.count += 1
         self.parts[first] -= begin - first
         self.parts[last] += end - last
@@ -128,7 +130,9 @@ class _Load:
 
 class _Builder:
     def __init__(self, from_ms: int, to_ms: int, agent_id: str) -> None:
-        self.from_ms, self.to_ms, self.agent_id = from_ms, to_ms, agent_id
+        self.from_ms = from_ms
+        self.to_ms = to_ms
+        self.agent_id = agent_id
         self.count = 0
         self.loads: defaultdict[AgentId, _Load] = defaultdict(_Load)
         self.bars: defaultdict[AgentId, list[tuple[int, int, TaskId, FrameworkId, Result]]] = (
@@ -156,7 +160,8 @@ class _Builder:
 
     def _add(self, agent_id: AgentId, begin_ms: float, end_ms: int, result: Result) -> bool:
         """Count an attempt if it is in the range, and return whether it needs a bar."""
-        begin, end = (begin_ms - self.from_ms) * self._scale, (end_ms - self.from_ms) * self._scale
+        begin = (begin_ms - self.from_ms) * self._scale
+        end = (end_ms - self.from_ms) * self._scale
         if end < 0 or begin > BUCKETS or (self.agent_id and agent_id != self.agent_id):
             return False
         load = self.loads[agent_id]
@@ -167,10 +172,13 @@ class _Builder:
         return self.count <= BARS_MAX
 
     def build_lane(self, registry: RegistryState, agent_id: AgentId) -> Lane:
-        hostname, load = hostname_of(registry, agent_id), self.loads[agent_id]
+        hostname = hostname_of(registry, agent_id)
+        load = self.loads[agent_id]
         if self.count > BARS_MAX:
             return Lane(agent_id, hostname, 0, [], load.means(), load.failures[:BUCKETS])
-        busy, free, bars = list[tuple[int, int]](), list[int](), list[Bar]()
+        busy = list[tuple[int, int]]()
+        free = list[int]()
+        bars = list[Bar]()
         for begin_ms, end_ms, task_id, framework_id, result in sorted(self.bars[agent_id]):
             while busy and busy[0][0] <= begin_ms + min(OVERLAP_MS, (end_ms - begin_ms) // 4):
                 heappush(free, heappop(busy)[1])

@@ -411,7 +411,8 @@ class Engine:
         self._proposals.report_refusals()
         self._proposals.expire()
         self._instance.transfer.run(applied_index=self._applier.applied_index)
-        commit_index, last_index = self._instance.core.commit_index, self._wal.last_index
+        commit_index = self._instance.core.commit_index
+        last_index = self._wal.last_index
         self._tick()
         self._seal()
         self._apply()
@@ -461,7 +462,8 @@ class Engine:
 
     def _install(self, snapshot: SnapshotInfo, restoration: Restoration) -> None:
         """Install a leader's durable snapshot, unless the local state is newer (S4f)."""
-        index, term = snapshot.index, snapshot.term
+        index = snapshot.index
+        term = snapshot.term
         if index > self._applier.applied_index:
             restoration.install()
             if self._wal.term_at(index) != term:
@@ -532,7 +534,8 @@ class LeadershipNotifier:
     def step_down(self) -> None:
         if self.term is None:
             return
-        term, self.term = self.term, None
+        term = self.term
+        self.term = None
         self._proposals.abandon_all()
         self._instance().reads.abandon_all()
         self._listener.leadership_lost(term)

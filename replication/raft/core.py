@@ -201,7 +201,9 @@ class RaftCore:
     ) -> None:
         """Set the message senders. Call this before any other method."""
         transport = self._transport
-        transport.leader, transport.follower, transport.candidate = leader, follower, candidate
+        transport.leader = leader
+        transport.follower = follower
+        transport.candidate = candidate
 
     @property
     def term(self) -> int:

@@ -217,7 +217,8 @@ class Digests:
 
     def _is_disputed(self, index: int, leader_id: str) -> bool:
         """Return whether this replica and the leader differ without a majority for either."""
-        own, leaders = self._known[self._replica_id].get(index), self._known[leader_id].get(index)
+        own = self._known[self._replica_id].get(index)
+        leaders = self._known[leader_id].get(index)
         differ = own is not None and leaders is not None and own != leaders
         return differ and self._agreed_at(index) is None
 

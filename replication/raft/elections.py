@@ -114,7 +114,9 @@ class Elections:
 
     def last_election(self) -> ElectionTimes | None:
         """Return the last election's timing, or None unless this replica replaced a leader."""
-        heartbeat_s, candidate_s, elected_s = self._heartbeat_s, self._candidate_s, self._elected_s
+        heartbeat_s = self._heartbeat_s
+        candidate_s = self._candidate_s
+        elected_s = self._elected_s
         if heartbeat_s is None or candidate_s is None or elected_s is None:
             return None
         now_s = self._now_s()

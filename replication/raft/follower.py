@@ -85,7 +85,8 @@ class Follower:
         self._matched_index = None
         self._conflict_index = None
         entries = append.entries
-        prev_index, prev_term = append.prev_index, append.prev_term
+        prev_index = append.prev_index
+        prev_term = append.prev_term
         if prev_index < self._wal.first_index:
             # Compacted entries were committed, so the leader has the same ones.
             known = min(self._wal.first_index - prev_index, len(entries))
@@ -112,7 +113,8 @@ class Follower:
         if known == len(entries):
             # S2: pysyncobj drops everything after `prev`, so make `prev` the end of the log.
             self._matched_index = matched_index
-            prev_index, prev_term = self._wal.last_index, self._wal.last_term
+            prev_index = self._wal.last_index
+            prev_term = self._wal.last_term
         elif known > 0:
             # S2: begin with the first entry that conflicts, or is new.
             _, prev_index, prev_term = entries[known - 1]
@@ -185,7 +187,8 @@ class Follower:
     def _has_space_for(self, term: int, append: msg.Append) -> bool:
         """Return whether to accept the append. A new leader needs a few entries in each term."""
         if term != self._short_term:
-            self._short_term, self._low_space_bytes = term, 0
+            self._short_term = term
+            self._low_space_bytes = 0
         self._low_space_bytes += sum(len(command) for command, _, _ in append.entries)
         return self._low_space_bytes <= _LOW_SPACE_BYTES_MAX
 

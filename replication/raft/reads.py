@@ -100,16 +100,20 @@ class Reads:
 
     def abandon_all(self) -> None:
         """Refuse all reads, because leadership is lost."""
-        current, self._round = self._round, None
-        waiting, self._waiting = self._waiting, []
-        refused, self._refused = self._refused, deque()
+        current = self._round
+        self._round = None
+        waiting = self._waiting
+        self._waiting = []
+        refused = self._refused
+        self._refused = deque()
         for on_outcome, cause in refused:
             on_outcome(ReadRefused(cause))
         for on_outcome in [*(current.reads if current else ()), *waiting]:
             on_outcome(ReadRefused(ReadRefusalCause.NOT_LEADING))
 
     def _begin_round(self) -> None:
-        reads, self._waiting = self._waiting, []
+        reads = self._waiting
+        self._waiting = []
         self._round = _Round(
             sequence=self._replicator.send_heartbeats(),
             read_index=self._core.commit_index,

@@ -155,7 +155,9 @@ class RollbackDetector:
         if seen is None or envelope.term < seen.term:
             return
         if envelope.term > seen.term:
-            seen.term, seen.matched_index, seen.has_voted = envelope.term, 0, False
+            seen.term = envelope.term
+            seen.matched_index = 0
+            seen.has_voted = False
         if isinstance(envelope.body, Matched):
             matched_index = envelope.body.matched_below - 1
             seen.matched_index = max(seen.matched_index, matched_index)

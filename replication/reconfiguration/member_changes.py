@@ -167,7 +167,8 @@ class MembershipChanger:
 
     def sealed(self, configuration: Configuration) -> None:
         """Report the outcome of the change, now that the next configuration has started."""
-        change, self._change = self._change, None
+        change = self._change
+        self._change = None
         if change is not None:
             is_requested = change.targets == frozenset(configuration.members)
             refused = ChangeRefused(ChangeRefusalCause.UNKNOWN, "another change came first")
@@ -239,7 +240,8 @@ class MembershipChanger:
 
     def _moved_members(self) -> dict[str, NewMember]:
         """Return the up-to-date members that announce something else than the configuration has."""
-        config, current = self.config, self.membership.configuration
+        config = self.config
+        current = self.membership.configuration
         if not config.announces:
             return {}
         announced = {
@@ -318,7 +320,8 @@ class MembershipChanger:
         return Member(disk_id, old.address, old.note)
 
     def _fail(self, cause: ChangeRefusalCause, detail: str) -> None:
-        change, self._change = self._change, None
+        change = self._change
+        self._change = None
         assert change is not None
         log.warning("membership_change_failed", cause=cause, detail=detail)
         self._outcomes.append((change.on_outcome, ChangeRefused(cause, detail)))

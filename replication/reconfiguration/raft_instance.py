@@ -74,7 +74,10 @@ class RaftInstance:
     """
 
     def __init__(self, parts: ReplicaParts, peer_infos: Mapping[str, msg.ReplicaInfo]) -> None:
-        config, wal, store, now_s = parts.config, parts.wal, parts.store, parts.now_s
+        config = parts.config
+        wal = parts.wal
+        store = parts.store
+        now_s = parts.now_s
         self._membership = parts.membership
         self._wal = wal
         self._health = parts.health
@@ -322,7 +325,8 @@ class RaftInstance:
     def received(self, peer: str, envelope: msg.Envelope) -> None:
         if not self.has_session(peer):
             return
-        term, body = envelope.term, envelope.body
+        term = envelope.term
+        body = envelope.body
         self.transfer.record_disk_space(peer, is_short=envelope.is_short_of_space)
         if self.replicator.is_learner(peer) and not isinstance(body, _FROM_LEARNERS):
             return

@@ -239,7 +239,8 @@ class _Buffer:
         """Do nothing, since the file is in memory."""
 
     def take(self) -> bytes:
-        taken, self.data = b"".join(self.data), []
+        taken = b"".join(self.data)
+        self.data = []
         return taken
 
 

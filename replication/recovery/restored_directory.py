@@ -75,7 +75,8 @@ def write_base_snapshot(
     configuration is written first: until the snapshot exists, the log does not reach its base, and
     the replica cannot vote.
     """
-    index, term = configuration.base_index, configuration.base_term
+    index = configuration.base_index
+    term = configuration.base_term
     store_configuration(directory, configuration)
     ballot = TermFile.open(directory)
     if ballot.ballot.term < term:

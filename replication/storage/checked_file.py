@@ -30,7 +30,8 @@ def read_checked(directory: Directory, name: str) -> dict[str, Any]:
     """Return the file's verified contents. Raises `CheckedFileDamaged`, which names the file."""
     data = directory.read(name)
     # The checksum is the last line: 8 digits and a line end.
-    body, checksum = data[:-9], data[-9:]
+    body = data[:-9]
+    checksum = data[-9:]
     if checksum != f"{zlib.crc32(body):08x}\n".encode():
         raise CheckedFileDamaged(f"{name} is damaged")
     try:

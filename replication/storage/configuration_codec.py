@@ -88,7 +88,8 @@ def from_fields(fields: object) -> Configuration:
         stored = convert(fields, _StoredConfiguration)
     except ValueError as error:
         raise ConfigurationUnreadable(f"not a configuration: {error}") from error
-    members, departed = _from_stored(stored.members), _from_stored(stored.departed)
+    members = _from_stored(stored.members)
+    departed = _from_stored(stored.departed)
     return Configuration(stored.number, members, departed, stored.base_index, stored.base_term)
 
 

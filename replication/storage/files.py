@@ -139,7 +139,8 @@ class SpaceReserve:
 
     def release(self) -> bool:
         """Release the space, and return whether any was freed."""
-        was_reserved, self._is_reserved = self._path.stat().st_size > 0, False
+        was_reserved = self._path.stat().st_size > 0
+        self._is_reserved = False
         os.truncate(self._path, 0)
         return was_reserved
 

@@ -396,7 +396,8 @@ class Wal(pinned.Journal):  # type: ignore[misc]
                     "snapshot of the earlier entries"
                 )
             return
-        index, term = snapshot.index, snapshot.term
+        index = snapshot.index
+        term = snapshot.term
         if not self._entries or self.first_index > index:
             raise WalDamaged(
                 f"the log starts after entry {self.first_index}, but the snapshot ends "

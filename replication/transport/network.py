@@ -516,7 +516,8 @@ class Dialer:
         A configuration has stale addresses if members moved while there was no leader. So the
         announced address and the one in the settings are tried too.
         """
-        announced, named = self._announced.get(peer, address), self._config.peers.get(peer, address)
+        announced = self._announced.get(peer, address)
+        named = self._config.peers.get(peer, address)
         return itertools.cycle(dict.fromkeys((announced, address, named)))
 
     async def _dial(self, peer: str, address: PeerAddress) -> bool:

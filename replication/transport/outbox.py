@@ -51,7 +51,8 @@ class Outbox:
         if not self._wal.is_ballot_durable:
             self._hold(peer, Envelope(self._wal.term, echo, body))
             return
-        term, (last_term, last_echo, last_body, frame) = self._wal.term, self._last
+        term = self._wal.term
+        last_term, last_echo, last_body, frame = self._last
         if body is not last_body or (term, echo) != (last_term, last_echo):
             frame = wire.encode(Envelope(term, echo, body, self._is_short_of_space))
             self._last = (term, echo, body, frame)

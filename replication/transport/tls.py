@@ -89,7 +89,8 @@ class LinkTls:
         # No session resumption: each session checks the certificates.
         server_context.num_tickets = 0
         self._facts: CertificateFacts = facts
-        self._client_context, self._server_context = client_context, server_context
+        self._client_context = client_context
+        self._server_context = server_context
         log.info(
             "raft_certificate_loaded",
             identity=str(self._own),

@@ -183,7 +183,8 @@ def _put_body(wire: pb.RaftEnvelope, body: msg.Body) -> None:
         case msg.Stale():
             wire.stale.SetInParent()
         case msg.SnapshotPart():
-            part, snapshot = wire.snapshot_part, body.snapshot
+            part = wire.snapshot_part
+            snapshot = body.snapshot
             part.sequence = body.sequence
             part.index = snapshot.index
             part.term = snapshot.term

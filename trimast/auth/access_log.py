@@ -86,7 +86,8 @@ class AccessLog:
         self._write(by, peer, action, {"refused": reason[:TEXT_MAX], **more})
 
     def read(self, by: str, peer: str, what: str) -> None:
-        key, now_s = (by, peer, what), self._now_s()
+        key = (by, peer, what)
+        now_s = self._now_s()
         read_at_s = self._read_at_s.pop(key, None)
         if read_at_s is None or now_s - read_at_s >= REPEAT_INTERVAL_S:
             read_at_s = now_s
@@ -165,7 +166,8 @@ class FailedAttempts:
 
     def record(self, address: str | None) -> None:
         """Record a failed attempt."""
-        network, now_s = _network(address), self._now_s()
+        network = _network(address)
+        now_s = self._now_s()
         free_at_s = max(now_s, self._free_at_s.pop(network, 0.0)) + EVERY_S
         self._free_at_s[network] = free_at_s  # Keep the entries ordered by last failure.
         while len(self._free_at_s) > ADDRESSES_MAX:

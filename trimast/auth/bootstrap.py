@@ -166,7 +166,8 @@ def provision_cluster(
         "admin": (target / "admin", Level.ADMIN),
         "monitoring": (target / "monitoring", Level.VIEWER),
     }
-    key, now = new_recovery_key(), datetime.now(UTC)
+    key = new_recovery_key()
+    now = datetime.now(UTC)
     authority = authority or Authority.create(cluster, now=now, days=AUTHORITY_DAYS)
     token_expiry = now + timedelta(days=token_days) if token_days else authority.not_after
     with TemporaryDirectory() as temporary:

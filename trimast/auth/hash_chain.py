@@ -230,7 +230,8 @@ def _check(
         files: The files with their sizes, oldest first.
         newest: The digest of the newest line; None if unknown.
     """
-    count, errors = 0, list[str]()
+    count = 0
+    errors = list[str]()
     before: str | None = None
     for path, file, size in files:
         with file:

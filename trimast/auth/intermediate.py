@@ -124,7 +124,8 @@ def _check_handshake(cluster: str, issued: Issued, anchor: x509.Certificate) -> 
     client.check_hostname = False
     server = context_trusting(anchor_pem, ssl.PROTOCOL_TLS_SERVER)
     server.verify_mode = ssl.CERT_REQUIRED
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    up = ssl.MemoryBIO()
+    down = ssl.MemoryBIO()
     try:
         with NamedTemporaryFile(buffering=0) as file:
             file.write(issued.certificate_pem + issued.key_pem)

@@ -130,7 +130,8 @@ def set_login_aside(cluster: str) -> Path | None:
     """
     from tempfile import mkdtemp  # Short commands do not need it.
 
-    login, replaced = clusters_directory() / cluster, clusters_directory() / ".replaced"
+    login = clusters_directory() / cluster
+    replaced = clusters_directory() / ".replaced"
     if not (login / CERTIFICATE_FILE).exists():
         return None
     replaced.mkdir(mode=0o700, exist_ok=True)

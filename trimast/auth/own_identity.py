@@ -120,7 +120,8 @@ class OwnIdentity:
 
     def _take_new_for_server(self) -> grpc.ServerCertificateConfiguration | None:
         """Return a new certificate once, or None. gRPC calls this in its thread per connection."""
-        new, self._new_for_server = self._new_for_server, None
+        new = self._new_for_server
+        self._new_for_server = None
         return new
 
     def _for_server(self) -> grpc.ServerCertificateConfiguration:
@@ -193,7 +194,9 @@ class OwnIdentity:
         self._public_key = read.public_key()
         self._is_of_signing_authority = is_issued_by(read, trusted[0])
         self._authority_not_after = min(each.not_valid_after_utc for each in trusted)
-        self._authorities, self._certificate, self._key = authorities, certificate, key
+        self._authorities = authorities
+        self._certificate = certificate
+        self._key = key
 
     def is_renewal_due(self, now: datetime | None = None) -> bool:
         """Return whether the certificate should be renewed.

@@ -142,7 +142,8 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
     async def _close(self) -> None:
         await super()._close()
         if self._watchdog is not None:
-            watchdog, self._watchdog = self._watchdog, None
+            watchdog = self._watchdog
+            self._watchdog = None
             watchdog.communicate(b"\n")  # No thread can be started while Python exits.
 
     def _replace(self, name: str) -> None:
@@ -152,7 +153,8 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
 
     def _update_worker_status(self, op: str, message: Any) -> None:
         if op == "add":
-            self._has_had_workers, self._error = True, None
+            self._has_had_workers = True
+            self._error = None
             self.scheduler.no_workers_timeout = self._no_workers_timeout
         elif (name := self.scheduler_info["workers"][message]["name"]) in self.worker_spec:
             if name in self.workers:

@@ -63,7 +63,9 @@ class WorkerJob(ProcessInterface):  # type: ignore[misc]
 
     def __init__(self, scheduler: str, name: str, cluster: Any, **_size: int) -> None:
         super().__init__()
-        self._scheduler, self._name, self._owner = scheduler, name, cluster
+        self._scheduler = scheduler
+        self._name = name
+        self._owner = cluster
         self.job: jobs.Job | None = None
         self.has_left = False
 

@@ -17,7 +17,8 @@ CONNECT_TIMEOUT_S = 10
 async def run_worker(sandbox: Path) -> None:
     """Run a worker until the scheduler closes it or is gone."""
     settings = json.loads((sandbox / "dask-settings.json").read_text())
-    address, security = settings["scheduler"], Security(**settings["security"])
+    address = settings["scheduler"]
+    security = Security(**settings["security"])
     try:
         comm = await connect(address, CONNECT_TIMEOUT_S, **security.get_connection_args("worker"))
     except OSError as error:

@@ -23,7 +23,9 @@ def append_line(ledger: Path, line: str) -> None:
 
 
 def main() -> None:
-    directory, ledger, name = Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3]
+    directory = Path(sys.argv[1])
+    ledger = Path(sys.argv[2])
+    name = sys.argv[3]
     append_line(ledger, f"began {name} {time.time():.3f}")
     append_line(ledger, f"ended {name} {words_in(directory)}")
 

@@ -42,7 +42,8 @@ class KeepRunning(Scheduler):
 
     def offers(self, driver: SchedulerDriver, offers: Sequence[Offer]) -> None:
         for offer in offers:
-            left, tasks = offer.resources, []
+            left = offer.resources
+            tasks = []
             for _ in range(self._copies - len(driver.open_tasks)):
                 ports = ports_in(left)[: self._ports]
                 task = command_task(f"copy-{next(self._numbers)}", self._command, ports=ports)

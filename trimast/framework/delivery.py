@@ -117,7 +117,8 @@ class Delivery:
         # Ignore events that only newer drivers know.
 
     async def _on_subscribed(self, stream: Subscription, framework_id: FrameworkId) -> None:
-        is_first, self._has_subscribed = not self._has_subscribed, True
+        is_first = not self._has_subscribed
+        self._has_subscribed = True
         self._state.begin(stream, framework_id)
         # Send waiting launches first, or the leader would report their operations as unknown.
         self._launch_sender.begin()

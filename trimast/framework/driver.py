@@ -320,7 +320,8 @@ class SchedulerDriver:
                 finder, self._settings, lost_ms, epoch_min, self._leader_missing
             )
             if await self._follow(finder, leader):
-                failures, lost_ms = 0, monotonic_ms()
+                failures = 0
+                lost_ms = monotonic_ms()
                 epoch_min = max(epoch_min, leader.epoch)
             else:
                 failures += 1

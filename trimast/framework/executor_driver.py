@@ -211,7 +211,8 @@ class ExecutorDriver:
             except (aiohttp.ClientError, ConnectionError, TimeoutError) as error:
                 if not self._is_subscribed:
                     self._on_no_response(error)
-            was_subscribed, self._is_subscribed = self._is_subscribed, False
+            was_subscribed = self._is_subscribed
+            self._is_subscribed = False
             if was_subscribed:
                 lost_ms = monotonic_ms()
             if monotonic_ms() - lost_ms > (

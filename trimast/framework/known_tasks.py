@@ -182,7 +182,8 @@ class KnownTasks:
             if self._acknowledged.get(update.uuid) is not None:
                 return Verdict.DUPLICATE
             self._acknowledged.put(update.uuid, False)
-        task_id, task = update.task_id, self._open.get(update.task_id)
+        task_id = update.task_id
+        task = self._open.get(update.task_id)
         if task is None:
             return self._take_unopened(update)
         is_wanted = task_id in self._asked_for

@@ -81,7 +81,8 @@ class LaunchSender:
             return  # The stream closed before the callbacks reached its first event.
         if monotonic_ms() - self._lost_ms > self._settings.launch_wait_ms:
             self._tasks.forget_launches()
-        waiting, self._waiting = self._waiting, {}
+        waiting = self._waiting
+        self._waiting = {}
         for launch, timer in waiting.values():
             timer.cancel()
             self._send(launch)
@@ -117,7 +118,8 @@ class LaunchSender:
             self._drop(launch, f"{len(self._waiting)} other launches wait for a leader")
             return
         self._launches_kept += 1
-        number, wait_s = self._launches_kept, self._settings.launch_wait_ms / 1000
+        number = self._launches_kept
+        wait_s = self._settings.launch_wait_ms / 1000
         timer = asyncio.get_running_loop().call_later(wait_s, self._give_up, number)
         self._waiting[number] = launch, timer
 
@@ -150,7 +152,8 @@ class LaunchSender:
             return launch
         if launch.group is not None:
             killed = {task.task_id for task in launch.tasks}
-        reason, message = StatusReason.TASK_KILLED_DURING_LAUNCH, "Killed before it was launched"
+        reason = StatusReason.TASK_KILLED_DURING_LAUNCH
+        message = "Killed before it was launched"
         for task in launch.tasks:
             if task.task_id in killed:
                 self._report(self._terminal_update(task, TaskState.KILLED, reason, message))

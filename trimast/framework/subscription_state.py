@@ -71,7 +71,8 @@ class SubscriptionState:
         """Repeat requests that the previous leader may have missed, and reconcile tasks."""
         self.framework_id = framework_id
         self.live = stream
-        kept, self._kept = self._kept, {}
+        kept = self._kept
+        self._kept = {}
         for call in kept.values():
             stream.send(call)
         for task_id, grace_ms in self._tasks.kills.items():
@@ -87,11 +88,13 @@ class SubscriptionState:
         """Detach a lost stream, and return its offers, which are no longer valid."""
         if self._reconcile_timer is not None:
             self._reconcile_timer.cancel()
-        lost, self.live = self.live, None
+        lost = self.live
+        self.live = None
         for call in lost.unsent if lost else ():
             if call.type == Call.ACKNOWLEDGE:
                 self.send_or_keep(call)
-        invalidated, self.offers = list(self.offers), {}
+        invalidated = list(self.offers)
+        self.offers = {}
         return invalidated
 
     def reconcile(self, tasks: Sequence[TaskId]) -> None:

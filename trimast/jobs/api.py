@@ -50,7 +50,8 @@ class JobApi:
             uri = self.api.upload(bundle_of_job(fields))
             packed = {"value": uri, "output_file": "files.tar.gz", "cache": True}
             body["uris"] = [*(fields.get("uris") or ()), packed]
-        name, request_id = fields.get("name", ""), os.urandom(12).hex()
+        name = fields.get("name", "")
+        request_id = os.urandom(12).hex()
 
         def find_outcome(api: ApiClient) -> Document:
             shown = JobApi(api)._find(name)
@@ -127,12 +128,15 @@ class JobApi:
         first: tuple[int, int] | None = None
         had_instances = False
         for shown in self.api.watch(_path(self._resolve(name)), wait_ms=ROLLOUT_POLL_MS):
-            job, rollout = shown["job"], shown["rollout"]
+            job = shown["job"]
+            rollout = shown["rollout"]
             if rollout is None:
                 raise ValueError(f"{job['name']} is not a service, so it has no rollout")
-            newest, failed = rollout["newest_version"], f"the rollout of {job['name']} has failed"
+            newest = rollout["newest_version"]
+            failed = f"the rollout of {job['name']} has failed"
             version = version or (newest if rollout["error"] else job["version"])
-            first, had_instances = first or (job["index"], newest), had_instances or job["count"]
+            first = first or (job["index"], newest)
+            had_instances = had_instances or job["count"]
             is_replaced = job["version"] != version and newest != version
             if is_replaced or first != (job["index"], newest):
                 raise JobFailed(f"{job['name']} was submitted again before its rollout was over")

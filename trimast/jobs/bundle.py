@@ -118,7 +118,8 @@ def _walk(
         return
     parents |= {(entry.info.st_dev, entry.info.st_ino)}
     for child in sorted(os.listdir(entry.path)):
-        name, path = os.path.normpath(f"{entry.name}/{child}"), os.path.join(entry.path, child)
+        name = os.path.normpath(f"{entry.name}/{child}")
+        path = os.path.join(entry.path, child)
         if any(fnmatchcase(f"/{name}", f"*/{pattern}") for pattern in patterns):
             continue
         info = os.stat(path) if os.path.exists(path) else os.lstat(path)

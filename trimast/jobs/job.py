@@ -360,7 +360,8 @@ class Instance:
         Raises:
             ResultsMissing: The output cannot be read.
         """
-        found, text = self.job._locate(self.number), ""
+        found = self.job._locate(self.number)
+        text = ""
         for file in ("stdout", "stderr"):
             contents, gaps = outputs.collect(found, file)
             if gaps.truncated:

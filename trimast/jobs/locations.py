@@ -85,7 +85,8 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
         ResultsMissing: The job was replaced by another of the same name meanwhile.
     """
     page = client.locations(name, start, number)
-    job, rows = page["job"], page["locations"]
+    job = page["job"]
+    rows = page["locations"]
     while page["next"] is not None:
         page = client.locations(job["name"], page["next"], None)
         require_same_job(job, page["job"])

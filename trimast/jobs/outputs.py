@@ -48,7 +48,8 @@ def read_files(
         pattern: Such as `*.npy`; `*` also matches `/`.
         is_listing: Leave out the contents.
     """
-    gaps, started = Gaps(), [each for each in found.locations if each.attempt is not None]
+    gaps = Gaps()
+    started = [each for each in found.locations if each.attempt is not None]
 
     def read(location: Location) -> Gaps:
         return _read_location(found.job, location, pattern, consume, is_listing=is_listing)
@@ -72,7 +73,8 @@ def _read_location(
             return Gaps({location.refusal: sorted(left)}, is_refused=True)
         if not (location.is_stored and left):
             return first
-        location, gaps.is_transient = replace(location, numbers=sorted(left)), first.is_transient
+        location = replace(location, numbers=sorted(left))
+        gaps.is_transient = first.is_transient
         for number in first.truncated:
             gaps.add_truncated(number)
     stored = read_from_store(job, location, pattern, consume, is_listing=is_listing)
@@ -92,13 +94,16 @@ def _read_location(
 def _read_agent(
     job: JobRow, location: Location, pattern: str, consume: Consumer, *, is_listing: bool
 ) -> Gaps:
-    gaps, left, name = Gaps(), dict.fromkeys(location.numbers), f"agent {location.agent_id}"
+    gaps = Gaps()
+    left = dict.fromkeys(location.numbers)
+    name = f"agent {location.agent_id}"
     if location.agent is None:
         is_removed = location.agent_state == "removed"
         reason = f"{name} was removed" if is_removed else f"{name} has no HTTP server"
         gaps.add(left, reason, is_lost=is_removed and location.is_decided)
         return gaps
-    is_active, dropped = location.agent_state == "active", set[int]()
+    is_active = location.agent_state == "active"
+    dropped = set[int]()
     timeout_s = STORED_TIMEOUT_S if location.is_stored else TIMEOUT_S
     causes: list[str] = []
     try:
@@ -183,7 +188,8 @@ def fetch(found: JobLocations, pattern: str, directory: Path) -> tuple[list[Path
                     raise
 
     gaps = read_files(found, pattern, consume)
-    broken, fetched = gaps.by_number.keys() - gaps.truncated, list[Path]()
+    broken = gaps.by_number.keys() - gaps.truncated
+    fetched = list[Path]()
     for target, file in sorted(written.items(), key=lambda each: (each[1].number, each[1].path)):
         if file.number in broken:
             target.unlink(missing_ok=True)
@@ -199,7 +205,9 @@ def find_stale(
 ) -> list[Path]:
     """Return the files in `directory/<number>/` that match the pattern, but were not fetched."""
     numbers = {str(number) for each in found.locations for number in each.numbers}
-    known, stale, is_whole = set(fetched), list[Path](), found.is_whole
+    known = set(fetched)
+    stale = list[Path]()
+    is_whole = found.is_whole
     for root in directory.glob("[0-9]*"):
         if root.name in numbers or (is_whole and root.name.isdecimal()):
             paths = (Path(parent, name) for parent, _, names in os.walk(root) for name in names)

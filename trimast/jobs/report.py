@@ -39,7 +39,8 @@ def describe_group(name: str, group: Document) -> str:
         cause = [group["message"] or f"signal {group['signal']}", group["last_error_line"]]
     else:
         cause = [group["reason"].replace("_", " "), group["message"]]
-    agent, total = group["agents"][0], group["count"] + group["retried"]
+    agent = group["agents"][0]
+    total = group["count"] + group["retried"]
     where = f"{'all ' * (total > 1)}on {_name_agent(agent)}"
     if group["agent_count"] > 1:
         where = f"on {group['agent_count']} agents"
@@ -54,7 +55,9 @@ def describe_group(name: str, group: Document) -> str:
 
 def describe_report(job: Document, report: Document) -> Iterator[tuple[str, str]]:
     """Yield the topic and the text of each line of a report."""
-    name, timing, durations = job["name"], report["timing"], report["durations"]
+    name = job["name"]
+    timing = report["timing"]
+    durations = report["durations"]
     if not (job["is_service"] or job["is_cron"]):
         parts = (
             f"{format_time(timing['elapsed_ms'])} elapsed",
@@ -67,7 +70,8 @@ def describe_report(job: Document, report: Document) -> Iterator[tuple[str, str]
         figures = ("min", "median", "p95", "max")
         yield "durations", ", ".join(f"{s} {format_time(durations[f'{s}_ms'])}" for s in figures)
         for each in durations["stragglers"]:
-            verb, took = "has run" if each["is_running"] else "took", format_time(each["run_ms"])
+            verb = "has run" if each["is_running"] else "took"
+            took = format_time(each["run_ms"])
             yield "slow", f"{name}.{each['number']} {verb} {took} on {_name_agent(each)}"
     for hint in report["sizing"]["hints"]:
         yield "sizing", hint

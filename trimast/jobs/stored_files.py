@@ -40,7 +40,8 @@ def read_from_store(
     if location.refusal:
         return Gaps({location.refusal: list(location.numbers)}, is_refused=True)
     url = job["results"].rsplit("/", 2)[0]
-    attempt, failures = location.attempt or 0, list[StoreError]()
+    attempt = location.attempt or 0
+    failures = list[StoreError]()
 
     def read(number: int) -> StoreError | bool:
         """Return the error, or whether a file is truncated."""
@@ -66,7 +67,8 @@ def read_from_store(
             return error
         return is_truncated
 
-    gaps, run = Gaps(), map if url.startswith(FILE_SCHEME) else _POOL.map
+    gaps = Gaps()
+    run = map if url.startswith(FILE_SCHEME) else _POOL.map
     for begin in range(0, len(location.numbers), _BATCH):
         numbers = location.numbers[begin : begin + _BATCH]
         for number, outcome in zip(numbers, run(read, numbers), strict=True):

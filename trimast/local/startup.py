@@ -42,9 +42,11 @@ def start_member(cluster: ClusterFile, member: Member, *more: str) -> ClusterFil
     log.parent.mkdir(parents=True, exist_ok=True)
     _ready_file(cluster, member).unlink(missing_ok=True)
     if isinstance(member, Master):
-        module, arguments = "trimast.master", master_arguments(cluster, member)
+        module = "trimast.master"
+        arguments = master_arguments(cluster, member)
     else:
-        module, arguments = "trimast.agent", agent_arguments(cluster, member)
+        module = "trimast.agent"
+        arguments = agent_arguments(cluster, member)
     process = start_detached(module, [*arguments, *more], log)
     cluster = cluster.replaced(dataclasses.replace(member, process=process))
     save(cluster)

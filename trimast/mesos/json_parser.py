@@ -106,7 +106,8 @@ def _put_of(field: FieldDescriptor) -> _Put:
 
 
 def _put_scalar(field: FieldDescriptor) -> _Put:
-    name, read = field.name, reader_of(field)
+    name = field.name
+    read = reader_of(field)
 
     def put(message: Any, item: Any, _depth: int) -> None:
         value = read(item)
@@ -117,7 +118,8 @@ def _put_scalar(field: FieldDescriptor) -> _Put:
 
 
 def _put_scalars(field: FieldDescriptor) -> _Put:
-    name, read = field.name, reader_of(field)
+    name = field.name
+    read = reader_of(field)
 
     def put(message: Any, item: Any, _depth: int) -> None:
         values = getattr(message, name)

@@ -48,7 +48,8 @@ class LoggingLevel:
         self._end = asyncio.get_running_loop().call_later(duration_s, self._restore)
 
     def _restore(self) -> None:
-        self.level, self._end = 0, None
+        self.level = 0
+        self._end = None
         set_level(self._usual)
 
 
@@ -65,7 +66,8 @@ def set_by_call(call: Any) -> web.Response:
 
 async def toggle(request: web.Request) -> web.StreamResponse:
     """Serve `/logging/toggle?level=1&duration=5mins`. Raise Refusal with the messages of Mesos."""
-    level, duration = request.query.get("level"), request.query.get("duration")
+    level = request.query.get("level")
+    duration = request.query.get("duration")
     if level is None and duration is None:
         return web.Response(text=f"{LOGGING_LEVEL.level}\n")
     for name, value in (("level", level), ("duration", duration)):

@@ -52,7 +52,8 @@ class AgentTraits(Value):
         others = Resources((), self.resources.ranges, self.resources.sets)
         if not trusted.resources.covers(others):
             yield str(others)
-        claimed, known_ones = set(self.attributes), set(trusted.attributes)
+        claimed = set(self.attributes)
+        known_ones = set(trusted.attributes)
         for each in sorted(claimed - known_ones, key=str):
             yield str(each)
         for each in sorted(known_ones - claimed, key=str):

@@ -47,7 +47,8 @@ class PortPicker:
         """Return `count` of the free ports. The caller ensures that there are enough."""
         if not count:
             return ()
-        spans, last = _spans(free), self._last.get(_range_of(agent), 0)
+        spans = _spans(free)
+        last = self._last.get(_range_of(agent), 0)
         # Single ports, such as 80 and 443, are meant to be static ports, so they are used last.
         single = {span for span in _spans(agent.resources) if span[0] == span[1]}
         main = tuple(span for span in spans if span not in single)

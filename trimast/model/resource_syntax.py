@@ -118,7 +118,8 @@ def _span(name: str, text: str) -> Span:
     match = re.fullmatch(r"(\d{1,19})\s*-\s*(\d{1,19})", text)
     if match is None:
         raise ValueError(f"{name}: a range must look like 31000-32000, not {text!r}")
-    first, last = int(match[1]), int(match[2])
+    first = int(match[1])
+    last = int(match[2])
     if not first <= last <= RANGE_END_MAX:
         raise ValueError(f"{name}: a range must not end before it begins: {text!r}")
     return first, last

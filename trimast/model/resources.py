@@ -103,7 +103,8 @@ class Resources(Value):
             # Both are normalised, so the result is too.
             left = tuple((name, milli) for name, milli in scalars.items() if milli)
             return Resources(left, self.ranges, self.sets)
-        taken_spans, taken_items = dict(other.ranges), dict(other.sets)
+        taken_spans = dict(other.ranges)
+        taken_items = dict(other.sets)
         ranges = {n: _without(spans, taken_spans.get(n, ())) for n, spans in self.ranges}
         sets = {n: set(items) - set(taken_items.get(n, ())) for n, items in self.sets}
         return Resources.of(scalars, ranges, sets)
@@ -117,7 +118,8 @@ class Resources(Value):
                 return False
         if not (wanted.ranges or wanted.sets):
             return True
-        ranges, sets = dict(self.ranges), dict(self.sets)
+        ranges = dict(self.ranges)
+        sets = dict(self.sets)
         return all(
             _spans_cover(ranges.get(name, ()), spans) for name, spans in wanted.ranges
         ) and all(set(items) <= set(sets.get(name, ())) for name, items in wanted.sets)
@@ -127,7 +129,8 @@ class Resources(Value):
         if other.covers(self):
             return self
         scalars = dict(other.scalars)
-        ranges, sets = dict(other.ranges), dict(other.sets)
+        ranges = dict(other.ranges)
+        sets = dict(other.sets)
         return Resources.of(
             {name: min(milli, scalars.get(name, 0)) for name, milli in self.scalars},
             {

@@ -307,8 +307,12 @@ class ApiClient:
             finally:
                 results.put((address, response))
 
-        asked, reports, refusal = set[str](), dict[str, Document](), None
-        began_s, grace_s, pending = time.monotonic(), None, 0
+        asked = set[str]()
+        reports = dict[str, Document]()
+        refusal = None
+        began_s = time.monotonic()
+        grace_s = None
+        pending = 0
         with suppress(Empty):
             while True:
                 for address in set(addresses) - asked:
@@ -498,7 +502,8 @@ class ApiClient:
             finally:
                 results.put(link)
 
-        untried, pending = [*dict.fromkeys(addresses)], 0
+        untried = [*dict.fromkeys(addresses)]
+        pending = 0
         while untried or pending:
             if untried:
                 Thread(target=probe, args=(untried.pop(0),), daemon=True).start()
@@ -594,8 +599,10 @@ class ApiClient:
 
     def _learn(self, headers: Mapping[str, str]) -> None:
         """Remember the masters that a response names, and follow a rotation of the authority."""
-        known, self._headers = self._headers, {n: headers.get(n, "") for n in self._headers}
-        masters, authorities = self._headers[MASTERS_HEADER], self._headers[AUTHORITIES_HEADER]
+        known = self._headers
+        self._headers = {n: headers.get(n, "") for n in self._headers}
+        masters = self._headers[MASTERS_HEADER]
+        authorities = self._headers[AUTHORITIES_HEADER]
         if masters and masters != known[MASTERS_HEADER]:
             self._http = [each["http"] for each in json.loads(masters).values()]
         is_due = time.monotonic() >= self._check_at_s
@@ -603,7 +610,8 @@ class ApiClient:
             return
         self._check_at_s = time.monotonic() + RENEWAL_CHECK_S
         # Reading the certificate is slow, so the age of the stored addresses says when to do it.
-        is_stale, named = not are_fresh(self._identity), json.loads(masters)
+        is_stale = not are_fresh(self._identity)
+        named = json.loads(masters)
         stored = masters_in(self._identity).items()
         if is_stale or named != {n: {k: m.get(k) for k in ("grpc", "http")} for n, m in stored}:
             save_masters(self._identity, named)

@@ -81,7 +81,8 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
         for task in waiting:
             task.cancel()
     if 2 * len(stored) <= len(channels):
-        code, details = errors[0].code(), errors[0].details()
+        code = errors[0].code()
+        details = errors[0].details()
         raise ContentRefused(
             f"too few masters have stored the files of the job: {details or code.name}",
             is_denial=code is grpc.StatusCode.PERMISSION_DENIED,
@@ -113,7 +114,8 @@ async def read_content(
     Raises:
         ContentMissing: The masters that respond are sure that none of them will get the file.
     """
-    download, denials = _Download(name, PIECE_TIMEOUT_S), 0
+    download = _Download(name, PIECE_TIMEOUT_S)
+    denials = 0
     while True:
         async for data in download.ask(masters()):
             yield data

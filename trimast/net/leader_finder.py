@@ -341,7 +341,8 @@ class LeaderFinder:
     ) -> dict[str, cluster_pb2.GetLeaderReply | None]:
         began_ms = monotonic_ms()
         asked = {a: asyncio.create_task(self._query(a, timeout_s)) for a in self._known}
-        waiting, grace_s = set(asked.values()), None
+        waiting = set(asked.values())
+        grace_s = None
         try:
             while waiting:
                 done, waiting = await asyncio.wait(
@@ -400,7 +401,8 @@ class LeaderFinder:
         """
         asked = {a: asyncio.create_task(self._query(a, timeout_s)) for a in addresses}
         leaders: list[LeaderAddress] = []
-        named, heard = set[str](), set[str]()
+        named = set[str]()
+        heard = set[str]()
         waiting = set(asked.values())
         grace_s = None
         try:

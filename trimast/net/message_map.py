@@ -67,7 +67,8 @@ class MessageMap(Generic[ValueT, MessageT]):
         sent: dict[str, Any] = dict(message_type.DESCRIPTOR.fields_by_name.items())
         for name in exclude:
             sent.pop(name, None)
-        statements, arguments = ["pass"], []
+        statements = ["pass"]
+        arguments = []
         for field in _fields_of(value_type):
             if field.name in exclude:
                 continue

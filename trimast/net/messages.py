@@ -148,7 +148,8 @@ def in_batches(
         size_bytes = message.ByteSize()
         if batch and batch_bytes + size_bytes > bytes_max:
             yield batch
-            batch, batch_bytes = [], 0
+            batch = []
+            batch_bytes = 0
         batch.append(message)
         batch_bytes += size_bytes
     if batch:

@@ -157,7 +157,9 @@ class _StructlogHandler(logging.Handler):
 
 
 def _render_text(_logger: Any, _method: str, fields: MutableMapping[str, Any]) -> str:
-    time, level, event = fields.pop("timestamp"), fields.pop("level"), fields.pop("event")
+    time = fields.pop("timestamp")
+    level = fields.pop("level")
+    event = fields.pop("event")
     traceback = fields.pop("exception", "")
     line = f"{time[:23]}Z {level:<8} {_shown(str(event), quote_spaces=False)}{_pairs(fields)}"
     # Indented, so that lines of a traceback are not mistaken for log messages.

@@ -57,7 +57,8 @@ class SystemdNotify:
 
 def _ping_period_s(environment: Mapping[str, str]) -> float:
     """Return the ping interval, or 0 if the watchdog is off or watches another process."""
-    pid, period_us = environment.get("WATCHDOG_PID", ""), environment.get("WATCHDOG_USEC", "")
+    pid = environment.get("WATCHDOG_PID", "")
+    period_us = environment.get("WATCHDOG_USEC", "")
     if not period_us.isdigit() or pid not in {"", str(os.getpid())}:
         return 0.0
     return int(period_us) / _US_IN_S / _PINGS_PER_PERIOD

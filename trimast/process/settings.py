@@ -148,15 +148,18 @@ def _refuse_unknown(where: str, key: str, hints: Mapping[str, Any]) -> NoReturn:
 
 def _check_type(where: str, key: str, value: Any, kind: Any) -> None:
     if typing.get_origin(kind) is tuple:
-        is_valid, what = _is_string_list(value), 'a list of strings, or a string like "a,b"'
+        is_valid = _is_string_list(value)
+        what = 'a list of strings, or a string like "a,b"'
     elif kind is bool:
-        is_valid, what = isinstance(value, bool), "true or false"
+        is_valid = isinstance(value, bool)
+        what = "true or false"
     elif kind in {int, float}:
         numbers = int if kind is int else (int, float)
         is_valid = isinstance(value, numbers) and not isinstance(value, bool)
         what = "an integer" if kind is int else "a number"
     else:
-        is_valid, what = isinstance(value, str), "a quoted string"
+        is_valid = isinstance(value, str)
+        what = "a quoted string"
     if not is_valid:
         raise click.UsageError(f"{where}: {key} must be {what}, not {value!r}")
 

@@ -159,7 +159,8 @@ def spawn_session(
 
     Raises OSError.
     """
-    actions, pid = _Opaque(), ctypes.c_int()
+    actions = _Opaque()
+    pid = ctypes.c_int()
     variables = [f"{name}={value}" for name, value in environment.items()]
     _LIBC.posix_spawn_file_actions_init(actions)
     try:
@@ -182,7 +183,8 @@ def spawn_session(
 
 @cache
 def _attributes(default_signals: tuple[int, ...]) -> ctypes.Array[ctypes.c_uint64]:
-    signals, attributes = _Opaque(), _Opaque()
+    signals = _Opaque()
+    attributes = _Opaque()
     _LIBC.sigemptyset(signals)
     for number in default_signals:
         _LIBC.sigaddset(signals, int(number))

@@ -66,7 +66,8 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             raise WorkflowError(f"a resource of {job.name} must be an integer: {error}") from None
         files = [*job.get_wait_for_files(), self.snakefile]
         patience_s = self.workflow.execution_settings.latency_wait
-        script, command = Path(self.tmpdir, f"{name}.sh"), self.format_job_exec(job)
+        script = Path(self.tmpdir, f"{name}.sh")
+        command = self.format_job_exec(job)
         fields["command"] = steps.write_script(script, command, files, patience_s)
         fields["env"] = {"PATH": os.environ.get("PATH", os.defpath), **self.envvars()}
         self.report_job_submission(SubmittedJobInfo(job, name, aux=fields))
@@ -147,7 +148,8 @@ def _find_states(names: list[str]) -> dict[str, str]:
 
 def _describe_failure(name: str, state: str) -> str:
     """Return the reason for which a job has not succeeded, followed by the end of its log."""
-    job, reason = jobs.Job(name), f"was {state}"
+    job = jobs.Job(name)
+    reason = f"was {state}"
     try:
         try:
             job.wait()

@@ -112,7 +112,8 @@ def find_file(manifest: Manifest, path: str) -> StoredFile:
 
 def list_stored(manifest: Manifest, path: str) -> dict[str, StoredFile | None]:
     """Return the entries of a directory by name, with None for directories. Raises NotStored."""
-    prefix, entries = "".join(f"{part}/" for part in _split(path)), dict[str, StoredFile | None]()
+    prefix = "".join(f"{part}/" for part in _split(path))
+    entries = dict[str, StoredFile | None]()
     for each in manifest.files:
         if each.path.startswith(prefix):
             name, slash, _ = each.path.removeprefix(prefix).partition("/")
@@ -160,7 +161,8 @@ def read_manifest(store: StoreReader, prefix: str) -> Manifest:
 
 
 def _is_valid(file: StoredFile) -> bool:
-    numbers, texts = (file.size, file.mode, file.dropped), (file.path, file.sha256, file.link)
+    numbers = (file.size, file.mode, file.dropped)
+    texts = (file.path, file.sha256, file.link)
     if {*map(type, numbers)} != {int} or {*map(type, texts)} != {str}:
         return False
     return "\0" not in file.path + file.link and not {"", ".", ".."} & {*file.path.split("/")}
@@ -174,7 +176,9 @@ def read_verified(store: StoreReader, prefix: str, file: StoredFile) -> Iterator
     """
     if not file.size:
         return
-    digest, size, held = hashlib.sha256(), 0, b""
+    digest = hashlib.sha256()
+    size = 0
+    held = b""
     for chunk in store.read(f"{prefix}/{file.path}"):
         size += len(chunk)
         if size > file.size:
@@ -281,7 +285,8 @@ class Bucket:
             yield
         except (exceptions.BaseError, OSError, ValueError) as error:
             text = str(error).partition("\n\nDebug source")[0]
-            reason, variables = _summarize(text), f"the {_CREDENTIALS[self._scheme]}* variables"
+            reason = _summarize(text)
+            variables = f"the {_CREDENTIALS[self._scheme]}* variables"
             if re.search("NoSuchBucket|ContainerNotFound", text):
                 message = "the bucket does not exist; create it"
                 raise StoreError(message, is_permanent=True) from None

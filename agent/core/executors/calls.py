@@ -59,7 +59,8 @@ def on_executor_subscribed(
         effects += accept_status(state, executor, status)
     effects += _reconcile_recovered_tasks(state, executor, event, stamps)
     is_new = not (executor.was_subscribed or executor.is_recovered)
-    executor.was_subscribed, executor.is_recovered = True, False
+    executor.was_subscribed = True
+    executor.is_recovered = False
     if executor.ending is not None:
         return [*effects, SendToExecutor(executor.key, event.stream_id, Shutdown())]
     if not executor.tasks and is_new:

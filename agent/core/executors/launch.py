@@ -240,7 +240,8 @@ def resize_executors(state: AgentState) -> list[AgentEffect]:
         # If it is starting or recovering, its limits are set once it runs.
         if executor.is_resized and executor.phase is Phase.RUNNING:
             executor.is_resized = False
-            share, limits = share_of(state, executor), limits_of(state, executor)
+            share = share_of(state, executor)
+            limits = limits_of(state, executor)
             effects.append(ResizeProcess(executor.key.process_key, executor.fence, share, limits))
     return effects
 

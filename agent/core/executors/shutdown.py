@@ -130,7 +130,8 @@ def on_executor_ended(
 
 
 def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
-    key, fence = executor.key, executor.fence
+    key = executor.key
+    fence = executor.fence
     del state.executors[key]
     state.completed.add_executor(executor)
     kinds = (TimerKind.EXECUTOR_SUBSCRIPTION, TimerKind.EXECUTOR_KILL, TimerKind.EXECUTOR_IDLE)

@@ -59,7 +59,8 @@ def is_time_up(task: Task, now_ms: int) -> bool:
 def on_probe_due(
     state: AgentState, task: Task, purpose: ProbePurpose, now_ms: int
 ) -> list[AgentEffect]:
-    watch, probe_state = task.metadata.watch, task.probes.get(purpose)
+    watch = task.metadata.watch
+    probe_state = task.probes.get(purpose)
     if watch is None or probe_state is None or task.kill is not None:
         return []  # It is being killed, so its health does not matter.
     check = _check_of(watch, purpose)
@@ -92,7 +93,8 @@ def on_probe_completed(
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
         return []
-    watch, probe_state = task.metadata.watch, task.probes.get(event.purpose)
+    watch = task.metadata.watch
+    probe_state = task.probes.get(event.purpose)
     if (
         watch is None
         or probe_state is None
@@ -107,7 +109,8 @@ def on_probe_completed(
         return _record_result(state, task, event.result, stamps)
     assert watch.health_check is not None
     if event.is_healthy:
-        probe_state.failures, probe_state.was_healthy = 0, True
+        probe_state.failures = 0
+        probe_state.was_healthy = True
         return _record_health(state, task, True, "", stamps)
     return _record_failure(state, task, watch.health_check, event.detail, stamps, now_ms)
 

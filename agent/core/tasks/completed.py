@@ -97,7 +97,8 @@ def _without_large_parts(task: Task, last: StatusUpdate | None) -> Task:
 
 def _summarize(info: TaskInfo) -> TaskInfo:
     """Return a summary of a task, keeping its labels and discovery info only if they are short."""
-    labels, discovery = info.labels, info.discovery
+    labels = info.labels
+    discovery = info.discovery
     if labels and len(str(labels)) > CHARS_MAX:
         labels = ()
     if discovery is not None and len(str(discovery)) > CHARS_MAX:

@@ -40,7 +40,8 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     if reason is StatusReason.CONTAINER_LIMITATION_MEMORY and event.memory is not None:
         limitation = memory_limitation(event.memory)
     if task.kill is None and task.over_disk is not None:
-        task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LIMITATION_DISK
+        task_state = TaskState.FAILED
+        reason = StatusReason.CONTAINER_LIMITATION_DISK
         message = disk_message(task.over_disk) + (disk_remedy(task.over_disk) if is_job else "")
         limitation = disk_limitation(task.over_disk)
     if task.kill is not None and task.kill.failure_reason is not None:
@@ -63,13 +64,17 @@ def on_process_vanished(
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING, Phase.RUNNING}
     if task.kill is not None and task.kill.by_order:
-        task_state, reason = TaskState.KILLED, None
+        task_state = TaskState.KILLED
+        reason = None
     elif task.kill is not None and task.kill.failure_reason is not None:
-        task_state, reason = TaskState.FAILED, task.kill.failure_reason
+        task_state = TaskState.FAILED
+        reason = task.kill.failure_reason
     elif task.kill is not None or event.reason is VanishReason.MACHINE_RESTARTED:
-        task_state, reason = TaskState.LOST, StatusReason.AGENT_RESTARTED
+        task_state = TaskState.LOST
+        reason = StatusReason.AGENT_RESTARTED
     else:
-        task_state, reason = TaskState.FAILED, StatusReason.EXECUTOR_TERMINATED
+        task_state = TaskState.FAILED
+        reason = StatusReason.EXECUTOR_TERMINATED
     return finish_task(state, stamps, task, task_state, reason, _VANISH_MESSAGES[event.reason])
 
 

@@ -70,7 +70,8 @@ def revoke(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect
     if task.phase is not Phase.ACCEPTED:
         task.is_revoked = True
         return [fx.CancelStart(task.key, task.fence)]
-    reason, message = StatusReason.TASK_KILLED_DURING_LAUNCH, "Revoked before it was started"
+    reason = StatusReason.TASK_KILLED_DURING_LAUNCH
+    message = "Revoked before it was started"
     return finish_task(state, stamps, task, TaskState.DROPPED, reason, message)
 
 

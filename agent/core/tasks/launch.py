@@ -44,7 +44,8 @@ def on_run_tasks(
     consequences: list[Consequence] = []
     refused: list[tuple[Task, _Rejection]] = []
     for run in map(state.rules.task_users.with_default, order.tasks):
-        key, refusal = run.key, _refusal(state, run)
+        key = run.key
+        refusal = _refusal(state, run)
         if refusal is not None:
             effects.append(RefuseOrder(refusal, epoch, key, run.fence))
             continue
@@ -57,7 +58,8 @@ def on_run_tasks(
         try:
             gpus = choose_gpus(state, run.task.resources)
         except TooFewGpus as error:
-            gpus, shortage = (), str(error)
+            gpus = ()
+            shortage = str(error)
         metadata = _metadata(state, run, gpus)
         task = Task(key, run.fence, Phase.ACCEPTED, metadata=metadata, info=run.task, user=run.user)
         task.role, task.owner, task.inputs = run.role, run.owner, run.inputs
@@ -124,14 +126,14 @@ def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
     task.phase = Phase.STARTING
     environment = task_environment(state, task.info, task.role, task.metadata.gpus)
     task_info = replace(task.info, command=replace(task.info.command, environment=environment))
-    group, before = (
-        task.metadata.group,
-        None if task.predecessor is None else state.tasks.get(task.predecessor),
-    )
+    group = task.metadata.group
+    before = None if task.predecessor is None else state.tasks.get(task.predecessor)
     predecessor = None if before is None else LaunchId(before.key, before.fence)
     order = (state.agent_id, task.key, task.fence, task_info, task.user, group, predecessor)
-    inputs, task.inputs = task.inputs, ()
-    secrets, task.secrets = task.secrets, ()
+    inputs = task.inputs
+    task.inputs = ()
+    secrets = task.secrets
+    task.secrets = ()
     outputs = task.metadata.results.outputs if task.metadata.results else ()
     return [
         fx.StartProcess(
@@ -153,7 +155,8 @@ def on_process_started(
     assert task.phase in {Phase.STARTING, Phase.RECOVERING}
     is_recovered = task.phase is Phase.RECOVERING
     is_new = task.pid == 0
-    task.phase, task.predecessor = Phase.RUNNING, None
+    task.phase = Phase.RUNNING
+    task.predecessor = None
     task.pid, task.start_ticks, task.boot_id = event.pid, event.start_ticks, state.info.boot_id
     task.address = event.address
     effects: list[fx.AgentEffect] = []
@@ -180,17 +183,22 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     assert task.phase in {Phase.STARTING, Phase.RECOVERING}
     message = event.reason
     if task.kill is not None and task.kill.by_order:
-        task_state, reason = TaskState.KILLED, StatusReason.TASK_KILLED_DURING_LAUNCH
+        task_state = TaskState.KILLED
+        reason = StatusReason.TASK_KILLED_DURING_LAUNCH
         message = "Killed before it was started" if event.is_revoked else message
     elif task.kill is not None:
-        task_state, reason = TaskState.DROPPED, StatusReason.AGENT_RESTARTED
+        task_state = TaskState.DROPPED
+        reason = StatusReason.AGENT_RESTARTED
         message = "The agent was stopped before it started the task"
     elif event.is_revoked or task.is_revoked:
-        task_state, reason = TaskState.DROPPED, StatusReason.TASK_KILLED_DURING_LAUNCH
+        task_state = TaskState.DROPPED
+        reason = StatusReason.TASK_KILLED_DURING_LAUNCH
     elif event.is_declined:
-        task_state, reason = TaskState.DROPPED, StatusReason.CONTAINER_LAUNCH_FAILED
+        task_state = TaskState.DROPPED
+        reason = StatusReason.CONTAINER_LAUNCH_FAILED
     else:
-        task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
+        task_state = TaskState.FAILED
+        reason = StatusReason.CONTAINER_LAUNCH_FAILED
     return finish_task(state, stamps, task, task_state, reason, message)
 
 
@@ -201,10 +209,12 @@ def _is_custom(run: RunTask) -> bool:
 
 
 def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMetadata:
-    info, is_custom = run.task, _is_custom(run)
+    info = run.task
+    is_custom = _is_custom(run)
     is_job = run.framework_id == JOBS
     variables = dict(info.command.environment) if is_job else {}
-    name, output = variables.get(KILL_SIGNAL, ""), variables.get(OUTPUT, "")
+    name = variables.get(KILL_SIGNAL, "")
+    output = variables.get(OUTPUT, "")
     has_terminal = is_job and info.container is not None and info.container.terminal is not None
     return TaskMetadata(
         state.info.boot_id,

@@ -329,7 +329,8 @@ def set_delays(state: AgentState, now_ms: int) -> None:
 def write_complete(state: AgentState, now_ms: int) -> list[AgentEffect]:
     """Write the reports about finished tasks, and those that have waited long enough."""
     if state.holds_terminal_report:
-        state.holds_terminal_report, state.terminal_written_ms = False, now_ms
+        state.holds_terminal_report = False
+        state.terminal_written_ms = now_ms
     due = [key for key, held in state.held_reports.items() if held.rounds >= ROUNDS_MAX]
     for held in state.held_reports.values():
         held.rounds += 1

@@ -28,7 +28,9 @@ def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[A
     if plan is None or not (plan.store or end.state is TaskState.FINISHED):
         return _report(state, stamps, task, end)
     assert state.agent_id is not None
-    task.phase, task.exit, task.kill = Phase.UPLOADING, end, None
+    task.phase = Phase.UPLOADING
+    task.exit = end
+    task.kill = None
     cancel_timers(state, task)
     if (held := state.held_reports.get(task.key)) is not None:
         held.rounds -= HELD_ROUNDS
@@ -40,7 +42,8 @@ def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[A
 
 def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> list[AgentEffect]:
     task = state.tasks[event.key]
-    end, plan = task.exit, task.metadata.results
+    end = task.exit
+    plan = task.metadata.results
     assert (task.fence, task.phase) == (event.fence, Phase.UPLOADING)
     assert end is not None
     assert plan is not None
@@ -60,7 +63,8 @@ def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> li
     if has_succeeded and problems:
         end = replace(end, state=TaskState.FAILED, reason=StatusReason.COMMAND_EXECUTOR_FAILED)
         if task.kill is not None and not event.missing:
-            killed, lost = (TaskState.KILLED, None), (TaskState.LOST, StatusReason.AGENT_RESTARTED)
+            killed = (TaskState.KILLED, None)
+            lost = (TaskState.LOST, StatusReason.AGENT_RESTARTED)
             task_state, reason = killed if task.kill.by_order else lost
             end = replace(end, state=task_state, reason=reason)
     task.exit = None

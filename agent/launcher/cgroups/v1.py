@@ -161,7 +161,8 @@ class V1Groups:
             write(self._directories["pids"], f"{name}/pids.max", b"%d" % bounds.pids_max)
 
     def resize(self, name: str, bounds: Bounds) -> bool:
-        cpu, memory = self._directories["cpu"], self._directories["memory"]
+        cpu = self._directories["cpu"]
+        memory = self._directories["memory"]
         write(cpu, f"{name}/cpu.shares", b"%d" % bounds.cpu_shares)
         write(cpu, f"{name}/cpu.cfs_period_us", b"%d" % PERIOD_US)
         write(cpu, f"{name}/cpu.cfs_quota_us", _or_unlimited(bounds.cpu_quota_us))
@@ -267,7 +268,8 @@ class V1Groups:
         return state.strip() != b"THAWED"
 
     def memory(self, name: str) -> Memory:
-        directory, cgroup = self._directories["memory"], f"{name}/memory"
+        directory = self._directories["memory"]
+        cgroup = f"{name}/memory"
         limit = int(read(directory, f"{cgroup}.limit_in_bytes"))
         return Memory(
             limit if limit < UNLIMITED_BYTES else None,

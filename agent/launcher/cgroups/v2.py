@@ -299,7 +299,8 @@ _RESULT, _REQUEST, _KIND, _MAJOR, _MINOR = range(5)
 def close_devices(cgroup: int, devices: Iterable[Device]) -> None:
     """Deny access to devices, given the open directory of a cgroup. Raises OSError."""
     code = _program(devices)
-    instructions, licence = ctypes.create_string_buffer(b"".join(code)), ctypes.c_char()
+    instructions = ctypes.create_string_buffer(b"".join(code))
+    licence = ctypes.c_char()
     addresses = map(ctypes.addressof, (instructions, licence))
     program = bpf(_PROG_LOAD, struct.pack("=IIQQ", _PROG_TYPE_CGROUP_DEVICE, len(code), *addresses))
     try:

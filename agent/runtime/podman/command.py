@@ -87,7 +87,8 @@ def run_arguments(
     container = order.task.container
     assert container is not None
     assert container.image is not None
-    image, workdir = container.image, dict(order.task.command.environment).get(WORKDIR, SANDBOX)
+    image = container.image
+    workdir = dict(order.task.command.environment).get(WORKDIR, SANDBOX)
     return [
         *_global_options(layout, rules),
         "run",

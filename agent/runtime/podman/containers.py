@@ -275,7 +275,8 @@ class Containers:
                 self._records.drop_env_file(container.record.name)
                 if self._records.has_started(container.record.name):
                     unpin_volumes(container.record.name)
-                    container.is_reported, container.unreported = True, None
+                    container.is_reported = True
+                    container.unreported = None
                     address = await self._address_of(container.record)
                     self._on_event(replace(event, address=address))
             elif isinstance(event, ProcessPaused):
@@ -328,7 +329,8 @@ class Containers:
         Args:
             was_killed: `podman run` did not exit by itself, or that is unknown.
         """
-        tries, wait_s = 0, self._retry_first_s
+        tries = 0
+        wait_s = self._retry_first_s
         while True:
             tries += 1
             try:

@@ -170,7 +170,8 @@ class Collector:
     async def collect(self) -> bool:
         """Delete one batch of whatever exceeds a limit, and return whether to go on at once."""
         is_behind = await self.take_released() > INPUTS_WAITING_MAX
-        finished, victims = self._finished, Victims()
+        finished = self._finished
+        victims = Victims()
         if await self._is_short_of_space():
             if await self._prune():
                 return True
@@ -238,7 +239,8 @@ class Collector:
     async def _prune(self) -> bool:
         """Delete as much input, or else scratch, as is needed. Return False if there is none."""
         shortage = self._finished.find_shortage(self._disk()[0])
-        unit, prunable = 0 if shortage.bytes else 1, self._prunable
+        unit = 0 if shortage.bytes else 1
+        prunable = self._prunable
         copies = [each for each in prunable if each.has_input]
         chosen: list[SandboxRecord] = []
         left = shortage[unit]
@@ -270,7 +272,8 @@ class Collector:
 
         Without a leader, the last statement holds, and a job without one counts as running.
         """
-        now_ms, has_changed = self._now_ms(), False
+        now_ms = self._now_ms()
+        has_changed = False
         stale = [g for g in groups if g.key.job and abs(now_ms - g.asked_ms) >= ASK_AGAIN_MS]
         for begin in range(0, len(stale), BATCH_MAX):
             batch = stale[begin : begin + BATCH_MAX]
@@ -279,7 +282,8 @@ class Collector:
                 break
             for group, is_running in zip(batch, states, strict=True):
                 has_changed |= group.is_running != is_running
-                group.is_running, group.asked_ms = is_running, now_ms
+                group.is_running = is_running
+                group.asked_ms = now_ms
                 group.seen_running_ms = now_ms if is_running else group.seen_running_ms
         return has_changed
 

@@ -95,11 +95,13 @@ class FinishedSandboxes:
         group.sandboxes[sandbox] = None
         group.fence = max(group.fence, sandbox.fence)
         if is_job and not group.is_running:
-            group.is_running, group.asked_ms = True, 0
+            group.is_running = True
+            group.asked_ms = 0
         self.group_of[sandbox] = group
 
     def resize(self, sandbox: SandboxRecord, size: Size) -> None:
-        change, sandbox.size = size.plus(sandbox.size, -1), size
+        change = size.plus(sandbox.size, -1)
+        sandbox.size = size
         group = self.group_of[sandbox]
         group.size, self.size = group.size.plus(change), self.size.plus(change)
 

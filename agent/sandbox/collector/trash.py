@@ -23,7 +23,8 @@ PATHS_PER_PROCESS: Final = 32
 
 def delete_sandboxes(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> None:
     """Move sandboxes to the trash, and empty it."""
-    trash, batch = sandboxes.root / TRASH, os.urandom(4).hex()
+    trash = sandboxes.root / TRASH
+    batch = os.urandom(4).hex()
     for number, sandbox in enumerate(forgotten):
         target = f"{trash}/{batch}.{number}"
         with sandboxes.lock_task(sandbox.key) as has_other_runs:

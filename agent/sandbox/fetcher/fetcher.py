@@ -114,7 +114,8 @@ class Fetcher:
             self._metrics.results.labels(result).inc()
 
     async def _fetch_input(self, wanted: JobInput, sandbox: Path, owner: Owner | None) -> None:
-        stop, tree = StopFlag(), SandboxTree(sandbox, owner)
+        stop = StopFlag()
+        tree = SandboxTree(sandbox, owner)
         work = partial(download_input, wanted, tree, stop, self._rules.bytes_max)
         try:
             async with asyncio.timeout(self._rules.timeout_ms / 1000):

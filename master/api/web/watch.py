@@ -50,7 +50,8 @@ class WatchApi:
         * `only=status`: Send only the status of this master, and failovers.
         """
         ring = self._history.ring
-        last, limit = _parse_int_param(request, "last") or 0, _parse_int_param(request, "limit")
+        last = _parse_int_param(request, "last") or 0
+        limit = _parse_int_param(request, "limit")
         after = _parse_int_param(request, "after")
         cursor = ring.before_last(last) if after is None else after
         if len(self._open) >= usable_limit(current_principal(), WATCHERS_MAX):

@@ -75,7 +75,8 @@ class WatchHub:
         await woken
 
     def _begin_tick(self) -> None:
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         self._watchers = len(waiting)
         self._newest = self._registry_log.history.ring.newest
         self._wake(waiting)
@@ -118,9 +119,11 @@ class WatchHub:
         if now_ms < self._masters_due_ms:
             return self._masters
         self._masters_due_ms = now_ms + MASTERS_EVERY_MS
-        masters, own = self._directory_fields(), self._own_fields()
+        masters = self._directory_fields()
+        own = self._own_fields()
         if (masters, own) != self._masters_known or now_ms >= self._log_due_ms:
-            self._masters_known, self._log_due_ms = (masters, own), now_ms + LOG_EVERY_MS
+            self._masters_known = (masters, own)
+            self._log_due_ms = now_ms + LOG_EVERY_MS
             status = self._leader_check.replicated_log.status()
             log = {"commit_index": status.commit_index, "applied_index": status.applied_index}
             self._masters = encode("masters", masters=masters, own={**own, **log})
@@ -134,7 +137,8 @@ class WatchHub:
 
     def _own_fields(self) -> Mapping[str, Any]:
         check = self._leader_check
-        status, membership = check.replicated_log.status(), check.replicated_log.membership()
+        status = check.replicated_log.status()
+        membership = check.replicated_log.membership()
         is_leading = check.leadership.leader is not None
         return {
             "id": check.directory.own_id,
@@ -176,7 +180,8 @@ class WatchHub:
     def _encode_events(self, after: int, newest: int, limit: int | None) -> tuple[str, int]:
         ring = self._registry_log.history.ring
         events = [event for event in ring.after(after) if event.index <= newest]
-        cursor, left_out = newest, 0
+        cursor = newest
+        left_out = 0
         if limit is not None:
             left_out = max(0, len(events) - limit)
             events = events[left_out:]

@@ -27,7 +27,9 @@ time after the first ones have released the brake."""
 
 def count_unresponsive(state: LeaderState) -> int:
     """Return the number of agents that are missing or stalled, and whose work is awaited."""
-    lost, given_up, agents = state.jobs.lost_since_ms, state.jobs.given_up, state.agents
+    lost = state.jobs.lost_since_ms
+    given_up = state.jobs.given_up
+    agents = state.agents
     confirmed = sum(each in lost and each not in given_up for each in agents.confirmed_lost)
     awaited = len(agents.awaited) if len(agents.awaited) >= MASS_LOSS_MIN else 0
     return len(lost) - len(given_up) - confirmed + awaited
@@ -69,7 +71,8 @@ def extend_stall_hold(state: LeaderState, now_ms: int) -> None:
 
 def report_change(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Update what operators see of the brake, and log a change."""
-    agents, listening_ms = state.agents, state.listening_ms(now_ms)
+    agents = state.agents
+    listening_ms = state.listening_ms(now_ms)
     if not is_engaged(state):
         agents.braking_since_ms = None
     elif agents.braking_since_ms is None:
@@ -84,7 +87,8 @@ def report_change(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def try_to_give_up(state: LeaderState, agent_id: AgentId, now_ms: int) -> bool:
     """Return whether the rate limit lets the leader give up on an agent. Each agent counts once."""
-    agents, size = state.agents, len(state.registry.agents)
+    agents = state.agents
+    size = len(state.registry.agents)
     if agent_id in agents.past_brake or agent_id in agents.confirmed_lost:
         return True
     gap_ms = max(1, 1000 // max(RATE_MIN, size * RATE_PERMILLE // 1000))

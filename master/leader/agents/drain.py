@@ -47,7 +47,8 @@ def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[Lea
 
 def machine_ids_of(state: LeaderState, agent: AgentRecord) -> tuple[MachineId, ...]:
     """Return the ids by which a maintenance schedule can name the agent's machine."""
-    link, hostname = state.agents.link_of.get(agent.agent_id), agent.info.hostname.lower()
+    link = state.agents.link_of.get(agent.agent_id)
+    hostname = agent.info.hostname.lower()
     ip = (link.ip_address if link is not None else "") or hostname
     return MachineId(hostname, ip), MachineId(hostname), MachineId(ip=ip)
 
@@ -85,7 +86,8 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
     moving: dict[JobName, list[int]] = {}
     effects: list[LeaderEffect] = []
     overdue: list[InstanceId] = []
-    limit, jobs = STOPPED_MAX, state.registry.jobs
+    limit = STOPPED_MAX
+    jobs = state.registry.jobs
     for task in state.registry.tasks_of_agent(agent.agent_id):
         if task.state.is_terminal or task.kill is not None or limit == 0:
             continue
@@ -117,7 +119,8 @@ def _move(
     state: LeaderState, job: JobRecord, numbers: list[int], now_ms: int
 ) -> list[LeaderEffect]:
     """Move instances of a service. As in a rolling update, only a few are down at a time."""
-    name, instances = job.info.name, state.registry.jobs.instances[job.info.name]
+    name = job.info.name
+    instances = state.registry.jobs.instances[job.info.name]
     moved = state.jobs.moved.setdefault(name, {})
     for each, before in list(moved.items()):
         instance = instances.get(each)

@@ -75,7 +75,8 @@ def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEf
 
 def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Disconnect agents that have not answered a ping within the timeout."""
-    agents, listening_ms = state.agents, state.listening_ms(now_ms)
+    agents = state.agents
+    listening_ms = state.listening_ms(now_ms)
     timeout_ms = state.settings.pong_timeout_ms(len(state.registry.agents))
     effects: list[LeaderEffect] = []
     for link_id, (asked_ms, asked_listening_ms) in list(agents.unanswered.items()):
@@ -194,7 +195,8 @@ def _disconnect(
     # A large cluster pings rarely, and an agent that was not asked has not been silent.
     asked_ms, since_ms = state.agents.unanswered.pop(link.link_id, (link.last_message_ms, 0))
     if link.last_message_ms >= asked_ms:
-        asked_ms, since_ms = now_ms, state.listening_ms(now_ms)
+        asked_ms = now_ms
+        since_ms = state.listening_ms(now_ms)
     since_ms -= min(state.settings.agent_ping_ms, asked_ms - link.last_message_ms)
     lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
     state.agents.disconnect(link.link_id, lost_at_ms)

@@ -22,7 +22,8 @@ def report_task_gone(state: LeaderState, task: TaskRecord, now_ms: int) -> Propo
 
 def report_task_removed(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
     message = "An operator has removed the agent"
-    final_state, reason = TaskState.GONE_BY_OPERATOR, StatusReason.AGENT_REMOVED_BY_OPERATOR
+    final_state = TaskState.GONE_BY_OPERATOR
+    reason = StatusReason.AGENT_REMOVED_BY_OPERATOR
     if task.framework_id == JOBS:
         reason = StatusReason.TASK_UNKNOWN
     elif state_known_to(state, task.framework_id, final_state) is not final_state:

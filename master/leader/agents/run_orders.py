@@ -61,16 +61,22 @@ def _peers(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, .
 
 def _host_of(state: LeaderState, agent: AgentRecord) -> str:
     """Return the agent's IP address if known, since other machines may not resolve its name."""
-    link, hostname = state.agents.link_of.get(agent.agent_id), agent.info.hostname
+    link = state.agents.link_of.get(agent.agent_id)
+    hostname = agent.info.hostname
     return address_in(hostname) or (link.ip_address if link is not None else "") or hostname
 
 
 def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
     instance_id = task.instance_id
-    name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
+    name = instance_id.job
+    number = instance_id.number
+    attempt = instance_id.attempt
     job = state.registry.jobs.records.get(name)
-    info, role, owner = task.info, DEFAULT_ROLE, ""
-    results, inputs = None, tuple[JobInput, ...]()
+    info = task.info
+    role = DEFAULT_ROLE
+    owner = ""
+    results = None
+    inputs = tuple[JobInput, ...]()
     secrets = tuple[TaskSecret, ...]()
     # Otherwise the task was replaced, and is about to be killed. A later job may have its name.
     if job is not None and job.index < task.fence:
@@ -78,7 +84,8 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
         is_old = job.good is not None and instance is not None and instance.version != job.version
         described = job.good.info if is_old and job.good is not None else job.info
         info = run_info(described, number, attempt, info, _peers(state, job, task))
-        role, owner = job.info.role, job.owner
+        role = job.info.role
+        owner = job.owner
         if described.secrets:
             secrets = _select_secrets(state.registry, job, described, task.info)
         results = _plan_results(job, described, number, attempt)
@@ -131,8 +138,10 @@ def _plan_results(job: JobRecord, info: JobInfo, number: int, attempt: int) -> R
 
 def _locate_input(state: LeaderState, job: JobRecord, name: JobName) -> JobInput:
     """Return an input of a job. The result is cached while the dependency does not change."""
-    jobs, cache = state.registry.jobs, state.jobs.inputs
-    key, other = (job.index, name), jobs.find(name)
+    jobs = state.registry.jobs
+    cache = state.jobs.inputs
+    key = (job.index, name)
+    other = jobs.find(name)
     if key not in cache or cache[key][0] is not other:
         cache[key] = other, locate_input(jobs, job, name)
         keep_newest(cache, _INPUTS_CACHED)

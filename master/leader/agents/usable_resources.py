@@ -12,7 +12,8 @@ from trimast.model.resources import Resources
 
 def usable_free(state: LeaderState, agent_id: AgentId) -> Resources:
     """Return the resources that new tasks can use. A broken GPU in use is not free anyway."""
-    free, link = state.ledger.accounts[agent_id].free, state.agents.link_of.get(agent_id)
+    free = state.ledger.accounts[agent_id].free
+    link = state.agents.link_of.get(agent_id)
     if link is None or not link.broken_gpus:
         return free
     tasks = (task for task in state.registry.tasks_of_agent(agent_id) if task.holds_resources)
@@ -22,7 +23,8 @@ def usable_free(state: LeaderState, agent_id: AgentId) -> Resources:
 
 def offerable(state: LeaderState, agent_id: AgentId) -> Resources:
     """Return the usable free resources that are not reserved for a job."""
-    free, reservations = usable_free(state, agent_id), state.jobs.reservations
+    free = usable_free(state, agent_id)
+    reservations = state.jobs.reservations
     if agent_id not in reservations.by_agent:
         return free
     return free - free.common(reservations.on(agent_id))
@@ -30,7 +32,8 @@ def offerable(state: LeaderState, agent_id: AgentId) -> Resources:
 
 def usable_total(state: LeaderState, agent_id: AgentId) -> Resources:
     """Return the resources that new tasks could use if the agent were idle."""
-    total, link = state.ledger.accounts[agent_id].total, state.agents.link_of.get(agent_id)
+    total = state.ledger.accounts[agent_id].total
+    link = state.agents.link_of.get(agent_id)
     if link is None or not link.broken_gpus:
         return total
     return _subtract_gpus(total, len(link.broken_gpus))
@@ -38,7 +41,8 @@ def usable_total(state: LeaderState, agent_id: AgentId) -> Resources:
 
 def _subtract_gpus(resources: Resources, number: int) -> Resources:
     """Subtract `number` GPUs. Unreserved ones go first, because their name sorts first."""
-    left, less = number * 1_000, dict[str, int]()
+    left = number * 1_000
+    less = dict[str, int]()
     for name, milli in resources.scalars:
         if left and kind_of(name).name == "gpus":
             less[name] = min(left, milli)

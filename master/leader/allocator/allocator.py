@@ -253,7 +253,8 @@ class Allocator:
         for agent_id in list(islice(self.candidates, checks_max)):
             if checks >= checks_max:
                 return
-            left, passed = free_on(agent_id), passed_on(agent_id)
+            left = free_on(agent_id)
+            passed = passed_on(agent_id)
             while is_worth_offering(left):
                 self.pacer.note_examined(agent_id)
                 recipient, part, examined = self._find_recipient(agent_id, left, passed, now_ms)
@@ -262,7 +263,8 @@ class Allocator:
                     break
                 if recipient in self.jobs:
                     del self.jobs[recipient]
-                    before, passed = left, dict(passed)
+                    before = left
+                    passed = dict(passed)
                     yield recipient
                     left = free_on(agent_id)
                     if left == before:  # Jobs stay ahead only while they use this agent.

@@ -141,7 +141,8 @@ class OfferLedger:
         taken = account.promised + account.used
         account.shrunk_to = None if total.covers(taken) else total
         account.total = total if account.shrunk_to is None else taken
-        before, account.free = account.free, account.total - taken
+        before = account.free
+        account.free = account.total - taken
         self._update_idle(before, account.free)
         self.resized[agent_id] = None
         account.assert_balanced()
@@ -242,14 +243,17 @@ class OfferLedger:
         """
         account = self.accounts[agent_id]
         if account.lost is None:
-            account.lost, self.resized[agent_id] = held, None
+            account.lost = held
+            self.resized[agent_id] = None
             for holder, amounts in held.items():
                 self._release(holder, amounts)
 
     def mark_reachable(self, agent_id: AgentId) -> None:
         """Count the tasks of an agent again, now that it is reachable."""
         account = self.accounts[agent_id]
-        lost, account.lost, self.resized[agent_id] = account.lost, None, None
+        lost = account.lost
+        account.lost = None
+        self.resized[agent_id] = None
         for holder, amounts in (lost or {}).items():
             self._hold(holder, amounts)
 
@@ -285,17 +289,20 @@ class OfferLedger:
 
     def take_changed_holders(self) -> list[Participant]:
         """Return the participants whose resources have changed since the last call."""
-        changed, self._changed_holders = self._changed_holders, {}
+        changed = self._changed_holders
+        self._changed_holders = {}
         return list(changed)
 
     def take_freed(self) -> list[AgentId]:
         """Return the agents on which resources have become free since the last call."""
-        freed, self._freed = self._freed, {}
+        freed = self._freed
+        self._freed = {}
         return list(freed)
 
     def take_changed_idle(self) -> list[str]:
         """Return the roles whose idle reservations have changed since the last call."""
-        changed, self._changed_idle = self._changed_idle, {}
+        changed = self._changed_idle
+        self._changed_idle = {}
         return list(changed)
 
     def _take(self, account: AgentAccount, resources: Resources) -> None:

@@ -243,7 +243,8 @@ class OfferPacer:
         laps, last = budget.position
         at = bisect_right(self._ring, last)
         if at == len(self._ring):
-            laps, at = laps + 1, 0
+            laps = laps + 1
+            at = 0
         if not self._ring or (laps, self._ring[at]) > budget.sweep_end:
             budget.revived_end = budget.position
             return None

@@ -258,7 +258,8 @@ class RoleTree:
             self._prune(node)
         self._guaranteed = frozenset(guaranteed)
         if not guaranteed:
-            self._outside, self._outside_total = {}, {}
+            self._outside = {}
+            self._outside_total = {}
         self._cluster_changed = True
 
     @property
@@ -301,7 +302,8 @@ class RoleTree:
         Args:
             reserved: Roles, each with an amount that counts as if the role used it.
         """
-        headroom, nodes = Amounts(), list(self._limited_nodes(role))
+        headroom = Amounts()
+        nodes = list(self._limited_nodes(role))
         reserved = list(reserved) if nodes else []
         for path, node in nodes:
             inside = [amounts for at, amounts in reserved if is_within_role(at, path)]
@@ -323,7 +325,9 @@ class RoleTree:
         """
         if not self._guaranteed:
             return {}
-        root, leaf, allowed = self._root, self._leaf(participant), Amounts()
+        root = self._root
+        leaf = self._leaf(participant)
+        allowed = Amounts()
         levels = [(node, node.parent) for node in path_to_root(leaf) if node.parent is not None]
         for name in self._guaranteed:
             kept = sum(up.kept_below.get(name, 0) - node.kept.get(name, 0) for node, up in levels)
@@ -388,7 +392,8 @@ class RoleTree:
                 continue
             node = self._role(name)
             for one in record.limit.each:
-                used, asked = quota_usage(node, one.name), more.amounts.scalar_milli(one.name)
+                used = quota_usage(node, one.name)
+                asked = more.amounts.scalar_milli(one.name)
                 if asked and used + asked > one.milli:
                     yield record, one.name, used, one.milli
 
@@ -438,7 +443,9 @@ class RoleTree:
         """Apply usage changes from a leaf up to the root. This is the allocator's hot path."""
         node: RoleNode | None = leaf
         while node is not None:
-            used, place, parent = node.used, node.place, node.parent
+            used = node.used
+            place = node.place
+            parent = node.parent
             for name, milli in changes:
                 used[name] = used.get(name, 0) + milli
             if self._guaranteed:
@@ -481,7 +488,8 @@ class RoleTree:
         self._enqueue(parent)
 
     def _dequeue(self, node: RoleNode) -> None:
-        parent, place = node.parent, node.place
+        parent = node.parent
+        place = node.place
         if parent is None or place is None or node.waiting:
             return
         del parent.waiting[bisect_left(parent.waiting, place)]
@@ -528,7 +536,8 @@ class RoleTree:
         return child_of(self._role(role), "")
 
     def _role(self, name: str) -> RoleNode:
-        node, path = self._root, ""
+        node = self._root
+        path = ""
         for part in name.split("/"):
             path = f"{path}/{part}" if path else part
             is_new = part not in node.children

@@ -192,7 +192,9 @@ _MIB = 1024 * 1024
 
 def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | None:
     """Return an error if the user's tasks exceed their memory limit, or None."""
-    registry, user, limit = state.registry, stream.user, state.settings.user_task_bytes_max
+    registry = state.registry
+    user = stream.user
+    limit = state.settings.user_task_bytes_max
     if len(registry.tasks) * RECORD_BYTES + sum(registry.extra_bytes.values()) <= limit:
         return None  # In the usual case, even the tasks of all users are below the limit.
     if not registry.access.is_limited(user, is_enrolled=stream.is_enrolled):

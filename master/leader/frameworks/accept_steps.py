@@ -58,7 +58,8 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
     promised, so that they are not offered to other frameworks.
     """
     effects: list[LeaderEffect] = []
-    agent_id, framework_id = accept.agent_id, accept.framework_id
+    agent_id = accept.agent_id
+    framework_id = accept.framework_id
     stream = state.frameworks.subscribed(accept.stream_id)
     done = 0
     while accept.steps and stream is not None:
@@ -76,10 +77,8 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
             effects.append(_log_operation(ConvertResources(framework_id, agent_id, step), error))
             effects += report_failed_operation(state, framework_id, agent_id, step, error)
         elif is_killed:
-            reason, message = (
-                StatusReason.TASK_KILLED_DURING_LAUNCH,
-                "Killed before it was launched",
-            )
+            reason = StatusReason.TASK_KILLED_DURING_LAUNCH
+            message = "Killed before it was launched"
             effects += [
                 reject_task(
                     state, stream, task_id, TaskState.KILLED, message, now_ms, agent_id, reason
@@ -134,7 +133,8 @@ def _wait(state: LeaderState, accept: Accept) -> int:
 
 def _finish(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
-    agent_id, framework_id = accept.agent_id, accept.framework_id
+    agent_id = accept.agent_id
+    framework_id = accept.framework_id
     for step in accept.steps:  # Left over if the framework has disconnected.
         _forget(state, framework_id, step)
         if isinstance(step, Operation | InvalidOperation):
@@ -169,7 +169,8 @@ def _forget(state: LeaderState, framework_id: FrameworkId, step: Step) -> bool:
 def _drop(
     state: LeaderState, stream: FrameworkStream, agent_id: AgentId, step: Launch, now_ms: int
 ) -> list[LeaderEffect]:
-    reason, message = StatusReason.AGENT_DISCONNECTED, "Agent disconnected"
+    reason = StatusReason.AGENT_DISCONNECTED
+    message = "Agent disconnected"
     return [
         reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id, reason)
         for task_id in ids_of(step)
@@ -181,7 +182,8 @@ def on_conversion_decided(
 ) -> list[LeaderEffect]:
     accept = state.accepts[event.correlation_id]
     accept.deciding = None
-    outcome, operation = event.outcome, command.operation
+    outcome = event.outcome
+    operation = command.operation
     if isinstance(outcome, Refused):
         owner = (command.framework_id, command.agent_id)
         feedback = report_failed_operation(state, *owner, operation, outcome.detail)
@@ -297,7 +299,8 @@ def validate_reservation_kinds(
     state: LeaderState, stream: FrameworkStream, agent_id: AgentId, operation: Operation
 ) -> str | None:
     """Return an error if this RESERVE or CREATE exceeds the limits on kinds, or None."""
-    user, names = stream.user, list(names_in(operation.resources))
+    user = stream.user
+    names = list(names_in(operation.resources))
     if not state.registry.access.is_limited(user, is_enrolled=stream.is_enrolled):
         return None
     if max(map(len, names)) > KIND_CHARS_MAX:
@@ -316,7 +319,8 @@ def validate_reservation_share(
     state: LeaderState, stream: FrameworkStream, operation: Operation
 ) -> str | None:
     """Return an error if this RESERVE exceeds the user's share of the cluster, or None."""
-    user, percent = stream.user, state.settings.user_reserved_percent_max
+    user = stream.user
+    percent = state.settings.user_reserved_percent_max
     is_limited = state.registry.access.is_limited(user, is_enrolled=stream.is_enrolled)
     if percent >= 100 or not is_limited:
         return None

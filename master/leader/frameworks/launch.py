@@ -66,9 +66,11 @@ def _report_refusal(
         task_state = TaskState.ERROR
         reason = StatusReason.TASK_GROUP_INVALID if is_group else StatusReason.TASK_INVALID
     elif refused.reason is RefusalReason.EXECUTOR_GONE:
-        task_state, reason = TaskState.DROPPED, StatusReason.EXECUTOR_TERMINATED
+        task_state = TaskState.DROPPED
+        reason = StatusReason.EXECUTOR_TERMINATED
     else:
-        task_state, reason = TaskState.DROPPED, StatusReason.INVALID_OFFERS
+        task_state = TaskState.DROPPED
+        reason = StatusReason.INVALID_OFFERS
     return [
         SendUpdate(
             stream.stream_id,

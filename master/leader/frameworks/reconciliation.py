@@ -183,12 +183,11 @@ def _reconcile(
         operation_state = OperationState.PENDING
         return OperationUpdate(framework_id, operation_id, pending_on, operation_state, message)
     agent = None if agent_id is None else state.registry.agents.get(agent_id)
-    operation_state, message = OperationState.UNKNOWN, "Reconciliation: Operation is unknown"
+    operation_state = OperationState.UNKNOWN
+    message = "Reconciliation: Operation is unknown"
     if agent is not None and agent.state is AgentState.UNREACHABLE:
-        operation_state, message = (
-            OperationState.UNREACHABLE,
-            "Reconciliation: Agent is unreachable",
-        )
+        operation_state = OperationState.UNREACHABLE
+        message = "Reconciliation: Agent is unreachable"
     return OperationUpdate(
         framework_id, operation_id, agent_id or AgentId(""), operation_state, message
     )

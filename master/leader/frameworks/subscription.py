@@ -79,7 +79,8 @@ def _validate_framework_count(
     state: LeaderState, event: FrameworkSubscribed, framework_id: FrameworkId
 ) -> str | None:
     """Return an error if a new framework would exceed the user's limit, or None."""
-    frameworks, user = state.registry.frameworks, event.by
+    frameworks = state.registry.frameworks
+    user = event.by
     is_limited = state.registry.access.is_limited(user, is_enrolled=event.is_enrolled)
     if framework_id in frameworks or not is_limited:
         return None
@@ -220,7 +221,8 @@ def _notify_agents(state: LeaderState, stream: FrameworkStream, now_ms: int) -> 
 def abandon_updates(stream: FrameworkStream) -> list[LeaderEffect]:
     """Fail the pending updates of a closed stream, whose results will not be known here."""
     outcome = refused(RefusalReason.FRAMEWORK_UNKNOWN, "Framework is no longer subscribed")
-    updates, stream.updates = stream.updates, deque()
+    updates = stream.updates
+    stream.updates = deque()
     return [effect for update in updates for effect in respond_to_request(update.request, outcome)]
 
 

@@ -68,7 +68,8 @@ def share_backoff(state: LeaderState, stream: FrameworkStream) -> None:
 def back_off_from_offer(state: LeaderState, opened: OpenOffer, now_ms: int) -> None:
     """Back off from a framework that has ignored this offer."""
     offer = opened.offer
-    framework_id, agent_id = offer.framework_id, offer.agent_id
+    framework_id = offer.framework_id
+    agent_id = offer.agent_id
     if _has_responded(state, offer, opened.made_ms):
         return  # It is responsive, and may get this agent again after all other frameworks.
     backoff = state.frameworks.backoffs.setdefault(framework_id, OfferBackoff())

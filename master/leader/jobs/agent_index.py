@@ -104,12 +104,14 @@ class AgentIndex:
         """
         if len(self._cursors) >= CURSORS_MAX:
             self._cursors.clear()
-        freed, has_found = self._freed, False
+        freed = self._freed
+        has_found = False
         for at in range(bisect_left(freed, (self._cursors.get(key, 0),)), len(freed)):
             position, agent_id = freed[at]
             if self._is_current(position, agent_id) and fits(agent_id):
                 if not has_found:
-                    has_found, self._cursors[key] = True, position
+                    has_found = True
+                    self._cursors[key] = position
                 yield agent_id
         if not has_found:
             self._cursors[key] = self.position

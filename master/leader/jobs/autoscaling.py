@@ -51,7 +51,8 @@ def scale_services(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def _choose_count(
     state: LeaderState, job: JobRecord, scale: Scale, history: ScalingHistory, now_ms: int
 ) -> int:
-    count, request = job.info.count, job.info.template.resources.scalar_milli("cpus")
+    count = job.info.count
+    request = job.info.template.resources.scalar_milli("cpus")
     if history.count != count:
         history.changed_ms = None if history.count is None else now_ms - INTERVAL_MS
         history.count = count
@@ -64,7 +65,8 @@ def _choose_count(
         history.summary = "no instance has reported its CPU use yet"
         return count
     # Instances without a sample count as idle when scaling up, and as needed when scaling down.
-    use, target = sum(used) / len(used) / request, scale.cpu_milli / 1000
+    use = sum(used) / len(used) / request
+    target = scale.cpu_milli / 1000
     needed = sum(used) / request / target
     if use >= SATURATED and use / target > 1 + TOLERANCE:
         needed = max(needed, len(used) * SATURATED_FACTOR)

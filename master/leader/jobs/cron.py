@@ -48,7 +48,8 @@ def on_cron_run_decided(state: LeaderState, command: RunCronJob, now_ms: int) ->
 
 def _check(job: JobRecord, calendar_ms: int) -> tuple[RunCronJob | None, int | None]:
     """Return the run that is due now, if any, and the time of the next one."""
-    cron, schedule = job.info.cron, job.schedule
+    cron = job.info.cron
+    schedule = job.schedule
     if cron is None or schedule is None or job.held or job.cancelled:
         return None, None
     try:
@@ -64,7 +65,8 @@ def _check(job: JobRecord, calendar_ms: int) -> tuple[RunCronJob | None, int | N
 def budget_for(state: LeaderState, grant: Grant | None) -> JobBudget:
     """Return the limits on jobs for a user with these permissions."""
     settings = state.settings
-    jobs, size = settings.jobs_max, settings.job_bytes_max
+    jobs = settings.jobs_max
+    size = settings.job_bytes_max
     if grant is not None and grant.is_operator:
         return JobBudget(jobs, size, jobs, size)
     return JobBudget(

@@ -78,7 +78,8 @@ def explain(
     Args:
         holder_of: Describes the largest user of a resource on an agent, or returns "".
     """
-    name, info = job.info.name, job.info
+    name = job.info.name
+    info = job.info
     waiting = 0 if job.cancelled else job.unstarted + retrying
     ports = f" and {pluralize(info.ports, 'port')}" if info.ports else ""
     away = f"{queue.unreachable} unreachable, " if queue.unreachable else ""
@@ -341,7 +342,8 @@ def explain_cron_job(job: JobRecord, schedule: CronState, next_run_ms: int | Non
     Args:
         next_run_ms: The time of the next run, None if there is none, or 0 if not yet known.
     """
-    name, cron = job.info.name, job.info.cron
+    name = job.info.name
+    cron = job.info.cron
     assert cron is not None
     yield f"{name}: cron job with schedule {cron.schedule} ({cron.time_zone})"
     if job.cancelled:

@@ -158,7 +158,8 @@ class Snapshot:
     def add(self, agent_id: AgentId) -> Room:
         """Take a registered agent into consideration."""
         state = self.state
-        link, free = state.agents.active_link(agent_id), usable_free(state, agent_id)
+        link = state.agents.active_link(agent_id)
+        free = usable_free(state, agent_id)
         room = self.rooms[agent_id] = Room(
             state.registry.agents[agent_id],
             usable_total(state, agent_id),
@@ -228,8 +229,10 @@ def assess(snapshot: Snapshot, wanted: int) -> Verdict:
 
 def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     """Return the part of `assess` that needs no agents: `max_parallel` and quotas."""
-    state, job = snapshot.state, snapshot.job
-    needed, least = job.template.resources, wanted if job.is_gang else 1
+    state = snapshot.state
+    job = snapshot.job
+    needed = job.template.resources
+    least = wanted if job.is_gang else 1
     active = number_active(state.registry, job) + len(state.jobs.starting.get(job.name, ()))
     count = min(wanted, job.max_parallel - active + snapshot.stopped)
     if count < least:
@@ -254,8 +257,10 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
 
 def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     """Return the part of `assess` that would hold even if all other jobs were gone."""
-    state, job = snapshot.state, snapshot.job
-    least, most = job.min_started, job.max_per_agent or _UNLIMITED
+    state = snapshot.state
+    job = snapshot.job
+    least = job.min_started
+    most = job.max_per_agent or _UNLIMITED
     limits = state.allocator.order.limits_of(job.role)
     if times_within(job.template.resources, limits, least) < least:
         return Obstacle.QUOTA_TOO_SMALL
@@ -283,7 +288,9 @@ def eligible_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
 
 def candidate_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
     """Yield the ready agents that may have room now. `unschedulable_reason` has the last word."""
-    index, accounts, agents = state.jobs.agents, state.ledger.accounts, state.registry.agents
+    index = state.jobs.agents
+    accounts = state.ledger.accounts
+    agents = state.registry.agents
 
     def fits(agent_id: AgentId) -> bool:
         free = accounts[agent_id].free

@@ -98,10 +98,8 @@ def find_home(state: LeaderState, job: JobInfo, number: int) -> AgentId | None:
     if not has_writable_volume(job.template):
         return None
     registry = state.registry
-    instance, latest = (
-        registry.jobs.instance(job.name, number),
-        registry.jobs.attempts.latest(job.name, number),
-    )
+    instance = registry.jobs.instance(job.name, number)
+    latest = registry.jobs.attempts.latest(job.name, number)
     if instance is not None and instance.is_running:
         is_moved = instance.stopping is StopReason.MOVED
         return None if is_moved else registry.task_of_instance(job.name, number).agent_id
@@ -129,7 +127,8 @@ def score(placement: Strategy, room: Room) -> Score:
 
 def missing_share(job: JobInfo, room: Room) -> int:
     """Return the largest resource shortfall for one instance, as a fraction of the total."""
-    free, total = dict(room.free.scalars), dict(room.total.scalars)
+    free = dict(room.free.scalars)
+    total = dict(room.total.scalars)
     missing = ((milli - free.get(name, 0), total.get(name, 1)) for name, milli in _wanted(job))
     return max((_WHOLE * lacks // whole for lacks, whole in missing), default=0)
 

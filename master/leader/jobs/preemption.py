@@ -59,7 +59,9 @@ def preempt_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
     """Yield the jobs that may have victims, so that no others are compared with all tasks."""
-    scheduler, jobs, order = state.jobs, state.registry.jobs, state.allocator.order
+    scheduler = state.jobs
+    jobs = state.registry.jobs
+    order = state.allocator.order
     lowest: dict[str, int] = {}
     for job in filter(None, map(jobs.records.get, jobs.running if scheduler.queue else ())):
         lowest[job.info.role] = min(job.info.priority, lowest.get(job.info.role, job.info.priority))
@@ -76,7 +78,9 @@ def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
 
 
 def _preempt_for(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEffect]:
-    info, scheduler, wall_ms = job.info, state.jobs, state.wall_ms(now_ms)
+    info = job.info
+    scheduler = state.jobs
+    wall_ms = state.wall_ms(now_ms)
     own = scheduler.reservations.by_job.get(info.name)
     if own is not None and own.purpose is not Purpose.STARVATION:
         return []
@@ -92,7 +96,8 @@ def _preempt_for(state: LeaderState, job: JobRecord, now_ms: int) -> list[Leader
     plan.make_room(wanted)
     if not plan.victims or not assess(plan.snapshot, wanted).instances:
         return []
-    each, count = info.template.resources.amounts, plan.agents.total()
+    each = info.template.resources.amounts
+    count = plan.agents.total()
     reservation = Reservation(Purpose.PREEMPTION, info.role, each, count, plan.agents, now_ms)
     scheduler.reservations.put(info.name, reservation)
     if count == PREEMPTED_FOR_MAX:
@@ -116,7 +121,8 @@ def _number_promised(state: LeaderState, job: JobInfo, limit: int) -> int:
     ]
     if not amounts:
         return 0
-    order, needed = state.allocator.order, job.template.resources
+    order = state.allocator.order
+    needed = job.template.resources
     with order.assuming(used={jobs_of(job.role): sum(amounts, NOTHING)}):
         left = order.times_owed(job.role, needed, limit)
     return order.times_owed(job.role, needed, limit) - left
@@ -138,7 +144,8 @@ class _Plan:
         self.snapshot: Final = snapshot
         self.agents: Counter[AgentId] = Counter()
         self.victims: list[TaskRecord] = []
-        self._owed, self._has_waited = owed, has_waited
+        self._owed = owed
+        self._has_waited = has_waited
         self._taken: dict[str, Resources] = {}
         self._candidates: dict[AgentId, list[TaskRecord]] = {}
         self._own_role: list[TaskRecord] = []
@@ -153,7 +160,9 @@ class _Plan:
                     pass
 
     def _collect_candidates(self) -> None:
-        state, job, examined = self.snapshot.state, self.snapshot.job, 0
+        state = self.snapshot.state
+        job = self.snapshot.job
+        examined = 0
         eligible = list(eligible_agents(state, job))
         # A search that was cut short continues with other agents next time.
         first = state.jobs.preemption_cursor % max(1, len(eligible))
@@ -172,7 +181,8 @@ class _Plan:
         self._own_role = sorted((each for each in found if each.role == job.role), key=self._rank)
 
     def _may_stop(self, task: TaskRecord) -> bool:
-        registry, job = self.snapshot.state.registry, self.snapshot.job
+        registry = self.snapshot.state.registry
+        job = self.snapshot.job
         if task.framework_id != JOBS or task.kill is not None or registry.restore.protects(task):
             return False
         if registry.jobs.is_outgoing(task.instance_id):
@@ -195,8 +205,11 @@ class _Plan:
 
     def _add_instance(self, agent_id: AgentId, priority: int | None) -> bool:
         """Make room for one more instance with victims of at most this priority, or do nothing."""
-        snapshot, job = self.snapshot, self.snapshot.job
-        trial, taken, chosen = copy(snapshot.rooms[agent_id]), dict(self._taken), list[TaskRecord]()
+        snapshot = self.snapshot
+        job = self.snapshot.job
+        trial = copy(snapshot.rooms[agent_id])
+        taken = dict(self._taken)
+        chosen = list[TaskRecord]()
         count = self.agents[agent_id] + 1
         for task in self._choose(self._candidates[agent_id], priority, taken):
             if count_placeable(job, trial, count) == count:
@@ -227,7 +240,8 @@ class _Plan:
         self, tasks: list[TaskRecord], priority: int | None, taken: dict[str, Resources]
     ) -> Iterator[TaskRecord]:
         """Yield the tasks that may still be stopped. Every other role keeps its guarantee."""
-        order, role = self.snapshot.state.allocator.order, self.snapshot.job.role
+        order = self.snapshot.state.allocator.order
+        role = self.snapshot.job.role
         for task in tasks:
             if priority is None or self._rank(task)[0] > priority:
                 return
@@ -243,7 +257,8 @@ class _Plan:
     ) -> list[TaskRecord]:
         """Spare the tasks without which there is room anyway, the most important ones first."""
         for spared in tasks[-2::-1]:
-            trial, others = copy(room), [task for task in tasks if task is not spared]
+            trial = copy(room)
+            others = [task for task in tasks if task is not spared]
             for task in others:
                 trial.add_free(task.info.resources)
             if count_placeable(self.snapshot.job, trial, count) == count:
@@ -252,7 +267,8 @@ class _Plan:
 
     def _find_quota_obstacle(self, stopped: list[TaskRecord]) -> Obstacle | None:
         """Return what keeps the next instance from starting if these tasks are stopped as well."""
-        trial, count = copy(self.snapshot), self.agents.total() + 1
+        trial = copy(self.snapshot)
+        count = self.agents.total() + 1
         trial.released = dict(trial.released)
         for task in stopped:
             trial.release_quota(task.participant, task.info.resources)

@@ -78,7 +78,8 @@ def revoke_prefetched(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[L
 def revoke_overdue_prefetches(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Revoke instances that are stuck behind a slow one, so that they can start elsewhere."""
     state.reschedule(PeriodicTask.REVOKE_PREFETCHES, now_ms, is_more=False)
-    registry, since_ms = state.registry, state.wall_ms(now_ms) - WAIT_MAX_MS
+    registry = state.registry
+    since_ms = state.wall_ms(now_ms) - WAIT_MAX_MS
     prefetched = (registry.tasks[TaskKey(JOBS, task_id)] for task_id in registry.next_of.values())
     return revoke_prefetched(
         state, takewhile(lambda task: task.launched_at_ms <= since_ms, prefetched)
@@ -96,7 +97,8 @@ def prefetched_tasks(state: LeaderState, name: JobName) -> Iterator[TaskRecord]:
 def _plan_prefetch(
     state: LeaderState, name: JobName, running: list[TaskRecord], now_ms: int
 ) -> PrefetchInstances | None:
-    jobs, job = state.registry.jobs, state.registry.jobs.records.get(name)
+    jobs = state.registry.jobs
+    job = state.registry.jobs.records.get(name)
     pace = state.jobs.paces.get(name)
     if job is None or pace is None or not can_prefetch(job.info) or name not in state.jobs.queue:
         return None
@@ -126,9 +128,11 @@ def _missing(
     missing: dict[TaskId, int] = {}
     is_next: dict[AgentId, bool] = {}
     for task in running:
-        last, number = task.info.task_id, 0
+        last = task.info.task_id
+        number = 0
         while last in state.registry.next_of:
-            last, number = state.registry.next_of[last], number + 1
+            last = state.registry.next_of[last]
+            number = number + 1
         # Refill several at a time, to save messages.
         if number > length // 2 or number == length or last in state.jobs.prefetches.extended:
             continue
@@ -142,7 +146,8 @@ def _missing(
 
 def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) -> bool:
     """Return whether the job would get the resources of its running task back if that exited."""
-    info, agent_id = job.info, task.agent_id
+    info = job.info
+    agent_id = task.agent_id
     if agent_id in state.jobs.failing.streaks.get(info.name, {}):
         return False
     if not _could_follow(state, info, task) or not state.jobs.queue.is_next(

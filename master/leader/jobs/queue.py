@@ -126,7 +126,8 @@ class JobQueue:
             return True
         one = self._share_of_one(job) if self._is_fair else 0
         rank = self._job_shares.get(job.name, 0) - one if self._is_fair else self._rank(job, 0)
-        place, level = (rank, index, job.name), self._level_of(job, user)
+        place = (rank, index, job.name)
+        level = self._level_of(job, user)
         _, other_level, other_place = self._position_of[first]
         if level == other_level:
             return place < other_place

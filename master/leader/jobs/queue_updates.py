@@ -31,7 +31,8 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
     """Requeue these changed jobs, and the jobs that depend on those that have finished."""
     if not state.settings.place_jobs:
         return
-    jobs, scheduler = state.registry.jobs, state.jobs
+    jobs = state.registry.jobs
+    scheduler = state.jobs
     for name in names:
         was_queued = name in scheduler.queue
         requeue(state, name, now_ms)
@@ -63,9 +64,11 @@ def on_services_changed(state: LeaderState, now_ms: int) -> None:
 
 def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Put a job where it belongs: into the queue, among the unschedulable jobs, or into neither."""
-    scheduler, job = state.jobs, state.registry.jobs.records.get(name)
+    scheduler = state.jobs
+    job = state.registry.jobs.records.get(name)
     scheduler.track(name)
-    role, is_wanted = scheduler.queue.role_of(name), False
+    role = scheduler.queue.role_of(name)
+    is_wanted = False
     scheduler.unschedulable.pop(name, None)
     if job is not None and job.ended_at_ms is None and job.schedule is None:
         running = scheduler.number_running(name)
@@ -84,7 +87,9 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
 
 
 def _is_schedulable(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
-    scheduler, jobs, name = state.jobs, state.registry.jobs, job.info.name
+    scheduler = state.jobs
+    jobs = state.registry.jobs
+    name = job.info.name
     if is_blocked(jobs, job):
         if validate_dependencies(jobs, job) is not None and not job.cancelled:
             scheduler.doomed[name] = None
@@ -135,7 +140,8 @@ def withdraw(state: LeaderState, role: str, now_ms: int) -> None:
 
 def wake_for_changes(state: LeaderState, now_ms: int) -> None:
     """Wake the roles that freed resources or quotas may help. Call this before each allocation."""
-    scheduler, reservations = state.jobs, state.jobs.reservations
+    scheduler = state.jobs
+    reservations = state.jobs.reservations
     state.update_shares()
     update_agent_index(state)
     _reassess_if_due(state, now_ms)
@@ -145,7 +151,8 @@ def wake_for_changes(state: LeaderState, now_ms: int) -> None:
         scheduler.agents.mark_freed(agent_id)
         if agent_id not in state.allocator.agents:
             update_usage_outside(state, agent_id)
-    has_released, reservations.has_released = reservations.has_released, False
+    has_released = reservations.has_released
+    reservations.has_released = False
     state.allocator.reconsider(reservations.released)
     reservations.released.clear()
     has_freed = has_released or bool(freed) or scheduler.woken_at != scheduler.agents.position
@@ -198,7 +205,8 @@ def _requeue_outdated(state: LeaderState, now_ms: int) -> None:
 
 def requeue_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Requeue a batch of outdated jobs, and cancel jobs whose dependencies have failed."""
-    scheduler, jobs = state.jobs, state.registry.jobs
+    scheduler = state.jobs
+    jobs = state.registry.jobs
     queued = len(scheduler.queue)
     _requeue_outdated(state, now_ms)
     if len(scheduler.queue) > queued:  # A dependent job does not wait for the offer interval.
@@ -217,7 +225,8 @@ def requeue_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Wake the jobs that wait for time to pass: for a retry, or for an agent that they avoid."""
     state.reschedule(PeriodicTask.RETRY_INSTANCES, now_ms, is_more=False)
-    scheduler, wall_ms = state.jobs, state.wall_ms(now_ms)
+    scheduler = state.jobs
+    wall_ms = state.wall_ms(now_ms)
     due = [name for name, wake_at_ms in scheduler.wake_at_ms.items() if wake_at_ms <= wall_ms]
     due += scheduler.take(scheduler.backing_off, REQUEUED_MAX)
     update_jobs(state, due[:REQUEUED_MAX], now_ms)

@@ -24,7 +24,8 @@ def update_agent_index(state: LeaderState) -> None:
         for agent_id in changed:
             state.jobs.is_cluster_changed = True
             update_usage_outside(state, agent_id)
-            link, agent = state.agents.link_of.get(agent_id), state.registry.agents.get(agent_id)
+            link = state.agents.link_of.get(agent_id)
+            agent = state.registry.agents.get(agent_id)
             if link is None or agent is None or agent_id not in state.allocator.agents:
                 state.jobs.agents.remove(agent_id)
             else:

@@ -46,7 +46,8 @@ def replace_instances(
     Where there is room, a healthy instance is replaced by a surge, or else it is stopped first.
     Offers are rescinded only if there is no other room. A gang is replaced as a whole.
     """
-    name, plans = job.info.name, [(numbers, False)]
+    name = job.info.name
+    plans = [(numbers, False)]
     if job.info.update.surges:
         outgoing = {n: task for n in numbers if (task := outgoing_task(state.registry, name, n))}
         healthy = [n for n in numbers if n not in outgoing and is_instance_up(state, name, n)]
@@ -86,12 +87,14 @@ def find_replaceable(
     Args:
         surges: The instances keep running, so their replacements need room beside them.
     """
-    info, registry = job.info, state.registry
+    info = job.info
+    registry = state.registry
     instances = registry.jobs.instances.get(info.name, {})
     pending = {n: None for n in _numbers_down(state, job) if n not in numbers}
     if info.is_gang:
         pending = dict.fromkeys(n for n in instances if n not in numbers[:1])
-        numbers, limit = numbers[:1], 1
+        numbers = numbers[:1]
+        limit = 1
     snapshot = Snapshot(state, info, eligible_agents(state, info))
     for agent_id, room in snapshot.rooms.items():
         room.is_failing &= not info.is_gang
@@ -112,7 +115,8 @@ def find_replaceable(
         gained = _count_on(trial, task.agent_id) - _count_on(snapshot, task.agent_id)
         wanted = info.count if info.is_gang else len(pending) + len(chosen) + 1
         if fitting + gained >= wanted == assess_limits(trial, wanted).instances:
-            snapshot, fitting = trial, fitting + gained
+            snapshot = trial
+            fitting = fitting + gained
             chosen.append(number)
     count = assess(snapshot, info.count if info.is_gang else len(pending) + len(chosen)).instances
     placer = Placer(info, snapshot.rooms.values(), PortPicker())
@@ -123,7 +127,8 @@ def find_replaceable(
 
 def can_move(state: LeaderState, job: JobRecord, number: int) -> bool:
     """Return whether another agent can take a running instance: at once for a service."""
-    info, task = job.info, state.registry.task_of_instance(job.info.name, number)
+    info = job.info
+    task = state.registry.task_of_instance(job.info.name, number)
     others = [each for each in eligible_agents(state, info) if each != task.agent_id]
     snapshot = Snapshot(state, info, others)
     if info.is_gang or not info.is_service:
@@ -143,7 +148,8 @@ def reserve_replacements(
     state: LeaderState, job: JobRecord, numbers: list[int], agents: Counter[AgentId], now_ms: int
 ) -> None:
     """Reserve what `find_replaceable` has found, so that no other job takes it in between."""
-    info, instances = job.info, state.registry.jobs.instances[job.info.name]
+    info = job.info
+    instances = state.registry.jobs.instances[job.info.name]
     stopped = instances if info.is_gang else (*_numbers_down(state, job), *numbers)
     reservation = Reservation(
         Purpose.REPLACEMENT,
@@ -162,7 +168,8 @@ def keep_room_for_replacements(state: LeaderState, name: JobName, now_ms: int) -
 
     They lack a reservation after a move, a failover, a failed new version or a change of the job.
     """
-    job, jobs = state.registry.jobs.records.get(name), state.registry.jobs
+    job = state.registry.jobs.records.get(name)
+    jobs = state.registry.jobs
     if job is None or not job.info.is_service or job.held or job.cancelled:
         return
     down = _numbers_down(state, job)
@@ -178,7 +185,8 @@ def keep_room_for_replacements(state: LeaderState, name: JobName, now_ms: int) -
 def _numbers_down(state: LeaderState, job: JobRecord) -> list[int]:
     """Return the instances that need room for a new attempt, or will shortly."""
     own = state.jobs.reservations.by_job.get(job.info.name)
-    replaces, starting = own.replaces if own else {}, state.jobs.starting.get(job.info.name, ())
+    replaces = own.replaces if own else {}
+    starting = state.jobs.starting.get(job.info.name, ())
     return [
         number
         for number, each in state.registry.jobs.instances.get(job.info.name, {}).items()

@@ -115,7 +115,8 @@ def _record_result(
 
 def _record_work_done(state: LeaderState, instance_id: InstanceId, update: StatusUpdate) -> None:
     """Count a new instance that exits successfully as proven, provided that it was healthy."""
-    name, number = instance_id.job, instance_id.number
+    name = instance_id.job
+    number = instance_id.number
     instance = state.registry.jobs.instance(name, number)
     healthy = state.jobs.updating.get(name)
     if instance is None or healthy is None:

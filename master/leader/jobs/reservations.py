@@ -48,7 +48,8 @@ _ServiceUsage = dict[AgentId, list[TaskRecord]]
 def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Drop the reservations that cannot help any more, and make new ones."""
     state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=False)
-    scheduler, records = state.jobs, state.registry.jobs.records
+    scheduler = state.jobs
+    records = state.registry.jobs.records
     services = cache(lambda: _service_usage(state))
     for name, reservation in list(scheduler.reservations.by_job.items()):
         job = records.get(name)
@@ -61,7 +62,8 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     may_take_agents = not any(reservation.agents for _, reservation in starving)
     attempts = 0
     for name in _starving_jobs(state, now_ms, from_start=may_take_agents):
-        job, own = records.get(name), scheduler.reservations.by_job.get(name)
+        job = records.get(name)
+        own = scheduler.reservations.by_job.get(name)
         if job is None or holder_of.get(job.info.role, name) != name or (own and own.agents):
             continue
         least = job.info.min_started
@@ -74,7 +76,8 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
             scheduler.restart_wait(name, state.wall_ms(now_ms))  # Let the next job try.
             continue
         scheduler.reservations.put(name, made)
-        holder_of[job.info.role], may_take_agents = name, may_take_agents and is_quota
+        holder_of[job.info.role] = name
+        may_take_agents = may_take_agents and is_quota
         update_jobs(state, (name,), now_ms)
     _set_aside_hopeless(state, services, now_ms)
     if scheduler.reservations.has_released:
@@ -86,7 +89,8 @@ def _set_aside_hopeless(
     state: LeaderState, services: Callable[[], _ServiceUsage], now_ms: int
 ) -> None:
     """Dequeue jobs that services leave no room for, so that their role's guarantee can be lent."""
-    scheduler, order = state.jobs, state.allocator.order
+    scheduler = state.jobs
+    order = state.allocator.order
     wait_ms = preemption.OWED_AFTER_MS + preemption.PREEMPT_AFTER_MS * state.settings.preempt
     roles = scheduler.queue.roles if order.has_guarantees else ()
     names = [next(scheduler.queue.of(role)) for role in roles if order.is_below_guarantee(role)]
@@ -104,7 +108,8 @@ def _set_aside_hopeless(
 
 def _starving_jobs(state: LeaderState, now_ms: int, *, from_start: bool) -> list[JobName]:
     """Return the next batch of the jobs that have waited too long, the longest waiting first."""
-    scheduler, since_ms = state.jobs, state.wall_ms(now_ms) - RESERVE_AFTER_MS
+    scheduler = state.jobs
+    since_ms = state.wall_ms(now_ms) - RESERVE_AFTER_MS
     waiting = scheduler.waiting_since_ms
     if from_start or not scheduler.starving:
         scheduler.starving = dict.fromkeys(takewhile(lambda n: waiting[n] <= since_ms, waiting))
@@ -168,7 +173,8 @@ def _once_batch_work_ends(
     for agent_id, room in snapshot.rooms.items():
         staying = services.get(agent_id, ())
         used = total_of(each.info.resources.amounts for each in staying)
-        room.free, room.is_failing = room.total - room.total.common(used), False
+        room.free = room.total - room.total.common(used)
+        room.is_failing = False
         room.running = sum(each.instance_id.job == job.name for each in staying)
     snapshot.stopped = state.jobs.number_running(job.name)
     if state.allocator.order.has_quotas:
@@ -185,7 +191,8 @@ def _once_batch_work_ends(
 
 def _service_usage(state: LeaderState) -> _ServiceUsage:
     """Return the tasks of services that are meant to stay, which may be of an earlier version."""
-    registry, usage = state.registry, _ServiceUsage()
+    registry = state.registry
+    usage = _ServiceUsage()
     for job in filter(None, map(registry.jobs.records.get, registry.jobs.running)):
         if job.info.is_service and not job.cancelled:
             for number, each in registry.jobs.instances.get(job.info.name, {}).items():

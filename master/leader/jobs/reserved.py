@@ -84,7 +84,8 @@ class Reservations:
             self.drop(name)
             return
         left = list((reservation.agents - Counter(started)).elements())[: reservation.instances]
-        before, reservation.agents = reservation.agents, Counter(left)
+        before = reservation.agents
+        reservation.agents = Counter(left)
         self.has_released = True
         for agent_id in before - reservation.agents:
             self.released[agent_id] = None

@@ -147,7 +147,8 @@ class Pace:
         self.finished += number
         if self.each_ms is None or self.finished >= running:
             self.each_ms = (now_ms - self.since_ms) * max(running, 1) // self.finished
-            self.since_ms, self.finished = now_ms, 0
+            self.since_ms = now_ms
+            self.finished = 0
 
     def prefetch_depth(self, running: int, left: int) -> int:
         """Return how many instances to prefetch behind each running one.

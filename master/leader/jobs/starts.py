@@ -63,7 +63,8 @@ def take_turn(
     Jobs that cannot start are skipped for the rest of the round, which may take several turns.
     The role stays awake until a round finds nothing to start.
     """
-    scheduler, checks = state.jobs, 1
+    scheduler = state.jobs
+    checks = 1
     if not scheduler.agents.has_free:
         scheduler.rounds.pop(role, None)
         return [], checks
@@ -110,7 +111,8 @@ def try_to_start(
     snapshot: Snapshot, job: JobRecord, limit: int, now_ms: int
 ) -> StartInstances | Obstacle:
     """Place up to `limit` instances, or a whole gang, and promise them their resources."""
-    state, info = snapshot.state, job.info
+    state = snapshot.state
+    info = job.info
     numbers = state.jobs.startable(job, STARTED_MAX, state.wall_ms(now_ms))
     if not numbers:
         return Obstacle.MAX_PARALLEL
@@ -139,7 +141,8 @@ def try_to_start(
 
 def _search(snapshot: Snapshot, count: int) -> None:
     """Add the agents with free resources to the snapshot, or a sample if there are many."""
-    job, missing = snapshot.job, max(SAMPLE, count)
+    job = snapshot.job
+    missing = max(SAMPLE, count)
     for agent_id in candidate_agents(snapshot.state, job):
         room = snapshot.add(agent_id)
         is_crowded = job.strategy is Strategy.SPREAD and room.running > 0
@@ -151,7 +154,8 @@ def _search(snapshot: Snapshot, count: int) -> None:
 def _place(
     snapshot: Snapshot, numbers: list[int], limit: int, now_ms: int
 ) -> dict[AgentId, list[int]]:
-    state, job = snapshot.state, snapshot.job
+    state = snapshot.state
+    job = snapshot.job
     placed: dict[AgentId, list[int]] = {}
     new: list[int] = []
     placer = Placer(job, snapshot.rooms.values(), state.jobs.ports)
@@ -190,7 +194,8 @@ def avoids_until_ms(state: LeaderState, job: JobInfo, instance: Instance) -> int
 
 def _probe_failing_agent(snapshot: Snapshot, now_ms: int) -> AgentId | None:
     """Place one instance on a failing agent whose backoff has elapsed, and return that agent."""
-    scheduler, job = snapshot.state.jobs, snapshot.job
+    scheduler = snapshot.state.jobs
+    job = snapshot.job
     for agent_id, streak in scheduler.failing.of(job.name).items():
         scheduler.backing_off[job.name] = None
         room = snapshot.rooms.get(agent_id)
@@ -207,7 +212,8 @@ def _probe_failing_agent(snapshot: Snapshot, now_ms: int) -> AgentId | None:
 
 def _place_gang(snapshot: Snapshot, numbers: list[int]) -> dict[AgentId, list[int]]:
     """Place all instances. Agents on which some have failed are a last resort."""
-    state, job = snapshot.state, snapshot.job
+    state = snapshot.state
+    job = snapshot.job
     instances = state.registry.jobs.instances.get(job.name, {})
     avoided = {agent_id for instance in instances.values() for agent_id in instance.avoid}
     rooms: list[Room] = list(snapshot.rooms.values())
@@ -215,7 +221,8 @@ def _place_gang(snapshot: Snapshot, numbers: list[int]) -> dict[AgentId, list[in
         for room in rooms:
             room.is_failing = not is_last_resort and (room.is_failing or room.agent_id in avoided)
         if assess(snapshot, len(numbers)).instances:
-            counts, left = Placer(job, rooms, state.jobs.ports).place(len(numbers)), iter(numbers)
+            counts = Placer(job, rooms, state.jobs.ports).place(len(numbers))
+            left = iter(numbers)
             return {each: [next(left) for _ in range(count)] for each, count in counts.items()}
     return {}
 
@@ -224,7 +231,8 @@ def _promise(
     snapshot: Snapshot, job: JobRecord, placed: Mapping[AgentId, Sequence[int]], now_ms: int
 ) -> StartInstances:
     """Build the start command, and hold its resources until the log decides it."""
-    state, info = snapshot.state, job.info
+    state = snapshot.state
+    info = job.info
     starts: list[AgentAssignment] = []
     for agent_id, started in placed.items():
         on = AgentAssignment(agent_id, tuple(started), tuple(snapshot.rooms[agent_id].ports))

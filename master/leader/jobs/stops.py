@@ -132,7 +132,8 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     if brake.is_engaged(state):
         return []
     lost: list[InstanceId] = []
-    listening_ms, replaced_at_ms = state.listening_ms(now_ms), state.jobs.replaced_at_ms
+    listening_ms = state.listening_ms(now_ms)
+    replaced_at_ms = state.jobs.replaced_at_ms
     for agent_id, since_ms in state.jobs.lost_since_ms.items():
         if agent_id in state.jobs.given_up or replaced_at_ms.get(agent_id, 0) > listening_ms:
             continue
@@ -171,7 +172,8 @@ def _record_given_up(state: LeaderState) -> None:
 
     They may never return, so they are no evidence of a partition.
     """
-    jobs, registry = state.jobs, state.registry
+    jobs = state.jobs
+    registry = state.registry
     jobs.unexamined = jobs.unexamined or dict.fromkeys(jobs.lost_since_ms)
     for agent_id in list(islice(jobs.unexamined, EXAMINED_MAX)):
         del jobs.unexamined[agent_id]

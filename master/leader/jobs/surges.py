@@ -16,7 +16,8 @@ NO_ROOM_MS: Final = 30_000
 
 def advance_surges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Advance the surges of one service per event loop iteration."""
-    scheduler, surging = state.jobs, state.registry.jobs.surging
+    scheduler = state.jobs
+    surging = state.registry.jobs.surging
     if not scheduler.unchecked_surges:
         scheduler.unchecked_surges = list(surging)
         scheduler.surges = {
@@ -26,7 +27,8 @@ def advance_surges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     state.reschedule(PeriodicTask.ADVANCE_SURGES, now_ms, is_more=bool(scheduler.unchecked_surges))
     if name is None or name not in surging or not state.settings.place_jobs:
         return []
-    job, before = state.registry.jobs.records[name], scheduler.surges.get(name, {})
+    job = state.registry.jobs.records[name]
+    before = scheduler.surges.get(name, {})
     since_ms = scheduler.surges[name] = {}
     steps: defaultdict[SurgeStep, list[int]] = defaultdict(list)
     for number in surging[name]:
@@ -44,10 +46,8 @@ def advance_surges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def _choose_step(state: LeaderState, job: JobRecord, number: int, for_ms: int) -> SurgeStep | None:
     """Return the step for an instance whose new attempt has been in its phase for some time."""
     name = job.info.name
-    instance, task = (
-        state.registry.jobs.instances[name][number],
-        outgoing_task(state.registry, name, number),
-    )
+    instance = state.registry.jobs.instances[name][number]
+    task = outgoing_task(state.registry, name, number)
     if task is None or task.kill is not None:
         is_exiting = task is not None and state.agents.is_working(task.agent_id)
         return None if is_exiting else SurgeStep.RETIRE

@@ -76,7 +76,9 @@ def _imagine(state: LeaderState, machine_id: AgentId, pool: str, shape: AgentTra
 
 def measure_demand(state: LeaderState, demand: Demand) -> Iterator[int]:
     """Fill in `demand`, and yield the cost of each step. The state may change between steps."""
-    registry, scheduler, trial = state.registry, state.jobs, _Trial(demand)
+    registry = state.registry
+    scheduler = state.jobs
+    trial = _Trial(demand)
     trial.spare.update({name: pool.info.max for name, pool in registry.pools.items()})
     for machine in list(registry.pool_machines.values()):
         trial.spare[machine.pool] -= machine.stage is not Stage.RELEASED
@@ -104,10 +106,13 @@ def _place_job(
     state: LeaderState, trial: _Trial, name: JobName, *, is_update: bool
 ) -> Iterator[int]:
     yield 5 + len(state.registry.pools)
-    record, now_ms, demand = state.registry.jobs.records.get(name), state.pools.now_ms, trial.demand
+    record = state.registry.jobs.records.get(name)
+    now_ms = state.pools.now_ms
+    demand = trial.demand
     if record is None or record.held or not (pools := find_pools(state, record.info)):
         return
-    job, wall_ms = record.info, state.wall_ms(now_ms)
+    job = record.info
+    wall_ms = state.wall_ms(now_ms)
     waiting = 1 if is_update else len(state.jobs.startable(record, INSTANCES_MAX, wall_ms))
     if not waiting:
         return
@@ -136,7 +141,8 @@ def _place_job(
             room.free -= room.free.common(trial.taken.get(agent_id, NOTHING))
             if count := count_placeable(job, room, startable):
                 placed.append((room, count))
-                startable, left = startable - count, left - count
+                startable = startable - count
+                left = left - count
             yield 2
     for room in trial.coming:
         if not left:

@@ -42,7 +42,8 @@ RELEASE_AGAIN_MAX_MS: Final = 300_000
 
 def scale_pools(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Continue the current round for a bounded time."""
-    memory, registry = state.pools, state.registry
+    memory = state.pools
+    registry = state.registry
     if not registry.pools:
         return []  # `SetPool` schedules this again.
     memory.now_ms = now_ms
@@ -62,7 +63,8 @@ def scale_pools(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 
 def _measure(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    memory, machines = state.pools, state.registry.pool_machines
+    memory = state.pools
+    machines = state.registry.pool_machines
     if memory.steps is None:
         memory.next_demand = Demand()
         memory.steps = measure_demand(state, memory.next_demand)
@@ -90,7 +92,9 @@ def _is_settling(state: LeaderState, now_ms: int) -> bool:
 
 
 def _request(state: LeaderState, pool: PoolRecord, spare: int, now_ms: int) -> list[LeaderEffect]:
-    memory, name, wall_ms = state.pools, pool.info.name, state.wall_ms(now_ms)
+    memory = state.pools
+    name = pool.info.name
+    wall_ms = state.wall_ms(now_ms)
     needed = 0 if state.agents.awaited and _is_settling(state, now_ms) else memory.demand.new[name]
     count = min(max(needed, pool.info.min - memory.serving[name]), spare, REQUESTED_MAX)
     if count <= 0 or wall_ms < pool.retry_at_ms:
@@ -117,7 +121,8 @@ def _derive_secret(state: LeaderState, machine_id: AgentId) -> bytes:
 
 
 def _examine_some(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    memory, spent = state.pools, 0
+    memory = state.pools
+    spent = 0
     effects: list[LeaderEffect] = []
     while memory.unexamined and spent < COST_MAX:
         machine_id = memory.unexamined.pop()
@@ -132,7 +137,8 @@ def _examine_some(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def _examine(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[LeaderEffect]:
     """Take the next step in the life of a machine, if one is due."""
-    memory, machine = state.pools, state.registry.pool_machines.get(machine_id)
+    memory = state.pools
+    machine = state.registry.pool_machines.get(machine_id)
     if machine is None or machine_id in memory.moving or state.registry.restore.is_held:
         return []
     if machine_id in memory.hooks.get(machine.pool, ()):
@@ -174,7 +180,9 @@ def _examine(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[Leade
 def _examine_agent(
     state: LeaderState, pool: PoolRecord, machine: PoolMachine, now_ms: int
 ) -> list[LeaderEffect]:
-    memory, info, agent = state.pools, pool.info, state.registry.agents.get(machine.id)
+    memory = state.pools
+    info = pool.info
+    agent = state.registry.agents.get(machine.id)
     if agent is None:
         return _move(state, machine, Stage.RELEASING, "its agent was removed", now_ms)
     if agent.state is AgentState.UNREACHABLE:
@@ -189,7 +197,8 @@ def _examine_agent(
     if (link := state.agents.active_link(machine.id)) is None:
         return []
     memory.abilities[info.name] = link.can_bridge, link.volume_roots
-    serving, idle_ms = memory.serving[info.name], _measure_idle_ms(state, machine, now_ms)
+    serving = memory.serving[info.name]
+    idle_ms = _measure_idle_ms(state, machine, now_ms)
     if machine.stage is Stage.ACTIVE and agent.drain is None:
         if serving > info.max:
             return _move(state, machine, Stage.DRAINING, "above the maximum", now_ms)
@@ -287,7 +296,8 @@ def _run_hook(state: LeaderState, machine: PoolMachine, action: str) -> list[Lea
 
 
 def on_hook_finished(state: LeaderState, event: HookFinished, now_ms: int) -> list[LeaderEffect]:
-    memory, name = state.pools, event.machine.id
+    memory = state.pools
+    name = event.machine.id
     memory.hooks[event.machine.pool].discard(name)
     machine = state.registry.pool_machines.get(name)
     if machine is None or machine.stage is not event.machine.stage:

@@ -152,7 +152,8 @@ class JobAttempts(Value):
 
     def spans(self) -> Iterator[list[Span]]:
         """Yield the latest attempts in order, a page at a time. This is faster than `latest`."""
-        agents, exited = self.agents, _CODES[EndReason.EXITED]
+        agents = self.agents
+        exited = _CODES[EndReason.EXITED]
         for page in sorted(self.pages):
             rows = enumerate(_ROW.iter_unpack(self.pages[page]), page * ROWS_PER_PAGE)
             yield [
@@ -230,7 +231,8 @@ class AttemptTable:
         self._count(job, attempt, 1)
         pages = self.pages.setdefault(job, {})
         page, position = divmod(attempt.number, ROWS_PER_PAGE)
-        data, begin = pages.get(page, b""), position * _ROW.size
+        data = pages.get(page, b"")
+        begin = position * _ROW.size
         row = self._pack(job, attempt)
         pages[page] = data[:begin].ljust(begin, b"\0") + row + data[begin + _ROW.size :]
 
@@ -260,11 +262,14 @@ class AttemptTable:
 
     def _pack(self, job: JobName, attempt: Attempt) -> bytes:
         agents = self.agents.setdefault(job, {})
-        flags, status = _IS_STORED * attempt.is_stored, 0
+        flags = _IS_STORED * attempt.is_stored
+        status = 0
         if attempt.signal is not None:
-            flags, status = flags | _IS_SIGNALLED, attempt.signal
+            flags = flags | _IS_SIGNALLED
+            status = attempt.signal
         elif attempt.exit_code is not None:
-            flags, status = flags | _HAS_EXITED, attempt.exit_code
+            flags = flags | _HAS_EXITED
+            status = attempt.exit_code
         return _ROW.pack(
             _CODES[attempt.reason],
             attempt.attempt,

@@ -76,7 +76,8 @@ def is_blocked(jobs: JobsState, job: JobRecord) -> bool:
 
 def dependents_of(jobs: JobsState, name: JobName) -> list[JobName]:
     """Return the jobs that depend on a job, directly or through others, nearest first."""
-    found, seen = [name], {name}
+    found = [name]
+    seen = {name}
     for each in found:
         for dependent in jobs.dependents.get(each, ()):
             if dependent not in seen:

@@ -49,8 +49,10 @@ def describe_attempt(
         stopping: Why the masters were stopping it. The agent does not know who ordered a kill.
         at_ms: The time of the commit. It bounds the end time, which is by the agent's clock.
     """
-    summary, is_success = update.summary or _NOTHING_MEASURED, outcome is AttemptOutcome.SUCCEEDED
-    reason, message = _find_reason(update, outcome), update.message or str(update.state)
+    summary = update.summary or _NOTHING_MEASURED
+    is_success = outcome is AttemptOutcome.SUCCEEDED
+    reason = _find_reason(update, outcome)
+    message = update.message or str(update.state)
     if stopping is not None and not is_success:
         stop_reason, message = _STOPS[stopping]
         reason = reason if outcome in NEVER_STARTED else stop_reason

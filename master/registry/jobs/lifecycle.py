@@ -117,7 +117,8 @@ def next_step(
     if job.is_service and finished.outcome in _NO_FAILURES:
         retry_at_ms = finished.at_ms + FIRST_DELAY_MS
         return replace(waiting, failures=0, forgiven=0, not_before_ms=retry_at_ms)
-    failures, forgiven = instance.failures + 1, instance.forgiven
+    failures = instance.failures + 1
+    forgiven = instance.forgiven
     if finished.ran_ms >= HEALTHY_MS:
         forgiven = instance.failures
     if not job.is_service and _is_final(job, finished.outcome, failures):

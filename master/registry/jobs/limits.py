@@ -38,12 +38,14 @@ def validate_budget(
     Args:
         is_new: False for a new version of an existing job.
     """
-    open_jobs, all_open = jobs.open_of[user], sum(jobs.open_of.values())
+    open_jobs = jobs.open_of[user]
+    all_open = sum(jobs.open_of.values())
     if is_new and open_jobs >= budget.user_jobs:
         return f"{user} has reached the limit of open jobs ({budget.user_jobs})"
     if is_new and all_open >= budget.jobs:
         return f"the cluster has reached the limit of open jobs ({budget.jobs})"
-    taken, all_taken = jobs.bytes_of[user], sum(jobs.bytes_of.values())
+    taken = jobs.bytes_of[user]
+    all_taken = sum(jobs.bytes_of.values())
     if taken + size <= budget.user_bytes and all_taken + size <= budget.bytes:
         return None
     finished = {name: jobs.records[name].owner for name in jobs.finished}

@@ -222,7 +222,8 @@ class JobRecord(Value):
         """Return the job with the counts of an instance's last attempt."""
         if not self.info.calls:
             return self
-        before, begin = self.call_counts, number * _CALLS.size
+        before = self.call_counts
+        begin = number * _CALLS.size
         row = _CALLS.pack(calls.done, calls.failed)
         counts = before[:begin].ljust(begin, b"\0") + row + before[begin + _CALLS.size :]
         return replace(self, call_counts=counts)

@@ -116,7 +116,9 @@ def _finish_attempt(
 ) -> list[TaskRecord]:
     """Record a finished attempt and return the tasks that must be stopped as a result."""
     instance_id = task.instance_id
-    name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
+    name = instance_id.job
+    number = instance_id.number
+    attempt = instance_id.attempt
     job = state.jobs.records.get(name)
     instance = state.jobs.instance(name, number)
     if job is None or task.fence < job.index:
@@ -281,7 +283,9 @@ def is_awaited(state: RegistryState, task: TaskRecord) -> bool:
     if task.kill is None or task.framework_id != JOBS:
         return task.kill is None and not task.state.is_terminal
     instance_id = task.instance_id
-    name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
+    name = instance_id.job
+    number = instance_id.number
+    attempt = instance_id.attempt
     instance = state.jobs.instance(name, number)
     return instance is not None and instance.is_running and instance.attempt == attempt
 

@@ -113,10 +113,8 @@ def number_active(state: RegistryState, job: JobInfo) -> int:
     This includes outgoing attempts, and prefetched ones whose predecessor is gone, since their
     agent may yet start them.
     """
-    running, prefetched = (
-        state.jobs.number_running(job.name),
-        state.jobs.prefetched.get(job.name, ()),
-    )
+    running = state.jobs.number_running(job.name)
+    prefetched = state.jobs.prefetched.get(job.name, ())
     running += len(state.jobs.surging.get(job.name, ()))
     if job.max_parallel >= job.count:
         return running
@@ -283,7 +281,8 @@ class PrefetchInstances(JobCommand):
             for number in line.numbers:
                 if last is None or number not in waiting or not _is_queue_tail(state, job, last):
                     break
-                agent_id, behind = last.agent_id, last.info.task_id
+                agent_id = last.agent_id
+                behind = last.info.task_id
                 last = start_attempt(
                     state, job, number, waiting.pop(number), agent_id, commit, (), self.role, behind
                 )

@@ -215,7 +215,8 @@ class JobsState:
         """Update the per-owner totals before a record is replaced, or removed (`after=None`)."""
         before = self.records.get(name)
         if before is not None and after is not None:
-            was_open, is_open = before.ended_at_ms is None, after.ended_at_ms is None
+            was_open = before.ended_at_ms is None
+            is_open = after.ended_at_ms is None
             if was_open is is_open and _spec_ids(before) == _spec_ids(after):
                 return  # The usual case, which only compares object identities.
         if before is not None:
@@ -263,7 +264,9 @@ class JobsState:
 
     def begin(self, instance_id: InstanceId) -> None:
         """Mark a prefetched instance as running."""
-        name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
+        name = instance_id.job
+        number = instance_id.number
+        attempt = instance_id.attempt
         instance = self.instance(name, number)
         if instance is not None and instance.is_prefetched and instance.attempt == attempt:
             self.set_instance(name, number, replace(instance, is_prefetched=False))

@@ -109,7 +109,8 @@ class SubmitJob(JobCommand):
                 highest = max(job.highest_attempt, _highest_attempt(state, name))
                 job = replace(job, highest_attempt=highest, first_attempt=highest + 1)
             if commit.budget is not None:
-                size, needed = size_of_info(self.info), {each.job for each in self.info.after}
+                size = size_of_info(self.info)
+                needed = {each.job for each in self.info.after}
                 make_room(state.jobs, job.owner, commit.budget, size, needed)
             state.jobs.put(job, commit.at_ms)
             return APPLIED
@@ -134,7 +135,8 @@ class SubmitJob(JobCommand):
             return None
         if self._is_repeated(state):
             return None
-        owner, size = user if known is None else known.owner, size_of_info(self.info)
+        owner = user if known is None else known.owner
+        size = size_of_info(self.info)
         return validate_budget(state.jobs, owner, budget, size, is_new=known is None)
 
     def __str__(self) -> str:
@@ -147,7 +149,8 @@ def _validate_reuse(jobs: JobsState, job: JobRecord, info: JobInfo) -> str | Non
     is_corrected = job.info.is_service and not info.runs_like(job.info)
     if not job.cancelled and (job.ended_at_ms is None or is_extended or is_corrected):
         return None
-    name, is_done = info.name, jobs.state_of(job) is JobState.DONE
+    name = info.name
+    is_done = jobs.state_of(job) is JobState.DONE
     can_retry = not is_done and bool(job.unstarted or not job.info.is_at_most_once)
     retry = f"; to repeat only what has not succeeded: trimast job retry {name}" * can_retry
     return (
@@ -240,7 +243,8 @@ def _select_done(jobs: JobsState, job: JobRecord, attempts: tuple[tuple[int, int
     """Return a bit set of the instances that are done by exactly these attempts."""
     if not attempts:
         return 0
-    name, bits = job.info.name, bytearray(job.next // 8 + 1)
+    name = job.info.name
+    bits = bytearray(job.next // 8 + 1)
     records = jobs.attempts.of(name)
     for number, attempt in attempts:
         latest = records.latest(number)
@@ -253,7 +257,8 @@ def _retry_some(jobs: JobsState, job: JobRecord, chosen: int) -> JobRecord:
     """Retry some of the failed instances. A cancelled job also resumes its unfinished ones."""
     if not chosen:
         return job
-    failed, records = job.failed & ~chosen, jobs.attempts.of(job.info.name)
+    failed = job.failed & ~chosen
+    records = jobs.attempts.of(job.info.name)
     left = islice(numbers_in(failed), FAILURES_MAX)
     failures = tuple(filter(None, map(records.latest, left)))
     job = replace(job, again=job.again | chosen, failed=failed, failures=failures)
@@ -271,10 +276,8 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
         case JobAction.CANCEL:
             if job.ended_at_ms is not None or job.cancelled:
                 return job
-            reason, is_for_dependency = (
-                command.reason or "by an operator",
-                command.is_for_dependency,
-            )
+            reason = command.reason or "by an operator"
+            is_for_dependency = command.is_for_dependency
             return replace(job, cancelled=reason, is_cancelled_by_dependency=is_for_dependency)
         case JobAction.RETRY:
             if command.only and not (job.info.is_gang or job.info.is_at_most_once):
@@ -374,7 +377,8 @@ class ScaleJob(JobCommand):
         return APPLIED
 
     def _validate(self, job: JobRecord) -> str | None:
-        info, scale = job.info, job.info.scale
+        info = job.info
+        scale = job.info.scale
         if not info.is_service:
             return "it is not a service; to add instances, submit it again with a higher --count"
         if job.cancelled or job.ended_at_ms is not None:

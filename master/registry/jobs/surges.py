@@ -87,7 +87,8 @@ def outgoing_task(state: RegistryState, name: JobName, number: int) -> TaskRecor
 
 def abandon_outgoing(state: RegistryState, name: JobName, number: int) -> list[TaskRecord]:
     """End the surge of an instance, if it has one, and return the task to stop."""
-    task, instance = outgoing_task(state, name, number), state.jobs.instance(name, number)
+    task = outgoing_task(state, name, number)
+    instance = state.jobs.instance(name, number)
     if instance is not None and instance.outgoing is not None:
         state.jobs.set_instance(name, number, replace(instance, outgoing=None))
     return [] if task is None else [stop_task(state, task.info.task_id)]
@@ -102,7 +103,8 @@ def revert_surge(
         The job, and the task of the newer attempt if that must be stopped.
     """
     name = job.info.name
-    task, instance = outgoing_task(state, name, number), state.jobs.instance(name, number)
+    task = outgoing_task(state, name, number)
+    instance = state.jobs.instance(name, number)
     if task is None or task.kill is not None or instance is None or instance.outgoing is None:
         return job, []
     stopped = []

@@ -143,7 +143,8 @@ def check_agents(masters: Masters) -> AgentReplies[tuple[int, tuple[str, ...]]]:
 def _query_agents(
     masters: Masters, path: str, read: Callable[[Any], ReplyT], **query: str | int
 ) -> AgentReplies[ReplyT]:
-    replies, errors = dict[str, ReplyT](), dict[str, str]()
+    replies = dict[str, ReplyT]()
+    errors = dict[str, str]()
 
     def ask(agent_id: str, http: str, key: str | None) -> None:
         try:
@@ -228,7 +229,8 @@ def common_range(replies: Replies) -> tuple[int, int] | None:
 
 def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies) -> Verdict:
     """Evaluate the masters' replies. `compared` holds their replies for the common range."""
-    good, bad = list[str](), list[str]()
+    good = list[str]()
+    bad = list[str]()
     for name, reply in replies.items():
         if reply is None:
             bad.append(f"{name}: NOT CHECKED: no response")

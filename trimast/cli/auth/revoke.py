@@ -133,7 +133,8 @@ async def _release(
     session: aiohttp.ClientSession, leader: HttpPeer, reserved: AgentReservations, *, destroys: bool
 ) -> None:
     agent = mesos_pb2.AgentID(value=reserved.agent_id)
-    volumes, rest = only_volumes(reserved.unused), without_volumes(reserved.unused)
+    volumes = only_volumes(reserved.unused)
+    rest = without_volumes(reserved.unused)
     if destroys and not volumes.is_empty:
         for part in _batches(volumes):
             destroy = _Call.DestroyVolumes(agent_id=agent, volumes=part)
@@ -153,7 +154,8 @@ def _batches(resources: Resources) -> list[Sequence[mesos_pb2.Resource]]:
 
 async def _post(session: aiohttp.ClientSession, leader: HttpPeer, call: _Call) -> bytes:
     headers = {"Content-Type": _PROTOBUF, "Accept": _PROTOBUF}
-    url, body = leader.url("/api/v1"), call.SerializeToString()
+    url = leader.url("/api/v1")
+    body = call.SerializeToString()
     try:
         async with session.post(url, data=body, headers=headers, **leader.options) as response:
             content = await response.read()

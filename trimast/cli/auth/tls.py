@@ -114,7 +114,8 @@ def rotate(
         raise InvalidUsage("--generate and --ca-cert cannot be combined")
     masters = resolve_masters(master, directory, timeout_s)
     access = show_access(masters)
-    authorities, is_switched = access["authorities"], access["has_retired_authority"]
+    authorities = access["authorities"]
+    is_switched = access["has_retired_authority"]
     if len(authorities) > 1:
         new = authorities[0 if is_switched else 1].encode()
         if (generate and not is_generated(new)) or (files and not _contains(files[0], new)):

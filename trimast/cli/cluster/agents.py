@@ -93,7 +93,8 @@ def drain(
 
 def _warn_about_results(agent_id: str, results: dict[str, int]) -> None:
     if results:
-        total, names = sum(results.values()), sorted(results, key=lambda name: -results[name])
+        total = sum(results.values())
+        names = sorted(results, key=lambda name: -results[name])
         jobs = ", ".join(f"{name}: {results[name]}" for name in names[:5]) + ", ..." * bool(
             names[5:]
         )

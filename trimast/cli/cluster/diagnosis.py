@@ -414,7 +414,8 @@ def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:
     if (total := sum(jobs.failing_counts.values())) > NAMED_MAX:
         yield Problem(f"{total} jobs in total are failing", "trimast jobs")
     if jobs.longest_waiting is not None and jobs.longest_waiting.waited_ms > JOB_WAIT_MAX_MS:
-        name, waited_ms = jobs.longest_waiting.name, jobs.longest_waiting.waited_ms
+        name = jobs.longest_waiting.name
+        waited_ms = jobs.longest_waiting.waited_ms
         yield Problem(
             f"job {name} has been waiting for {format_duration(waited_ms)}",
             f"trimast explain job {name}",

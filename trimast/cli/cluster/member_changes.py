@@ -74,7 +74,8 @@ def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float)
     Only leaders that fail before any progress may have crashed because of the request.
     """
     while True:
-        printed, is_done = list[str](), Event()
+        printed = list[str]()
+        is_done = Event()
         Thread(target=_print_progress, args=(api, printed, is_done), daemon=True).start()
         try:
             client = patient.limited_to(max(0.0, end_s - time.monotonic()))

@@ -149,7 +149,8 @@ def _rows(masters: Masters) -> list[Row]:
     states = {row["id"]: row["state"] for row in master_rows(masters)}
     with masters.api() as api:
         membership = api.get("/v1/masters")
-    lags, members = membership["learners"], {each["id"]: each for each in membership["members"]}
+    lags = membership["learners"]
+    members = {each["id"]: each for each in membership["members"]}
     return [
         dict.fromkeys(COLUMNS, "")
         | members.get(name, {})

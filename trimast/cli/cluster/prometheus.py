@@ -104,11 +104,13 @@ def configuration(
     Args:
         masters: HTTP addresses. Prometheus asks each one for the targets, so any of them may fail.
     """
-    scheme, tls = "http", {}
+    scheme = "http"
+    tls = {}
     if has_certificate:
         files = {"ca_file": CA_FILE, "cert_file": CERTIFICATE_FILE, "key_file": KEY_FILE}
         paths = {key: str(directory / name) for key, name in files.items()}
-        scheme, tls = "https", {"tls_config": {**paths, "server_name": MEMBER_HOST}}
+        scheme = "https"
+        tls = {"tls_config": {**paths, "server_name": MEMBER_HOST}}
     discovery = [
         {"url": f"{scheme}://{address}{TARGETS_PATH}?role={role}", "refresh_interval": "10s", **tls}
         for role in (IdentityKind.MASTER, IdentityKind.AGENT)
@@ -129,7 +131,8 @@ async def _write_certificate(
     masters: Masters, own: OwnIdentity, addresses: list[str], directory: Path, user: str
 ) -> None:
     """Write the certificate of a viewer: the caller's, or that of `user`. Raises CannotEnroll."""
-    key, enrolled = own.private_key, None
+    key = own.private_key
+    enrolled = None
     if own.identity.kind is IdentityKind.USER:
         enrolled = await renew(key, own.authorities_pem, addresses)
     if enrolled is None or enrolled.level == Level.ADMIN:  # A master's owner is an administrator.

@@ -122,7 +122,8 @@ def format_diagnosis(diagnosis: Diagnosis, now_ms: int) -> Iterator[str]:
 
 
 def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
-    masters, summary = diagnosis.masters, diagnosis.summary
+    masters = diagnosis.masters
+    summary = diagnosis.summary
     healthy = f"{sum(each.healthy for each in masters)} of {len(masters)} masters healthy"
     if diagnosis.can_commit:
         tolerance = f"failure tolerance {diagnosis.failure_tolerance}"

@@ -183,7 +183,8 @@ def _run(options: Options, new_fault: Callable[[Masters], Fault]) -> None:
     else:
         print(f"{action}: {len(rounds)} of {options.times} rounds done")
         for stage, values in stages.items():
-            p50_s, p99_s = median(values), nearest_rank(values, 0.99)
+            p50_s = median(values)
+            p99_s = nearest_rank(values, 0.99)
             print(f"  time to {stage:8}  p50 {p50_s:.3f} s   p99 {p99_s:.3f} s")
         print(f"  tasks {total}")
     if total:
@@ -219,7 +220,8 @@ def _confirm(action: str, *, is_confirmed: bool) -> None:
 
 async def _drill(masters: Masters, fault: Fault, options: Options, rounds: list[Round]) -> None:
     """Run the rounds until one affects a task, and remove the canary whatever happens."""
-    task, is_terminated = asyncio.current_task(), asyncio.Event()
+    task = asyncio.current_task()
+    is_terminated = asyncio.Event()
     assert task is not None
 
     def terminate() -> None:

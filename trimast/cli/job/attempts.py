@@ -41,7 +41,9 @@ def attempts(
 
 
 def _row(attempt: Row) -> Row:
-    peak, cpu_ms, signal = attempt["peak_memory_bytes"], attempt["cpu_ms"], attempt["signal"]
+    peak = attempt["peak_memory_bytes"]
+    cpu_ms = attempt["cpu_ms"]
+    signal = attempt["signal"]
     return {
         "task": attempt["task_id"],
         "decides": attempt["is_deciding"],

@@ -281,10 +281,8 @@ def _print(shown: Row) -> None:
     for topic, text in describe_report(row, shown) if is_whole else ():
         print(printable(f"  {topic + ':':<11}{text}"))
     if is_whole and row["failed"] and row["count"] > 1:
-        name, number = (
-            row["name"],
-            shown["failure_groups"][0]["number"] if shown["failure_groups"] else 0,
-        )
+        name = row["name"]
+        number = shown["failure_groups"][0]["number"] if shown["failure_groups"] else 0
         print(f"  see one failure: trimast logs {name}.{number}")
         print(f"  retry its group: trimast job retry {name} --like {number}")
     for each in shown["instances"]:

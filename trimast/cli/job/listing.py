@@ -76,6 +76,7 @@ def _find_reason(client: JobApi, name: str) -> str:
 
 
 def _row(job: Row, now_ms: int) -> Row:
-    start_ms, end_ms = job["submitted_at_ms"], job["ended_at_ms"]
+    start_ms = job["submitted_at_ms"]
+    end_ms = job["ended_at_ms"]
     took = None if end_ms is None else format_duration(end_ms - start_ms)
     return {**job, "age": format_duration(now_ms - start_ms), "took": took}

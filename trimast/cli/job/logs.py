@@ -91,7 +91,8 @@ def logs(
 def _print_outputs(
     client: JobApi, found: JobLocations, out: Path | None, *, is_stderr: bool, is_partial: bool
 ) -> None:
-    job, errors = found.job, dict[int, bytes]()
+    job = found.job
+    errors = dict[int, bytes]()
     contents, gaps = outputs.collect(found, "stderr" if is_stderr else "stdout")
     if not is_stderr and out is None:
         is_single = sum(len(each.numbers) for each in found.locations) == 1
@@ -201,14 +202,16 @@ class _Follower:
 
     def follow(self, name: str) -> tuple[JobLocations, Gaps]:
         """Return when the job has finished, with the instances whose output is incomplete."""
-        is_first, complete = True, set[int]()
+        is_first = True
+        complete = set[int]()
         for shown in self._client.follow(name, self._number, FOLLOW_INTERVAL_S):
             found = locate(self._client, shown["job"]["name"], self._number)
             job = found.job
             self._is_single = self._number is not None or job["count"] == 1
             if is_first and all(each.attempt is None for each in found.locations):
                 _print_message(f"{job['name']} is waiting; see: trimast explain {job['name']}")
-            is_first, is_last = False, is_over(shown, self._number)
+            is_first = False
+            is_last = is_over(shown, self._number)
             # An unreachable agent would delay the output of the others.
             asked = [
                 replace(each, numbers=[n for n in each.numbers if n not in complete])
@@ -236,7 +239,8 @@ class _Follower:
         gaps = outputs.read_files(found, BOTH_STREAMS, consume, is_listing=True)
         gaps.by_reason.pop(TRUNCATED, None)  # What counts is what the tails have missed.
         for location, file in sorted(files, key=lambda e: (e[1].path != "stdout", e[1].number)):
-            key, tail = (file.number, file.attempt, file.path), None
+            key = (file.number, file.attempt, file.path)
+            tail = None
             if file.fence and key not in self._copied:
                 tail = self._update(found.job["name"], location, file)
             if tail is None or (tail.error and location.is_stored):
@@ -252,10 +256,12 @@ class _Follower:
         key = (file.number, file.attempt, file.path)
         if key in self._copied:
             return self._copied[key]
-        tail, position = self._tails.get((file.number, file.path)), 0
+        tail = self._tails.get((file.number, file.path))
+        position = 0
         if tail is not None and tail.file.attempt == file.attempt:
             position = tail.output.position
-        rest, location = bytearray(), replace(location, numbers=[file.number])
+        rest = bytearray()
+        location = replace(location, numbers=[file.number])
         error = copy_rest(job, location, file.path, position, rest.extend)
         if error not in (None, TRUNCATED):
             return error
@@ -306,7 +312,8 @@ class _Follower:
 
     def _write(self, tail: _Tail, data: bytes, *, is_last: bool) -> None:
         """Print data. Several instances print only whole lines, so that these do not mix."""
-        data, tail.partial = tail.partial + data, b""
+        data = tail.partial + data
+        tail.partial = b""
         end = data.rfind(b"\n") + 1
         if not (is_last or self._is_single or len(data) - end > LINE_BYTES_MAX):
             data, tail.partial = data[:end], data[end:]

@@ -84,7 +84,8 @@ class JobWatch:
 
     def wait_for_rollout(self, version: int | None = None) -> int:
         """Wait until the rollout of a service is over, and return 0 or else 1."""
-        explained_s, job = time.monotonic(), dict[str, Any]()
+        explained_s = time.monotonic()
+        job = dict[str, Any]()
         try:
             for shown in self._client.follow_rollout(self._name, version):
                 job = shown["job"]
@@ -181,7 +182,8 @@ class JobWatch:
     def _finish_attempt(self, *, is_last: bool) -> None:
         """Print the rest of the output of the attempt that has terminated."""
         assert self._streams is not None
-        streams, self._streams = self._streams, None
+        streams = self._streams
+        self._streams = None
         if self._is_unreachable and not is_last:
             streams.stop()  # Do not make the next attempt wait for a timeout.
             return
@@ -230,7 +232,8 @@ class JobWatch:
 
     def _report_result(self, shown: Row) -> None:
         """Print why the job has failed, unless its only command has simply exited."""
-        job, failures = shown["job"], shown["failures"]
+        job = shown["job"]
+        failures = shown["failures"]
         if job["state"] == "done":
             return
         if job["count"] > 1 and job["failed"]:
@@ -239,7 +242,8 @@ class JobWatch:
                 _print_message(describe_group(self._name, group))
         remedies: dict[str, None] = {}
         for failure in failures[:FAILURES_SHOWN]:
-            message, exit_code = failure["message"], failure["exit_code"] or 0
+            message = failure["message"]
+            exit_code = failure["exit_code"] or 0
             if job["count"] == 1 and message and not _OWN_EXIT.fullmatch(message):
                 _print_message(message)
             is_missing = exit_code == COMMAND_NOT_FOUND or "No such file" in message
@@ -254,7 +258,8 @@ class JobWatch:
             _print_message(f"{self._name} was cancelled: {job['reason']}")
 
     def _show_counts(self, job: Row, calls: Row | None) -> None:
-        total, failed = (calls or job)["count"], (calls or job)["failed"]
+        total = (calls or job)["count"]
+        failed = (calls or job)["failed"]
         counts = f"{(calls or job)['done']} of {total} {'calls ' * bool(calls)}done"
         if job["is_service"]:
             counts = f"{job['healthy']} of {total} healthy"

@@ -27,7 +27,8 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     The script need not be executable, and is uploaded if the task would not find it.
     """
     program, *arguments = fields["command"]
-    text, job = _read_script(program), dict(fields)
+    text = _read_script(program)
+    job = dict(fields)
     if _ARRAY_INDEX in _read_script(_script_of(fields["command"])) and is_job_array(fields):
         job["env"] = {_ARRAY_INDEX: "{}", **fields.get("env", {})}
     is_script = text.startswith("#!") or program.endswith((*_SUFFIXES, ".py")) or _DIRECTIVE in text
@@ -82,7 +83,8 @@ def describe_directives(command: list[str], options: Mapping[str, bool]) -> str 
         options: those of `trimast submit`; see `list_options`.
     """
     script = _script_of(command)
-    equivalents, notes = list[str](), list[str]()
+    equivalents = list[str]()
+    notes = list[str]()
     for words in _directives_in(_read_script(script)):
         try:
             translated = list(translate(words, options))

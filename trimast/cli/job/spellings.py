@@ -84,7 +84,9 @@ def translate(
     Raises:
         NoEquivalent
     """
-    left, wrapped, has_command = list(arguments), list[str](), False
+    left = list(arguments)
+    wrapped = list[str]()
+    has_command = False
     while left and left[0] != "--" and (is_interspersed or left[0].startswith("-")):
         argument = left.pop(0)
         if not argument.startswith("-"):

@@ -173,11 +173,14 @@ class TerminalInput:
     ) -> None:
         if self._has_read_pipe:
             raise Failed("the restarted task cannot get its input again, because it has a terminal")
-        path, size = f"{path}/terminal", terminal_size()
+        path = f"{path}/terminal"
+        size = terminal_size()
         if _post(agent, path, b"", stop, columns=size[0], rows=size[1]) is None:
             return
         is_terminal = self._reads_stdin and os.isatty(STDIN)
-        offset, is_open, data = 0, self._reads_stdin, b"" if self._reads_stdin else _END_OF_INPUT
+        offset = 0
+        is_open = self._reads_stdin
+        data = b"" if self._reads_stdin else _END_OF_INPUT
         if is_terminal:
             self._enter_raw_mode(stop)
         while not stop.is_set():
@@ -186,12 +189,14 @@ class TerminalInput:
                 end = _post(agent, path, data, stop, offset=offset, columns=size[0], rows=size[1])
                 if end is None:
                     return
-                data, offset = data[end - offset :], end
+                data = data[end - offset :]
+                offset = end
             elif not is_open:
                 stop.wait(POLL_S)
             elif (typed := _read_available(STDIN, stop)) is not None:
                 self._has_read_pipe = not is_terminal
-                data, is_open = typed or _END_OF_INPUT, bool(typed)
+                data = typed or _END_OF_INPUT
+                is_open = bool(typed)
 
     def _enter_raw_mode(self, stop: Event) -> None:
         """Forward all keys, including Ctrl-C, while the task is running."""

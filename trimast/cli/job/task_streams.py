@@ -115,7 +115,9 @@ class TaskStreams:
         Thread(target=run, daemon=True).start()
 
     def _follow(self, connection: AgentConnection) -> None:
-        version, pause_s, reached_s = "", FIRST_PAUSE_S, time.monotonic()
+        version = ""
+        pause_s = FIRST_PAUSE_S
+        reached_s = time.monotonic()
         # Most tasks that finish quickly do so within the first pause, and need no blocking query.
         while not self._stop.wait(pause_s):
             try:

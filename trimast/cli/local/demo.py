@@ -123,7 +123,10 @@ class Tally:
 
 
 def read_tally(ledger: Path) -> Tally:
-    begun, ended, words, begun_s = Counter[str](), Counter[str](), 0, list[float]()
+    begun = Counter[str]()
+    ended = Counter[str]()
+    words = 0
+    begun_s = list[float]()
     lines = ledger.read_text(encoding="utf-8").splitlines() if ledger.exists() else []
     for line in lines:
         what, name, value = line.split()
@@ -197,7 +200,8 @@ async def run_demo(directory: Path, console: Console) -> Result:
                 job = await follow()
     counted_in_s = time.monotonic() - start_s
     expected = await asyncio.to_thread(count_locally, packages)
-    tally, failed = read_tally(ledger), job["failed"]
+    tally = read_tally(ledger)
+    failed = job["failed"]
     return Result(len(packages), failed, tally, expected, failover, counted_in_s)
 
 

@@ -66,7 +66,9 @@ def init(
     """
     if (ca_cert or ca_key) if backup else key_file:
         raise InvalidUsage("--key-file needs --restore, and --restore uses the CA in the backup")
-    expected, cluster, restored = cluster, "trimast" if cluster is None else cluster, None
+    expected = cluster
+    cluster = "trimast" if cluster is None else cluster
+    restored = None
     if not is_name(cluster):
         raise InvalidUsage(
             f"{cluster!r} is not a valid name: use letters, digits, '.', '_' and '-'"
@@ -78,7 +80,8 @@ def init(
     _require_no_master(here)
     endpoint = choose_endpoint(address, bind)
     here.check_ports(endpoint)
-    addresses, replaced = here.master_addresses(endpoint.advertised), None
+    addresses = here.master_addresses(endpoint.advertised)
+    replaced = None
     with ExitStack() as undo:
         undo.callback(_remove_master, here, here.read_settings())
         if backup is not None:

@@ -85,7 +85,8 @@ def _follow_cluster(address: str) -> None:
     for known in known_clusters():
         if known.directory.parent != clusters_directory():
             continue  # It is the identity of a master.
-        key, trusted = load_or_create_key(known.directory), read_authorities(known.directory)
+        key = load_or_create_key(known.directory)
+        trusted = read_authorities(known.directory)
         try:
             enrolled = run_async(partial(renew, key, trusted, [address]))
         except EnrollmentRefused as error:

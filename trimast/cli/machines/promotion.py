@@ -69,7 +69,8 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
 def _promote(masters: Masters, own: Member, replaced: str) -> bool:
     """Add this master and waiting ones to the voters, and return whether it is a voter now."""
     voting, waiting = _voting_and_waiting(masters, own["id"])
-    add, remove = list[Member](), list[str]()
+    add = list[Member]()
+    remove = list[str]()
     if own["id"] not in voting and not replaced:
         add = _for_odd_number(voting, [own, *waiting])
         if not add:
@@ -81,7 +82,8 @@ def _promote(masters: Masters, own: Member, replaced: str) -> bool:
             )
             return False
     elif replaced in voting and replaced != own["id"]:
-        add, remove = [own], [replaced]
+        add = [own]
+        remove = [replaced]
     elif own["id"] not in voting:
         raise InvalidUsage(f"{replaced} is not one of the masters {', '.join(sorted(voting))}")
     if add:

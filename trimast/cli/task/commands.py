@@ -93,7 +93,8 @@ def logs(
         begun.append((row["id"], output))
         # Determine the end first, because a task may write faster than this can print.
         _copy(output, until=output.written_bytes())
-        is_over, looked_s = not follow, time.monotonic()
+        is_over = not follow
+        looked_s = time.monotonic()
         while not is_over:
             time.sleep(FOLLOW_POLL_S)
             if time.monotonic() - looked_s >= STATE_POLL_S:
@@ -246,7 +247,8 @@ def _copy(output: TaskOutput, *, until: int | None = None) -> None:
     missed = output.missed_bytes
     while (until is None or output.position < until) and (piece := output.read()):
         if output.missed_bytes > missed:
-            lost, missed = output.missed_bytes - missed, output.missed_bytes
+            lost = output.missed_bytes - missed
+            missed = output.missed_bytes
             _note_rotated(lost)
         sys.stdout.buffer.write(piece)
     sys.stdout.buffer.flush()

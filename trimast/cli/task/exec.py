@@ -216,7 +216,8 @@ async def _forward_output(agent: aiohttp.ClientWebSocketResponse) -> dict[str, A
 async def _forward_input(agent: aiohttp.ClientWebSocketResponse) -> None:
     """Forward keystrokes until the user detaches."""
     keys: asyncio.Queue[bytes] = asyncio.Queue()
-    loop, stdin = asyncio.get_running_loop(), sys.stdin.fileno()
+    loop = asyncio.get_running_loop()
+    stdin = sys.stdin.fileno()
     loop.add_reader(stdin, lambda: keys.put_nowait(os.read(stdin, TERMINAL_CHUNK_BYTES)))
     kept = b""
     try:

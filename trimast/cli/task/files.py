@@ -100,9 +100,11 @@ def _print_entries(entries: list[dict[str, Any]], as_json: bool) -> None:
 def _describe_stored(name: str, file: StoredFile | None) -> dict[str, Any]:
     """Return an entry like those of an agent. A store keeps neither owners nor times."""
     if file is None:
-        mode, size = stat.S_IFDIR | 0o755, 0
+        mode = stat.S_IFDIR | 0o755
+        size = 0
     else:
-        mode, size = (stat.S_IFLNK if file.link else stat.S_IFREG) | file.mode & 0o777, file.size
+        mode = (stat.S_IFLNK if file.link else stat.S_IFREG) | file.mode & 0o777
+        size = file.size
     return {**dict.fromkeys(COLUMNS), "path": name, "mode": stat.filemode(mode), "size": size}
 
 

@@ -82,7 +82,8 @@ class TaskOutput:
         """Continue at the last `lines` lines. Raises Failed."""
         chunk = self._read(0, 0)
         self._dropped = self._position = chunk.dropped_bytes
-        begin, found = chunk.file_bytes, 0
+        begin = chunk.file_bytes
+        found = 0
         while begin > 0:
             length = min(PIECE_BYTES, begin)
             data = self._read(begin - length, length).data

@@ -91,8 +91,11 @@ def _call_all(
     if return_exceptions:
         options["labels"] = {**(options.get("labels") or {}), RETURNS_EXCEPTIONS: "true"}
     job, count = _submit(function, items, name=name, **options)
-    cluster, bar = connect(job.masters), ProgressBar(name, len(items), is_shown=progress)
-    left, with_output, reason = len(items), 0, "its map was interrupted"
+    cluster = connect(job.masters)
+    bar = ProgressBar(name, len(items), is_shown=progress)
+    left = len(items)
+    with_output = 0
+    reason = "its map was interrupted"
     has_failed = False
     try:
         for outcomes in Receiver(cluster, job, len(items), count).batches():

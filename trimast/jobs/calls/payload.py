@@ -155,7 +155,8 @@ def _rebuild_exception(kind: Any, arguments: tuple[Any, ...], attributes: dict[s
 
 def _with_source(frame: re.Match[str]) -> str:
     """Add the source line to a traceback frame, since agents lack this program's source."""
-    number, name = int(frame[1]), frame[2]
+    number = int(frame[1])
+    name = frame[2]
     code = getattr(getattr(sys.modules["__main__"], name, None), "__code__", None)
     if code is None:
         return frame[0]

@@ -49,7 +49,9 @@ class Receiver:
             ResultsMissing: Outcomes are lost, or on an agent that stays unreachable.
             ClusterError: The masters were unreachable for longer than UNREACHABLE_TIMEOUT_S.
         """
-        poll_s, name, is_reachable = POLL_FIRST_S, self._job.name, True
+        poll_s = POLL_FIRST_S
+        name = self._job.name
+        is_reachable = True
         reached_s = complete_s = time.monotonic()
         while self._missing:
             try:
@@ -88,7 +90,8 @@ class Receiver:
 
         # A running instance on an unreachable agent will be replaced.
         readable = [e for e in found.locations if e.is_decided or e.agent_state == "active"]
-        asked, self._agents = JobLocations(found.job, readable), len(readable)
+        asked = JobLocations(found.job, readable)
+        self._agents = len(readable)
         problems = read_files(asked.only(self._missing.keys() - self._read), f"{RESULTS}*", keep)
         problems.merge(read_files(asked.only(self._read), f"{RESULTS}*", note, is_listing=True))
         for path, numbers in listed.items():
@@ -108,7 +111,8 @@ class Receiver:
     def _close_finished(self, left: JobLocations, problems: Gaps) -> tuple[list[Outcome], Gaps]:
         """Return the calls that finished instances have not made, and those that cannot be read."""
         outcomes: list[Outcome] = []
-        gaps, reasons = Gaps(is_transient=problems.is_transient), problems.by_number
+        gaps = Gaps(is_transient=problems.is_transient)
+        reasons = problems.by_number
         for location in left.locations:
             for number in location.numbers:
                 if location.state == "done" or (location.is_decided and number in reasons):

@@ -54,7 +54,8 @@ def indexes_of(total: int, count: int, number: int) -> range:
 
 
 def main() -> None:
-    sandbox, number = os.environ["MESOS_SANDBOX"], int(os.environ["TRIMAST_TASK_NUMBER"])
+    sandbox = os.environ["MESOS_SANDBOX"]
+    number = int(os.environ["TRIMAST_TASK_NUMBER"])
     with ZipFile(os.path.join(sandbox, ARCHIVE)) as archive:
         settings: dict[str, Any] = pickle.loads(archive.read("settings"))
     here = ".".join(map(str, sys.version_info[:2]))
@@ -64,7 +65,8 @@ def main() -> None:
             " choose another one with `python`"
         )
     indexes = indexes_of(settings["total"], settings["count"], number)
-    writer, child = Writer(sandbox), None
+    writer = Writer(sandbox)
+    child = None
     for index in indexes:
         for retry in range(settings["retries"] + 1):
             if child is None or child.has_exited or retry:  # The call may have changed its item.
@@ -141,12 +143,15 @@ class Relay:
     def __init__(self, target: int) -> None:
         self.source, self.inlet = os.pipe()
         os.set_blocking(self.source, False)
-        self.target, self.tail, self._label = target, b"", b""
+        self.target = target
+        self.tail = b""
+        self._label = b""
 
     def begin(self, label: bytes) -> None:
         if self.tail and not self.tail.endswith(b"\n"):
             self.write(b"\n")
-        self.tail, self._label = b"", label
+        self.tail = b""
+        self._label = label
 
     def copy(self) -> None:
         with suppress(BlockingIOError):
@@ -221,7 +226,9 @@ class Child:
             else:
                 logged = self._describe_exit()
             tail = stderr.tail.decode(errors="replace").partition(f'  File "{__file__}"')[0]
-            kind, data, text = CRASHED, b"", f"{logged}\n{tail}"
+            kind = CRASHED
+            data = b""
+            text = f"{logged}\n{tail}"
         for relay in self._relays:
             relay.begin(b"[%d] " % index)
         if logged:
@@ -245,7 +252,8 @@ class Child:
         """Return the next message, or None after an exit, a kill for memory or the timeout."""
         deadline_s = time.monotonic() + (float("inf") if timeout_s is None else timeout_s)
         sources = [self._socket.fileno(), *(relay.source for relay in self._relays)]
-        data, poll_s = bytearray(), _POLL_S
+        data = bytearray()
+        poll_s = _POLL_S
         while True:
             self._writer.write_if_due()
             ready = select.select(sources, (), (), poll_s)[0]
@@ -255,7 +263,8 @@ class Child:
                     part = self._socket.recv(1 << 18)
                 data += part
                 if not part:  # It is exiting.
-                    sources, poll_s = sources[1:], 0.002
+                    sources = sources[1:]
+                    poll_s = 0.002
             else:  # Its own children may hold the socket.
                 self._exit = _reap(self._pid, os.WNOHANG)
             for relay in self._relays:
@@ -332,7 +341,9 @@ def serve_calls(
     own = getattr(function, "func", function)
     if getattr(own, "__module__", "") == "__main__" and hasattr(own, "__globals__"):
         vars(script).update(own.__globals__, **{own.__name__: own})
-    message, own_pid, directory = b"", os.getpid(), os.getcwd()
+    message = b""
+    own_pid = os.getpid()
+    directory = os.getcwd()
     while os.getpid() == own_pid:  # A call may have forked.
         with suppress(Exception):  # A call may have closed or replaced them.
             sys.stdout.flush()

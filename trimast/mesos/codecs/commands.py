@@ -15,7 +15,8 @@ def command_from_proto(
     """Convert a command. With `has_image`, it may be empty to run the image's entry point."""
     if not message.value and (message.shell or not has_image):
         raise BadMessage(f"{whose}'s command has no value")
-    value, arguments = message.value, tuple(message.arguments)
+    value = message.value
+    arguments = tuple(message.arguments)
     environment = tuple(map(_variable, message.environment.variables))
     for text in (value, *arguments):
         if error := validate_argument(text):

@@ -281,7 +281,8 @@ def _device(parameter: mesos_pb2.Parameter) -> str:
 
 
 def _parameter(parameter: mesos_pb2.Parameter) -> tuple[str, str]:
-    key, value = parameter.key, parameter.value
+    key = parameter.key
+    value = parameter.value
     if not _PARAMETER.fullmatch(key):
         raise BadMessage(f"Task's docker has a parameter whose key is not an option: {key[:80]!r}")
     if key == _VOLUME_KEY and not _VOLUME_NAME.fullmatch(value.partition(":")[0]):
@@ -315,7 +316,8 @@ def _named_volume(message: mesos_pb2.Volume) -> str:
             raise BadMessage(f"Task's docker_volume uses {field.name}, which is not supported yet")
     if source.docker_volume.driver not in _LOCAL_DRIVERS:
         raise BadMessage("Task's docker_volume must have the driver 'local', or none")
-    name, path = source.docker_volume.name, message.container_path
+    name = source.docker_volume.name
+    path = message.container_path
     if not _VOLUME_NAME.fullmatch(name) or not path.startswith("/") or ":" in path:
         raise BadMessage(f"Task's docker_volume must have a name and an absolute path: {name!r}")
     return f"{name}:{path}" + (":ro" if message.mode == mesos_pb2.Volume.RO else "")

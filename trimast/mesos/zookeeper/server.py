@@ -89,7 +89,8 @@ class ZooKeeperServer:
 
     async def publish(self, nodes: Nodes) -> None:
         """Serve these nodes from now on, and notify the clients that watch for the change."""
-        before, self._nodes = self._nodes, nodes
+        before = self._nodes
+        self._nodes = nodes
         self._is_open = True
         sessions = list(self._sessions.items())
         for start in range(0, len(sessions), BATCH):
@@ -132,7 +133,9 @@ class ZooKeeperServer:
         session = self._sessions[writer] = Session()
         async with asyncio.timeout(FIRST_REQUEST_MAX_S):
             first = RequestReader(await _next_request(reader))
-        _version, seen_epoch, wanted_ms = first.int32(), first.int64(), first.int32()
+        _version = first.int32()
+        seen_epoch = first.int64()
+        wanted_ms = first.int32()
         session_id = first.int64() or self._random.randrange(1, 1 << 63)
         first.buffer()
         if seen_epoch > self._nodes.epoch:
@@ -214,8 +217,10 @@ class Session:
     def respond(self, request: bytes, nodes: Nodes) -> list[bytes]:
         """Return the responses to a request, in order. Raises BadRequest."""
         reading = RequestReader(request)
-        xid, kind = reading.int32(), reading.int32()
-        error, body = Error.NONE, b""
+        xid = reading.int32()
+        kind = reading.int32()
+        error = Error.NONE
+        body = b""
         events: list[bytes] = []
         match kind:
             case Request.PING | Request.AUTHENTICATE:
@@ -249,7 +254,8 @@ class Session:
         return [wire.event(kind, path) for kind, path in events]
 
     def _read(self, kind: Request, reading: RequestReader, nodes: Nodes) -> tuple[Error, bytes]:
-        path, is_watched = reading.text(), reading.flag()
+        path = reading.text()
+        is_watched = reading.flag()
         is_there = path in nodes.data
         if is_watched and (is_there or kind is Request.EXISTS):
             is_of_children = kind in {Request.GET_CHILDREN, Request.GET_CHILDREN_2}
@@ -270,11 +276,9 @@ class Session:
     def _renew_watches(self, reading: RequestReader, nodes: Nodes) -> list[bytes]:
         """Restore the watches of a reconnected client, given the last epoch that it saw."""
         seen_epoch = reading.int64()
-        data_watches, exist_watches, child_watches = (
-            reading.texts(),
-            reading.texts(),
-            reading.texts(),
-        )
+        data_watches = reading.texts()
+        exist_watches = reading.texts()
+        child_watches = reading.texts()
         events: list[tuple[Event, str]] = []
         for path in data_watches:
             # The node is unchanged, because each leader has a separate node.

@@ -91,7 +91,8 @@ def texts(values: list[str]) -> bytes:
 
 
 def stat(nodes: Nodes, path: str) -> bytes:
-    changed, children = nodes.changed_at(path), nodes.children(path)
+    changed = nodes.changed_at(path)
+    children = nodes.children(path)
     size = len(nodes.data[path])
     return _STAT.pack(changed, changed, 0, 0, 0, changed, 0, 0, size, len(children), changed)
 

@@ -24,7 +24,9 @@ def parse_array(text: str) -> tuple[list[int], int | None]:
         raise ValueError("the limit after % must be at least 1")
     indexes: list[int] = []
     for found in re.finditer(_RANGE, ranges):
-        first, last, step = int(found[1]), int(found[2] or found[1]), int(found[3] or 1)
+        first = int(found[1])
+        last = int(found[2] or found[1])
+        step = int(found[3] or 1)
         if last < first or not step:
             raise ValueError(f"the range {found[0]} must ascend, with a step of at least 1")
         more = range(first, last + 1, step)

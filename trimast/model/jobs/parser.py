@@ -60,7 +60,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         ValueError: names the field that is unknown or invalid, and the remedy.
     """
     spec = load_spec(JobSpec, fields)
-    container, ports = build_container(spec), len(spec.publish) + spec.ports
+    container = build_container(spec)
+    ports = len(spec.publish) + spec.ports
     health, health_port = _build_health(spec.health, ports) if spec.health else (None, None)
     template = _build_template(spec, container, health)
     allocated = sum(not each.host_port for each in container.port_mappings) if container else 0
@@ -218,7 +219,8 @@ def _build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
     resources = scalars({"cpus": spec.cpus, **({"mem": memory} if memory else {}), **gpus}) + other
     if limit is None:
         return resources, () if is_requested else (("mem", None),)
-    request_milli, limit_milli = resources.amounts.scalar_milli("mem"), round(limit * 1000)
+    request_milli = resources.amounts.scalar_milli("mem")
+    limit_milli = round(limit * 1000)
     if limit_milli < request_milli:
         raise ValueError(
             f"memory_limit: must be at least `memory` ({request_milli / 1000:.10g} MiB),"
@@ -248,7 +250,8 @@ def _build_secret(given: str | SecretSpec) -> SecretUse:
                 " with: trimast secret set NAME"
             )
         given = SecretSpec(name=name, **({kind: value} if colon else {}))
-    name, file = given.name, given.file
+    name = given.name
+    file = given.file
     if error := validate_secret_name(name):
         raise ValueError(f"a name {error}")
     if file is not None and validate_secret_name(file):

@@ -128,9 +128,11 @@ def _validate_confined(labels: _Labels) -> str | None:
 def _names_hosts(rule: str) -> bool:
     """Return whether each alternative of a rule requires a literal host name."""
     # For each open parenthesis: whether all its earlier alternatives do, and the current one.
-    levels, position = [[True, False]], 0
+    levels = [[True, False]]
+    position = 0
     while found := _TOKEN.match(rule, position):
-        token, position = found[1], found.end()
+        token = found[1]
+        position = found.end()
         if token == "(":
             levels.append([True, False])
         elif token == ")" and len(levels) > 1:

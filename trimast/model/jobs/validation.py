@@ -84,7 +84,8 @@ def check_job(job: JobInfo) -> None:
 
 
 def _check_scale(job: JobInfo) -> None:
-    scale, example = job.scale, "(example: scale = {min = 2, max = 20, cpu = 0.6})"
+    scale = job.scale
+    example = "(example: scale = {min = 2, max = 20, cpu = 0.6})"
     if scale is None:
         return
     if not job.is_service or job.is_gang or job.items:
