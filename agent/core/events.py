@@ -224,7 +224,7 @@ class GpusChecked(Value):
 
     Attributes:
         broken: The GPUs that must not get new tasks.
-        places: The known topology path of each GPU; see `gpus.py`.
+        topology: The known topology path of each GPU; see `gpus.py`.
     """
 
     broken: tuple[BrokenGpu, ...]

@@ -27,7 +27,10 @@ def _print_version(context: click.Context, _option: click.Parameter, is_requeste
     commands_by_title=TOP_LEVEL,
     shortcuts=SHORTCUTS,
     hints=HINTS,
-    epilog="Shell completion: trimast completion --help",
+    epilog=(
+        "The commands of `cluster` and `auth` also work alone: trimast backup, trimast token.\n\n"
+        "Shell completion: trimast completion --help"
+    ),
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
 @click.option(

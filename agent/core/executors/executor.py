@@ -41,7 +41,7 @@ class Executor:
         is_recovered: True if it predates an agent restart and has not subscribed since.
         ending: Set once it was asked to shut down.
         is_resized: True if its tasks have changed since its limits were set.
-        verdict: Why the agent killed it, for the reports about its tasks.
+        failure_reason: Why the agent killed it, for the reports about its tasks.
     """
 
     key: ExecutorKey

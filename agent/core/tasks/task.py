@@ -119,7 +119,7 @@ class Kill:
     Attributes:
         due_ms: When SIGKILL follows.
         by_order: True if a framework killed the task, False if the agent did.
-        verdict: Why the agent killed the task, unless it did so because it is stopping.
+        failure_reason: Why the agent killed the task, unless it did so because it is stopping.
     """
 
     due_ms: int
