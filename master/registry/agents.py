@@ -37,24 +37,31 @@ class AdmitAgent(Command):
         info = self.info
         trusted = None
         if identity is not None:
-            first = info if known is None else known.info
-            trusted = (identity.trusted or AgentTraits()).completed(first.traits)
+            first_info = info if known is None else known.info
+            trusted = (identity.trusted or AgentTraits()).completed(first_info.traits)
             info = info.within(trusted)
         refusal = _validate_capacity(state, self.agent_id, info.resources)
         if refusal is not None:
             return refusal
-        state.agents[self.agent_id] = AgentRecord(
+        agent = AgentRecord(
             self.agent_id,
             info,
             AgentState.ACTIVE,
-            admitted_at_ms=known.admitted_at_ms if known else commit.at_ms,
+            admitted_at_ms=commit.at_ms,
             changed_at_ms=commit.at_ms,
-            drain=known.drain if known else None,
             claimed=None if info == self.info else self.info.traits,
-            last_port=known.last_port if known else 0,
-            broken_gpus=known.broken_gpus if known else (),
         )
+        if known is not None:
+            agent = replace(
+                agent,
+                admitted_at_ms=known.admitted_at_ms,
+                drain=known.drain,
+                last_port=known.last_port,
+                broken_gpus=known.broken_gpus,
+            )
+        state.agents[self.agent_id] = agent
         admit_machine(state, self.agent_id, info, commit.at_ms)
+        # This comes last, because the access state has no undo log.
         if identity is not None and trusted is not None:
             state.access.trust(identity, trusted)
         return APPLIED
@@ -121,7 +128,9 @@ class DrainAgent(Command):
         return APPLIED
 
     def __str__(self) -> str:
-        return f"{'activate' if self.drain is None else 'drain'} agent {self.agent_id}"
+        if self.drain is None:
+            return f"activate agent {self.agent_id}"
+        return f"drain agent {self.agent_id}"
 
 
 class RecordBrokenGpus(Command):
@@ -140,7 +149,7 @@ class RecordBrokenGpus(Command):
         return APPLIED
 
     def __str__(self) -> str:
-        numbers = ",".join(each.gpu for each in self.gpus)
+        numbers = ",".join(broken.gpu for broken in self.gpus)
         return f"broken GPUs of agent {self.agent_id}: {numbers or 'none'}"
 
 
@@ -188,8 +197,8 @@ class RemoveAgent(Command):
                 state.agents[agent_id] = replace(agent, is_removed=True, changed_at_ms=commit.at_ms)
             return APPLIED
         del state.agents[agent_id]
-        for kept in (state.used, state.reserved, state.volumes):
-            kept.pop(agent_id, None)
+        for by_agent in (state.used, state.reserved, state.volumes):
+            by_agent.pop(agent_id, None)
         return APPLIED
 
     def __str__(self) -> str:

@@ -21,12 +21,15 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
     """
     command = entry.command
     version = state.command_version
+    # Raft may still commit the proposal of a deposed leader, which was decided on an old state.
     if entry.epoch != state.epoch and not isinstance(command, BeginEpoch):
         return stale_epoch(state, entry.epoch)
+    # Start a new undo log, so that a rollback undoes only this command.
     state.changes.commit()
     try:
         state.command_version = max(version, command.since)
         state.at_ms = entry.at_ms
+        # The leader checked before it proposed, but owners and permissions may have changed since.
         if entry.is_enrolled and isinstance(command, OWNED_COMMANDS):
             error = validate_access(state, command, entry.by, state.grant_of(entry.by))
             if error is not None:
@@ -35,5 +38,6 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
         return command.apply(state, commit)
     except Exception:
         state.changes.rollback()
+        # The undo log covers only dicts.
         state.command_version = version
         raise

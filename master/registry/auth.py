@@ -75,7 +75,9 @@ class CreateToken(AccessCommand):
 
     @property
     def since(self) -> int:
-        return 2 if self.token.author or self.token.login_ms else 1
+        if self.token.author or self.token.login_ms:
+            return 2
+        return 1
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
         if not access.has_authority:
@@ -133,7 +135,9 @@ class EnrollIdentity(AccessCommand):
         wanted = self.identity
         token = access.tokens[self.token]
         known = access.identities.get((wanted.kind, wanted.name))
-        keys = wanted.keys if known is None else (*known.keys, *wanted.keys)
+        keys = wanted.keys
+        if known is not None:
+            keys = (*known.keys, *wanted.keys)
         access.put_identity(replace(wanted, keys=keys, enrolled_at_ms=at_ms, trusted=token.trusted))
         access.tokens[self.token] = replace(token, uses=token.uses - 1)
         [key] = wanted.keys
@@ -148,7 +152,9 @@ class EnrollIdentity(AccessCommand):
         if name is None or name[0] is not IdentityKind.MASTER:
             return None
         known = access.identities[name]
-        return known if self.identity.addresses not in {"", known.addresses} else None
+        if self.identity.addresses in {"", known.addresses}:
+            return None
+        return known
 
     def validate(self, access: AccessState, at_ms: int) -> Refused | None:
         """Return the refusal that the command would get at this time, or None.

@@ -112,11 +112,15 @@ class AccessState:
         if not self.has_authority:
             return None
         identity = self.identities.get((IdentityKind.AGENT, agent_id))
-        return "" if identity is None else identity.keys[0].hex()
+        if identity is None:
+            return ""
+        return identity.keys[0].hex()
 
     def grant_of(self, user: str) -> Grant | None:
         """Return the user's permissions, which are unrestricted without an authority."""
-        return self.grants.get(user) if self.has_authority else FULL_ACCESS
+        if not self.has_authority:
+            return FULL_ACCESS
+        return self.grants.get(user)
 
     def is_administrator(self, author: str) -> bool:
         """Return whether a name from the audit log is that of a master or an administrator."""
@@ -142,9 +146,9 @@ class AccessState:
                 self.version,
                 self.authorities_pem,
                 tuple(
-                    KnownIdentity(each.kind, each.name, each.keys)
-                    for each in self.identities.values()
-                    if each.kind is not IdentityKind.AGENT
+                    KnownIdentity(identity.kind, identity.name, identity.keys)
+                    for identity in self.identities.values()
+                    if identity.kind is not IdentityKind.AGENT
                 ),
                 tuple(self.grants.items()),
                 tuple(self.accounts.values()),
@@ -238,16 +242,16 @@ class AccessState:
     def copy(self) -> "AccessState":
         """Return a copy, which is cheap because records are immutable."""
         return AccessState(
-            self.authorities,
-            dict(self.identities),
-            dict(self.names_of_keys),
-            dict(self.tokens),
-            dict(self.grants),
-            self.version,
-            self.revoked_masters,
-            dict(self.revoked_users),
-            self.retired_masters,
-            dict(self.login_expiries),
-            dict(self.sessions),
-            dict(self.accounts),
+            authorities=self.authorities,
+            identities=dict(self.identities),
+            names_of_keys=dict(self.names_of_keys),
+            tokens=dict(self.tokens),
+            grants=dict(self.grants),
+            version=self.version,
+            revoked_masters=self.revoked_masters,
+            revoked_users=dict(self.revoked_users),
+            retired_masters=self.retired_masters,
+            login_expiries=dict(self.login_expiries),
+            sessions=dict(self.sessions),
+            accounts=dict(self.accounts),
         )

@@ -100,7 +100,9 @@ class ReleaseHold(JobCommand):
         return APPLIED
 
     def __str__(self) -> str:
-        return f"release {'the hold' if self.is_last else 'jobs'} after the restore"
+        if self.is_last:
+            return "release the hold after the restore"
+        return "release jobs after the restore"
 
     @property
     def weight(self) -> int:

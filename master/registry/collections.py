@@ -117,8 +117,8 @@ def undoable(value: Any, changes: UndoLog) -> Any:
         copy = UndoableCounter(changes)
     else:
         return value
-    for key, each in value.items():
-        dict.__setitem__(copy, key, undoable(each, changes))
+    for key, nested in value.items():
+        dict.__setitem__(copy, key, undoable(nested, changes))
     return copy
 
 

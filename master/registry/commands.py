@@ -33,8 +33,8 @@ def _is_command(value: Any) -> TypeGuard[type[Command]]:
 
 
 COMMANDS: Final = tuple(
-    each
+    member
     for subject in _SUBJECTS
-    for each in vars(subject).values()
-    if _is_command(each) and each.__module__ == subject.__name__
+    for member in vars(subject).values()
+    if _is_command(member) and member.__module__ == subject.__name__
 )

@@ -30,7 +30,12 @@ class AdmitFramework(Command):
         known = state.frameworks.get(framework_id)
         if known is None:
             state.frameworks[framework_id] = FrameworkRecord(
-                framework_id, info, FrameworkState.ACTIVE, 1, commit.at_ms, commit.at_ms
+                framework_id=framework_id,
+                info=info,
+                state=FrameworkState.ACTIVE,
+                subscription=1,
+                admitted_at_ms=commit.at_ms,
+                changed_at_ms=commit.at_ms,
             )
             return APPLIED
         if known.info.principal != info.principal:

@@ -25,7 +25,7 @@ class ScheduleMaintenance(Command):
         error = self.validate(state)
         if error is not None:
             return refused(RefusalReason.INVALID, error)
-        down = {each.machine for each in state.machines.values() if each.is_down}
+        down = {record.machine for record in state.machines.values() if record.is_down}
         for machine in list(state.machines):
             del state.machines[machine]
         for planned in self.machines:
@@ -34,11 +34,11 @@ class ScheduleMaintenance(Command):
         return APPLIED
 
     def validate(self, state: RegistryState) -> str | None:
-        planned = {each.machine for each in self.machines}
-        for each in state.machines.values():
-            if each.is_down and each.machine not in planned:
+        planned = {record.machine for record in self.machines}
+        for record in state.machines.values():
+            if record.is_down and record.machine not in planned:
                 reason = "is deactivated and cannot be removed from the schedule"
-                return f"Machine '{each.machine}' {reason}"
+                return f"Machine '{record.machine}' {reason}"
         return None
 
     def __str__(self) -> str:
@@ -67,15 +67,20 @@ class SetMachineMode(Command):
         return APPLIED
 
     def validate(self, state: RegistryState) -> str | None:
-        mode, way = ("DRAINING", "down") if self.is_down else ("DOWN", "up")
+        if self.is_down:
+            reason = "is not in DRAINING mode and cannot be brought down"
+        else:
+            reason = "is not in DOWN mode and cannot be brought up"
         for machine in self.machines:
             planned = state.machines.get(machine)
             if planned is None:
                 return f"Machine '{machine}' is not part of a maintenance schedule"
             if planned.is_down == self.is_down:
-                return f"Machine '{machine}' is not in {mode} mode and cannot be brought {way}"
+                return f"Machine '{machine}' {reason}"
         return None
 
     def __str__(self) -> str:
-        names = ", ".join(each.hostname or each.ip for each in self.machines)
-        return f"{'begin' if self.is_down else 'end'} maintenance of {names}"
+        names = ", ".join(machine.hostname or machine.ip for machine in self.machines)
+        if self.is_down:
+            return f"begin maintenance of {names}"
+        return f"end maintenance of {names}"

@@ -19,6 +19,7 @@ from trimast.master.registry.secrets import DeleteSecret, SetSecret, validate_se
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Verb, validate_permission, validate_run
+from trimast.model.command import Uri
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo
 
@@ -82,30 +83,40 @@ def bind_stored_files(state: RegistryState, info: JobInfo, uploader: str) -> Job
     command = info.template.command
     if not any(uri.is_stored for uri in command.uris):
         return info
-    known = state.jobs.records.get(info.name)
-    kept = {uri.checksum: uri.uploader for uri in (known.stored_uris if known else ())}
-    uris = tuple(
-        uri.uploaded_by(uri.uploader or kept.get(uri.checksum, uploader)) if uri.is_stored else uri
-        for uri in command.uris
-    )
-    return replace(info, template=replace(info.template, command=replace(command, uris=uris)))
+    uploaders = {uri.checksum: uri.uploader for uri in _stored_uris_of(state, info.name)}
+    uris: list[Uri] = []
+    for uri in command.uris:
+        if uri.is_stored:
+            uris.append(uri.uploaded_by(uri.uploader or uploaders.get(uri.checksum, uploader)))
+        else:
+            uris.append(uri)
+    command = replace(command, uris=tuple(uris))
+    return replace(info, template=replace(info.template, command=command))
 
 
 def validate_stored_files(state: RegistryState, info: JobInfo, user: str) -> str | None:
     """Return an error if a job would get a file that another user has uploaded, or None."""
-    known = state.jobs.records.get(info.name)
-    kept = {uri.content_name for uri in (known.stored_uris if known else ())}
+    kept = {uri.content_name for uri in _stored_uris_of(state, info.name)}
     for uri in info.template.command.uris:
         if uri.is_stored and uri.uploader not in ("", user) and uri.content_name not in kept:
             return f"uris: {user} may not use files of {uri.uploader}; send your own with --file"
     return None
 
 
+def _stored_uris_of(state: RegistryState, name: JobName) -> list[Uri]:
+    job = state.jobs.records.get(name)
+    if job is None:
+        return []
+    return job.stored_uris
+
+
 def _starts_tasks(command: ControlJob | ScaleJob | StopInstances) -> bool:
     """Return whether the command starts or restarts instances."""
     if isinstance(command, StopInstances):
         return command.reason is not StopReason.WITHDRAWN
-    return command.count > 0 if isinstance(command, ScaleJob) else command.action in _STARTING
+    if isinstance(command, ScaleJob):
+        return command.count > 0
+    return command.action in _STARTING
 
 
 def owner_of_task(state: RegistryState, framework_id: FrameworkId, task_id: TaskId) -> str:
@@ -113,7 +124,9 @@ def owner_of_task(state: RegistryState, framework_id: FrameworkId, task_id: Task
     if framework_id != JOBS:
         return owner_of_framework(state, framework_id)
     task = state.tasks.get(TaskKey(JOBS, task_id))
-    return owner_of_job(state, name_of_job(task_id)) if task is None else state.owner_of(task)
+    if task is None:
+        return owner_of_job(state, name_of_job(task_id))
+    return state.owner_of(task)
 
 
 def name_of_job(task_id: TaskId) -> JobName:
@@ -123,9 +136,13 @@ def name_of_job(task_id: TaskId) -> JobName:
 
 def owner_of_framework(state: RegistryState, framework_id: FrameworkId) -> str:
     framework = state.frameworks.get(framework_id) or state.completed_frameworks.get(framework_id)
-    return "" if framework is None else framework.info.principal
+    if framework is None:
+        return ""
+    return framework.info.principal
 
 
 def owner_of_job(state: RegistryState, name: JobName) -> str:
     job = state.jobs.records.get(name)
-    return "" if job is None else job.owner
+    if job is None:
+        return ""
+    return job.owner

@@ -32,8 +32,9 @@ class PoolInfo(Value):
 
     def shape_of(self, machine_id: str) -> AgentTraits:
         """Return the resources and attributes with which a machine must register."""
-        own = Attribute(POOL_ATTRIBUTE, self.name), Attribute(MACHINE_ATTRIBUTE, machine_id)
-        return AgentTraits("", self.resources, (*self.attributes, *own))
+        pool = Attribute(POOL_ATTRIBUTE, self.name)
+        machine = Attribute(MACHINE_ATTRIBUTE, machine_id)
+        return AgentTraits("", self.resources, (*self.attributes, pool, machine))
 
 
 class PoolRecord(Value):
@@ -101,4 +102,4 @@ class PoolMachine(Value):
 
 def find_attribute(attributes: tuple[Attribute, ...], name: str) -> str:
     """Return the value of an attribute, or "" if there is none."""
-    return next((each.text for each in attributes if each.name == name), "")
+    return next((attribute.text for attribute in attributes if attribute.name == name), "")

@@ -68,14 +68,19 @@ class RemovePool(Command):
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
         if self.name not in state.pools:
             return nothing(f"there is no pool {self.name}")
-        own = [each for each in state.pool_machines.values() if each.pool == self.name]
-        if any(each.stage is not Stage.RELEASED or each.id in state.agents for each in own):
+        machines = [
+            machine for machine in state.pool_machines.values() if machine.pool == self.name
+        ]
+        if any(
+            machine.stage is not Stage.RELEASED or machine.id in state.agents
+            for machine in machines
+        ):
             return invalid(
                 f"pool {self.name} still has machines; release them first: "
                 f"trimast pool set {self.name} --min 0 --max 0"
             )
-        for each in own:
-            del state.pool_machines[each.id]
+        for machine in machines:
+            del state.pool_machines[machine.id]
         del state.pools[self.name]
         return APPLIED
 
@@ -100,9 +105,14 @@ class RequestMachines(Command):
         at_ms = commit.at_ms
         if pool is None or any(name in known or name in state.agents for name, _ in self.machines):
             return invalid("the pool was removed, or an id is taken")
-        count = sum(e.pool == self.pool and e.stage is not Stage.RELEASED for e in known.values())
+        count = sum(
+            1
+            for machine in known.values()
+            if machine.pool == self.pool and machine.stage is not Stage.RELEASED
+        )
         if count + len(self.machines) > pool.info.max:
             return invalid(f"pool {self.pool} allows only {pool.info.max} machines")
+        # The access state has no undo log, so a changed copy replaces it at the end.
         access = state.access.copy()
         ends_at_ms = at_ms + pool.info.boot_timeout_ms + pool.info.hook_timeout_ms + TOKEN_MARGIN_MS
         for name, token in self.machines:
@@ -111,7 +121,14 @@ class RequestMachines(Command):
                 name, self.pool, shape, at_ms, at_ms, token=token, reason=self.reason
             )
             if token:
-                record = TokenRecord(token, IdentityKind.AGENT, name, 1, ends_at_ms, shape)
+                record = TokenRecord(
+                    digest=token,
+                    kind=IdentityKind.AGENT,
+                    name=name,
+                    uses=1,
+                    ends_at_ms=ends_at_ms,
+                    trusted=shape,
+                )
                 access.tokens[token] = record
         state.access = access
         return APPLIED
@@ -153,7 +170,9 @@ class MoveMachine(Command):
             machine, stage=stage, reason=self.reason, changed_at_ms=commit.at_ms
         )
         if agent is not None:
-            drain = None if stage is Stage.ACTIVE else agent.drain or Drain(None)
+            drain: Drain | None = None
+            if stage is not Stage.ACTIVE:
+                drain = agent.drain or Drain(None)
             state.agents[name] = replace(agent, drain=drain)
         if stage.is_leaving and machine.token:
             access = state.access.copy()
@@ -179,7 +198,8 @@ def admit_machine(state: RegistryState, agent_id: AgentId, info: AgentInfo, at_m
     machine = state.pool_machines.get(agent_id) or _adopt(state, agent_id, info, at_ms)
     if machine is None or not (machine.stage.is_pending or machine.stage.is_leaving):
         return
-    machine, shape = replace(machine, has_registered=True, changed_at_ms=at_ms), machine.shape
+    machine = replace(machine, has_registered=True, changed_at_ms=at_ms)
+    shape = machine.shape
     stage = Stage.RELEASING
     reason = "its agent registered after its release"
     if machine.stage.is_pending:
@@ -188,6 +208,7 @@ def admit_machine(state: RegistryState, agent_id: AgentId, info: AgentInfo, at_m
         if has_attributes and info.resources.covers(shape.resources.amounts):
             stage = Stage.ACTIVE
             reason = ""
+            # Only a request that is not older than the last failure ends the backoff.
             if machine.requested_at_ms >= pool.failed_at_ms:
                 state.pools[machine.pool] = PoolRecord(pool.info)
         else:  # More of these would be requested for the same instances, again and again.
@@ -218,15 +239,21 @@ def _adopt(
 def claimed_id(info: AgentInfo) -> AgentId | None:
     """Return the id of the request that an agent says it was started for, if any."""
     name = find_attribute(info.attributes, MACHINE_ATTRIBUTE)
-    return AgentId(name) if re.fullmatch(r"[a-z][a-z0-9-]{0,62}", name) else None
+    if not re.fullmatch(r"[a-z][a-z0-9-]{0,62}", name):
+        return None
+    return AgentId(name)
 
 
 def _record_failure(state: RegistryState, machine: PoolMachine, error: str, at_ms: int) -> None:
     pool = state.pools[machine.pool]
+    # Machines that were requested together count as one failure.
     is_known = machine.stage.is_pending and machine.requested_at_ms < pool.failed_at_ms
     if is_known or at_ms < pool.retry_at_ms:
         return
     failures = pool.failures + 1
-    wait_ms = PAUSE_MS if failures >= PAUSED_AFTER_FAILURES else BACKOFF_FIRST_MS << pool.failures
+    if failures >= PAUSED_AFTER_FAILURES:
+        wait_ms = PAUSE_MS
+    else:
+        wait_ms = BACKOFF_FIRST_MS << pool.failures
     error = f"{machine.id}: {error}"
     state.pools[machine.pool] = PoolRecord(pool.info, failures, error, at_ms, at_ms + wait_ms)

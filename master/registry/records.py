@@ -97,12 +97,16 @@ class AgentRecord(Value):
     @property
     def claimed_info(self) -> AgentInfo:
         """The description as the agent sent it."""
-        return self.info if self.claimed is None else self.info.with_traits(self.claimed)
+        if self.claimed is None:
+            return self.info
+        return self.info.with_traits(self.claimed)
 
     @property
     def distrusted(self) -> str:
         """A readable list of the agent's claims that it is not trusted with."""
-        return "" if self.claimed is None else self.claimed.beyond(self.info.traits)
+        if self.claimed is None:
+            return ""
+        return self.claimed.beyond(self.info.traits)
 
 
 class FrameworkState(StrEnum):
@@ -184,13 +188,16 @@ class TaskRecord(Value):
     @property
     def gpus(self) -> str:
         """The task's GPU numbers, such as "0,2", or "" if none have been reported."""
-        labels = () if self.latest is None else self.latest.labels
-        return next((value for name, value in labels if name == GPUS_LABEL), "")
+        if self.latest is None:
+            return ""
+        return next((value for name, value in self.latest.labels if name == GPUS_LABEL), "")
 
     @property
     def statuses(self) -> tuple[StatusUpdate, ...]:
         """The newest report of each state, oldest first, as Mesos lists them."""
-        return self.earlier if self.latest is None else (*self.earlier, self.latest)
+        if self.latest is None:
+            return self.earlier
+        return (*self.earlier, self.latest)
 
     @property
     def key(self) -> TaskKey:
@@ -202,7 +209,9 @@ class TaskRecord(Value):
 
     @property
     def executor_id(self) -> ExecutorId | None:
-        return None if self.info.executor is None else self.info.executor.executor_id
+        if self.info.executor is None:
+            return None
+        return self.info.executor.executor_id
 
     @property
     def agent_id(self) -> AgentId:
@@ -290,8 +299,9 @@ class OperationRecord(Value):
 
 def unreachable_since_ms(agent: AgentRecord | None) -> int:
     """Return the wall clock time at which the agent became unreachable, or 0 if it is not."""
-    is_unreachable = agent is not None and agent.state is AgentState.UNREACHABLE
-    return agent.changed_at_ms if agent is not None and is_unreachable else 0
+    if agent is None or agent.state is not AgentState.UNREACHABLE:
+        return 0
+    return agent.changed_at_ms
 
 
 def visible_state(state: TaskState, agent: AgentRecord | None) -> TaskState:
@@ -349,8 +359,11 @@ class SecretKey(Value):
     role: str = ""
 
     def __str__(self) -> str:
-        owner = f"the role {self.role}" if self.role else self.user
-        return f"secret {self.name} of {owner}" if owner else f"secret {self.name}"
+        if self.role:
+            return f"secret {self.name} of the role {self.role}"
+        if self.user:
+            return f"secret {self.name} of {self.user}"
+        return f"secret {self.name}"
 
 
 class SecretRecord(Value):

@@ -36,9 +36,10 @@ class ConvertResources(Command):
         named = [(role, volume.persistence_id) for role, volume in volumes_in(operation.resources)]
         kept = state.volumes.get(agent_id, ())
         if operation.kind is OperationKind.CREATE:
-            made = tuple(VolumeRecord(HeldVolume(*name, commit.index)) for name in named)
-            state.volumes[agent_id] = (*kept, *made)
+            created = tuple(VolumeRecord(HeldVolume(*name, commit.index)) for name in named)
+            state.volumes[agent_id] = (*kept, *created)
         elif operation.kind is OperationKind.DESTROY:
+            # The records stay until the agent has deleted the data: see `RemoveDestroyedVolumes`.
             state.volumes[agent_id] = tuple(
                 VolumeRecord(
                     record.volume,
@@ -128,7 +129,9 @@ def _validate_conversion(state: RegistryState, command: ConvertResources) -> Ref
         detail = f"{agent_id} has less than {operation.consumed} unused"
         return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
     error = validate_volumes(operation, available, total)
-    return None if error is None else refused(RefusalReason.INVALID, error)
+    if error is not None:
+        return refused(RefusalReason.INVALID, error)
+    return None
 
 
 def _set_reserved(state: RegistryState, agent_id: AgentId, reserved: Resources) -> None:

@@ -56,7 +56,9 @@ def hold_work(kept: RegistrySnapshot, *, backup_at_ms: int, base_index: int) -> 
 
 def _hold(job: JobRecord) -> JobRecord:
     is_active = job.ended_at_ms is None and not (job.held or job.cancelled)
-    return replace(job, held=HELD_BY_RESTORE) if is_active else job
+    if not is_active:
+        return job
+    return replace(job, held=HELD_BY_RESTORE)
 
 
 def _restore_task(task: TaskRecord) -> TaskRecord:

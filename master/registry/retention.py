@@ -73,13 +73,13 @@ def _truncate_info(info: TaskInfo) -> TaskInfo:
         program = executor.command and _truncate_command(executor.command)
         executor = ExecutorInfo(executor.executor_id, executor.kind, program)
     return TaskInfo(
-        info.task_id,
-        info.name[:TEXT_CHARS_MAX],
-        info.agent_id,
-        resources,
-        command,
-        info.kill_grace_ms,
-        _truncate_labels(info.labels),
+        task_id=info.task_id,
+        name=info.name[:TEXT_CHARS_MAX],
+        agent_id=info.agent_id,
+        resources=resources,
+        command=command,
+        kill_grace_ms=info.kill_grace_ms,
+        labels=_truncate_labels(info.labels),
         limits=info.limits,
         container=container,
         executor=executor,
@@ -96,7 +96,7 @@ def _truncate_command(command: CommandInfo) -> CommandInfo:
     return CommandInfo(
         command.value[:TEXT_CHARS_MAX],
         command.shell,
-        (arguments,) if arguments else (),
+        arguments=(arguments,) if arguments else (),
         user=command.user[:TEXT_CHARS_MAX],
     )
 
@@ -117,12 +117,16 @@ def truncate_update(update: StatusUpdate) -> StatusUpdate:
 
 def _truncate_labels(labels: _Labels) -> _Labels:
     """Return the labels, or no labels if they are too large."""
-    return labels if size_of_strings(labels) <= LABELS_BYTES_MAX else ()
+    if size_of_strings(labels) > LABELS_BYTES_MAX:
+        return ()
+    return labels
 
 
 def _truncate_discovery(info: DiscoveryInfo | None) -> DiscoveryInfo | None:
     """Return the discovery info, or None if it is too large."""
-    return info if size_of_strings(info) <= LABELS_BYTES_MAX else None
+    if size_of_strings(info) > LABELS_BYTES_MAX:
+        return None
+    return info
 
 
 def _truncate_resources(resources: Resources) -> Resources:
@@ -158,11 +162,16 @@ def extra_size_of(task: TaskRecord | None) -> int:
         size += sum(map(size_of_strings, more))
     if info.discovery is not None:
         size += size_of_strings(info.discovery)
-    for update in task.reports or ((task.latest,) if task.latest is not None else ()):
+    updates = task.reports
+    if not updates and task.latest is not None:
+        updates = (task.latest,)
+    for update in updates:
         size += len(update.data) + len(update.message)
         if update.labels:
             size += size_of_strings(update.labels)
-    return size if size > RECORD_BYTES else 0
+    if size <= RECORD_BYTES:
+        return 0
+    return size
 
 
 def size_of_operation(record: OperationRecord) -> int:

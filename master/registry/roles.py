@@ -34,9 +34,13 @@ class RoleChange(Value):
         return replace(role, **set_now, set_by=by)
 
     def __str__(self) -> str:
-        parts = [] if self.weight_milli is None else [f"weight {self.weight_milli / 1000:g}"]
-        parts += [] if self.limit is None else [f"limit {self.limit}"]
-        parts += [] if self.guarantee is None else [f"guarantee {self.guarantee}"]
+        parts: list[str] = []
+        if self.weight_milli is not None:
+            parts.append(f"weight {self.weight_milli / 1000:g}")
+        if self.limit is not None:
+            parts.append(f"limit {self.limit}")
+        if self.guarantee is not None:
+            parts.append(f"guarantee {self.guarantee}")
         return f"{self.name} ({', '.join(parts)})"
 
 
@@ -77,10 +81,12 @@ def validate_roles(roles: Mapping[str, RoleRecord]) -> str | None:
     """Return an error if a guarantee exceeds a limit that applies to it, or None."""
     for role in roles.values():
         for name in (role.name, *ancestor_roles(role.name)):
-            limit = roles[name].limit if name in roles else None
-            for one in role.guarantee.each:
-                limit_milli = None if limit is None else limit.milli(one.name)
-                if limit_milli is not None and one.milli > limit_milli:
+            if name not in roles:
+                continue
+            limit = roles[name].limit
+            for guaranteed in role.guarantee.each:
+                limit_milli = limit.milli(guaranteed.name)
+                if limit_milli is not None and guaranteed.milli > limit_milli:
                     return (
                         f"the guarantee of {role.name} ({role.guarantee}) is more than the limit"
                         f" of {name} ({limit})"

@@ -28,7 +28,12 @@ class SetSecret(Command):
             return refused(RefusalReason.INVALID, f"{error}; delete some: trimast secret delete")
         version = 1 if known is None else known.version + 1
         state.secrets[self.key] = SecretRecord(
-            self.key, self.sealed, self.is_text, version, commit.at_ms, commit.by
+            key=self.key,
+            sealed=self.sealed,
+            is_text=self.is_text,
+            version=version,
+            set_at_ms=commit.at_ms,
+            set_by=commit.by,
         )
         return APPLIED
 
@@ -53,9 +58,9 @@ class DeleteSecret(Command):
 def _validate_room(state: RegistryState, commit: Commit) -> str | None:
     if len(state.secrets) >= SECRETS_MAX:
         return f"a cluster may have at most {SECRETS_MAX} secrets"
-    own = sum(each.set_by == commit.by for each in state.secrets.values())
+    number_set = sum(1 for secret in state.secrets.values() if secret.set_by == commit.by)
     is_limited = state.access.is_limited(commit.by, is_enrolled=commit.is_enrolled)
-    if is_limited and own >= SECRETS_PER_USER_MAX:
+    if is_limited and number_set >= SECRETS_PER_USER_MAX:
         return f"a user may set at most {SECRETS_PER_USER_MAX} secrets"
     return None
 
@@ -92,8 +97,8 @@ def validate_secret_access(state: RegistryState, user: str, key: SecretKey) -> s
 
 def find_secret(state: RegistryState, owner: str, role: str, name: str) -> SecretRecord | None:
     """Return the secret that a name in a job refers to: that of its owner, or else of its role."""
-    own = state.secrets.get(SecretKey(name, user=owner))
-    return own or state.secrets.get(SecretKey(name, role=role))
+    personal = state.secrets.get(SecretKey(name, user=owner))
+    return personal or state.secrets.get(SecretKey(name, role=role))
 
 
 def validate_use(state: RegistryState, owner: str, role: str, use: SecretUse) -> str | None:

@@ -57,32 +57,32 @@ class RegistrySnapshot:
 
 def capture(state: RegistryState) -> RegistrySnapshot:
     return RegistrySnapshot(
-        state.epoch,
-        state.leader_id,
-        list(state.agents.values()),
-        list(state.frameworks.values()),
-        list(state.tasks.values()),
-        list(state.completed_tasks.values()),
-        list(state.completed_frameworks.values()),
-        list(state.used.items()),
-        list(state.reserved.items()),
-        list(state.volumes.items()),
-        [record for kept in state.operations.values() for record in kept.values()],
-        [
+        epoch=state.epoch,
+        leader_id=state.leader_id,
+        agents=list(state.agents.values()),
+        frameworks=list(state.frameworks.values()),
+        tasks=list(state.tasks.values()),
+        completed_tasks=list(state.completed_tasks.values()),
+        completed_frameworks=list(state.completed_frameworks.values()),
+        used=list(state.used.items()),
+        reserved=list(state.reserved.items()),
+        volumes=list(state.volumes.items()),
+        operations=[record for kept in state.operations.values() for record in kept.values()],
+        jobs=[
             (job, list(state.jobs.instances.get(name, {}).items()))
             for name, job in state.jobs.records.items()
         ],
-        state.command_version,
-        state.rules_version,
-        list(state.jobs.past.values()),
-        state.access.copy(),
-        list(state.roles.values()),
-        [(day, use, used) for day, uses in state.usage.items() for use, used in uses.items()],
-        list(state.machines.values()),
-        state.backups,
-        state.restore,
-        [state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
-        list(state.secrets.values()),
+        command_version=state.command_version,
+        rules_version=state.rules_version,
+        past_jobs=list(state.jobs.past.values()),
+        access=state.access.copy(),
+        roles=list(state.roles.values()),
+        usage=[(day, use, used) for day, uses in state.usage.items() for use, used in uses.items()],
+        machines=list(state.machines.values()),
+        backups=state.backups,
+        restore=state.restore,
+        attempts=[state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
+        secrets=list(state.secrets.values()),
         pools=list(state.pools.values()),
         pool_machines=list(state.pool_machines.values()),
     )
@@ -90,5 +90,5 @@ def capture(state: RegistryState) -> RegistrySnapshot:
 
 def replace_all(state: RegistryState, restored: RegistryState) -> None:
     """Replace the contents in place, since other parts hold a reference to `state`."""
-    for each in fields(RegistryState):
-        setattr(state, each.name, getattr(restored, each.name))
+    for attribute in fields(RegistryState):
+        setattr(state, attribute.name, getattr(restored, attribute.name))

@@ -123,8 +123,8 @@ class RegistryState:
 
     def __post_init__(self) -> None:
         for part in (self, self.jobs, self.jobs.attempts):
-            for each in fields(part):
-                setattr(part, each.name, undoable(getattr(part, each.name), self.changes))
+            for attribute in fields(part):
+                setattr(part, attribute.name, undoable(getattr(part, attribute.name), self.changes))
 
     # Queries
 
@@ -152,7 +152,9 @@ class RegistryState:
         """Return all resources of the agent, with its reservations applied."""
         total = self.agents[agent_id].info.resources
         reserved = self.reserved.get(agent_id)
-        return total if reserved is None else total - plain(reserved) + reserved
+        if reserved is None:
+            return total
+        return total - plain(reserved) + reserved
 
     def state_of(self, task: TaskRecord) -> TaskState:
         return visible_state(task.state, self.agents.get(task.agent_id))
@@ -169,7 +171,7 @@ class RegistryState:
             for state, number in self._states_on[agent_id].items():
                 found[state] -= number
                 found[visible_state(state, self.agents.get(agent_id))] += number
-        return +found
+        return +found  # The unary plus drops counts of 0.
 
     def inactive_agents(self) -> list[AgentRecord]:
         active = AgentState.ACTIVE
@@ -182,13 +184,15 @@ class RegistryState:
 
     def total_used(self) -> Resources:
         """Return the scalar resources of all tasks and executors."""
-        return total_scalars(each for held in self.held.values() for each in held.values())
+        return total_scalars(amounts for held in self.held.values() for amounts in held.values())
 
     def number_holding_on(self, agent_id: AgentId) -> int:
         """Return the number of tasks that hold resources on this agent."""
-        total = 0  # The brake asks this for every lost agent, so it avoids a generator.
         counts = self._states_on.get(agent_id)
-        for state, number in counts.items() if counts else ():
+        if not counts:
+            return 0
+        total = 0  # The brake asks this for every lost agent, so it avoids a generator.
+        for state, number in counts.items():
             if state not in TERMINAL_STATES:
                 total += number
         return total
@@ -243,10 +247,14 @@ class RegistryState:
         if task.framework_id != JOBS:
             known = self.frameworks.get(task.framework_id)
             framework = known or self.completed_frameworks.get(task.framework_id)
-            return "" if framework is None else framework.info.principal
+            if framework is None:
+                return ""
+            return framework.info.principal
         job = self.jobs.records.get(task.instance_id.job)
         # A later job may have the same name.
-        return "" if job is None or task.fence < job.index else job.owner
+        if job is None or task.fence < job.index:
+            return ""
+        return job.owner
 
     def usage_key_of(self, task: TaskRecord) -> UsageKey:
         """Return the key under which the task's usage is recorded."""
@@ -344,6 +352,7 @@ class RegistryState:
             job = None if task.job_instance is None else task.job_instance.job
             on_agents[agent_id, task.state, job] += 1
             in_roles[framework_id, task.role, task.state, info.resources] += 1
+        # Many tasks share a counter, so each counter is updated once, with their sum.
         for (agent_id, state, job), count in on_agents.items():
             add_to(self._states_on, agent_id, state, count)
             if job is not None:
@@ -371,7 +380,7 @@ class RegistryState:
         These include the executor's resources if this was its last task.
         """
         before = self.tasks[task.key]
-        has_finished = before.holds_resources > task.holds_resources
+        has_finished = before.holds_resources and not task.holds_resources
         kept = truncate_task(task) if has_finished else task
         self.tasks[task.key] = kept
         self._update_size(task.framework_id, before, kept)
@@ -380,9 +389,12 @@ class RegistryState:
         if before.state is not task.state:
             self._count(before, -1)
             self._count(task, 1)
-        return self._release_all(task) if has_finished else NOTHING
+        if has_finished:
+            return self._release_all(task)
+        return NOTHING
 
     def _release_all(self, task: TaskRecord) -> Resources:
+        # Leave the executor first, so that `_taken_by` includes it if this was its last task.
         if task.executor_key is not None:
             drop_key(self.tasks_of_executor, task.executor_key, task.key)
         freed = self._taken_by(task)
@@ -455,7 +467,9 @@ class RegistryState:
         drop_key(self._keys_of_framework, task.framework_id, key)
         if task.framework_id == JOBS and self._transfer_to_successor(before):
             return NOTHING
-        return self._release_all(before) if before.holds_resources else NOTHING
+        if before.holds_resources:
+            return self._release_all(before)
+        return NOTHING
 
     def _transfer_to_successor(self, finished: TaskRecord) -> bool:
         """Transfer a task's resources to its prefetched successor; return False if it has none.

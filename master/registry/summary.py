@@ -56,8 +56,10 @@ _NOUNS = ("agents", "frameworks", "tasks")
 
 def _format_count(name: str, by_state: Mapping[str, int]) -> str:
     total = sum(by_state.values())
+    if not total:
+        return f"no {name}"
     states = ", ".join(f"{number} {state}" for state, number in by_state.items())
-    return f"{total} {name} ({states})" if total else f"no {name}"
+    return f"{total} {name} ({states})"
 
 
 def _by_state(states: Iterable[StrEnum]) -> dict[str, int]:

@@ -63,9 +63,8 @@ class UpdateTaskStatus(Command):
             sequence = update.sequence
             may_lack = False
             if task_state is TaskState.KILLING and update.state is TaskState.FINISHED:
-                update = replace(
-                    update, state=TaskState.KILLED
-                )  # Some programs exit with 0 when they are killed.
+                # Some programs exit with 0 when they are killed.
+                update = replace(update, state=TaskState.KILLED)
             is_free = _allows_any_order(known) and update.state in _LIVE_STATES
             if update.state not in NEXT_STATES[task_state] and not is_free:
                 detail = f"{update.task_id} cannot change from {task_state} to {update.state}"
@@ -77,6 +76,7 @@ class UpdateTaskStatus(Command):
             return _record_updates(
                 state, known, taken, sequence=sequence, may_lack_reports=may_lack
             )
+        # A report with an impossible state uses up its number, or all later ones would be refused.
         if sequence != known.sequence:
             state.replace_task(replace(known, sequence=sequence, may_lack_reports=may_lack))
         assert refusal is not None
@@ -177,12 +177,13 @@ def _record_updates(
     may_lack_reports: bool,
 ) -> Applied:
     newest = updates[-1]
-    # The updates of a removed framework have no receiver.
-    has_receiver = newest.framework_id in state.frameworks
+    reports: tuple[StatusUpdate, ...] = ()
+    if newest.framework_id in state.frameworks:  # A removed framework receives no updates.
+        reports = (*task.reports, *updates)[-REPORTS_MAX:]
     task = replace(
         task,
         state=newest.state,
-        reports=(*task.reports, *updates)[-REPORTS_MAX:] if has_receiver else (),
+        reports=reports,
         latest=newest,
         sequence=sequence,
         may_lack_reports=may_lack_reports,
@@ -270,7 +271,9 @@ class LaunchGroup(Command):
     def takes(self) -> Resources:
         total = total_of(task.resources for task in self.tasks)
         executor = self.tasks[0].executor
-        return total if executor is None or self.shares_executor else total + executor.resources
+        if executor is None or self.shares_executor:
+            return total
+        return total + executor.resources
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         refusal = _validate_launch(state, self)
@@ -317,10 +320,13 @@ def _validate_launch(state: RegistryState, command: LaunchTask | LaunchGroup) ->
     if agent is None or agent.state is not AgentState.ACTIVE:
         return refused(RefusalReason.AGENT_GONE, "Agent removed")
     executor = executor_key(command.framework_id, first)
-    others = state.tasks_of_executor.get(executor, {}) if executor is not None else {}
+    others: dict[TaskKey, None] = {}
+    if executor is not None:
+        others = state.tasks_of_executor.get(executor, {})
     if command.shares_executor != bool(others):
         detail = "Executor terminated: its last task has just ended"
         return refused(RefusalReason.EXECUTOR_GONE, detail)
+    # This check gives all tasks of an executor one role, so it need only look at one of them.
     if any(state.tasks[key].role != command.role for key in islice(others, 1)):
         detail = "Executor has tasks of another role"
         return refused(RefusalReason.INVALID, detail)

@@ -37,10 +37,12 @@ def record_usage(
     """Record the resources that a task used between two wall clock times."""
     for day, ms in _split_by_day(start_ms, end_ms):
         if day not in usage:
-            for old in [each for each in usage if each <= day - RETENTION_DAYS]:
+            for old in [recorded for recorded in usage if recorded <= day - RETENTION_DAYS]:
                 del usage[old]
         uses = usage.setdefault(day, {})
-        key = use if use in uses or len(uses) < USES_MAX else use._replace(work="")
+        key = use
+        if use not in uses and len(uses) >= USES_MAX:
+            key = use._replace(work="")
         used = ((name, milli * ms // 1000) for name, milli in amounts.scalars)
         total = uses.get(key, NOTHING) + Resources(tuple(row for row in used if row[1]))
         uses[key] = Resources(tuple((name, min(milli, USED_MAX)) for name, milli in total.scalars))

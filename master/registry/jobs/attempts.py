@@ -105,7 +105,9 @@ class Attempt(Value):
         """The exit code as in a shell: 128 + the signal number, and never 0 after a failure."""
         if self.signal is not None:
             return 128 + self.signal
-        return self.exit_code or int(not self.is_success)
+        if self.is_success:
+            return 0
+        return self.exit_code or 1
 
 
 _ROW: Final = Struct("<BIIIHfffBBHH")
@@ -114,7 +116,9 @@ flags, exit code or signal, message and error line. A float has seven significan
 _HEAD: Final = Struct("<BII18xB5x")
 _REASONS: Final = tuple(EndReason)
 _CODES: Final = {reason: code for code, reason in enumerate(_REASONS, 1)}
-_HAS_EXITED, _IS_SIGNALLED, _IS_STORED = 1, 2, 4
+_HAS_EXITED: Final = 1
+_IS_SIGNALLED: Final = 2
+_IS_STORED: Final = 4
 Whereabouts = tuple[int | None, AgentId, bool, bool]
 """The number of an attempt, its agent, whether it is stored, and whether it had a process."""
 Span = tuple[int, int, AgentId, int, float, float, float, Hashable]
@@ -122,10 +126,10 @@ Span = tuple[int, int, AgentId, int, float, float, float, Hashable]
 bytes, CPU time in ms, and None after a success. Attempts that ended alike have equal last items."""
 
 
-def span_of(each: Attempt) -> Span:
-    ending = None if each.is_success else each
-    measured = each.run_ms, each.peak_memory_bytes, each.cpu_ms
-    return each.number, each.attempt, each.agent_id, each.ended_at_ms, *measured, ending
+def span_of(record: Attempt) -> Span:
+    ending = None if record.is_success else record
+    measured = record.run_ms, record.peak_memory_bytes, record.cpu_ms
+    return record.number, record.attempt, record.agent_id, record.ended_at_ms, *measured, ending
 
 
 class JobAttempts(Value):
@@ -148,7 +152,9 @@ class JobAttempts(Value):
     def latest(self, number: int) -> Attempt | None:
         page, position = divmod(number, ROWS_PER_PAGE)
         row = self.pages.get(page, b"")[position * _ROW.size : (position + 1) * _ROW.size]
-        return _unpack(number, row, self.agents, self.texts) if row and row[0] else None
+        if not (row and row[0]):
+            return None
+        return _unpack(number, row, self.agents, self.texts)
 
     def spans(self) -> Iterator[list[Span]]:
         """Yield the latest attempts in order, a page at a time. This is faster than `latest`."""
@@ -159,12 +165,13 @@ class JobAttempts(Value):
             yield [
                 (
                     number,
-                    row[1],
+                    row[1],  # Attempt.
                     agents[row[2]],
-                    row[3] * 1000 + row[4],
-                    row[5],
-                    row[6],
-                    row[7],
+                    row[3] * 1000 + row[4],  # End time.
+                    row[5],  # Run time.
+                    row[6],  # Peak memory.
+                    row[7],  # CPU time.
+                    # None after exit code 0; otherwise the reason, flags, status and strings.
                     None
                     if row[0] == exited and row[8] & _HAS_EXITED and not row[9]
                     else (row[0], row[8:]),
@@ -202,12 +209,12 @@ class AttemptTable:
 
     def of(self, job: JobName) -> JobAttempts:
         return JobAttempts(
-            job,
-            list(self.agents.get(job, ())),
-            list(self.texts.get(job, ())),
-            self.earlier.get(job, ()),
-            list(self.unstored[job].items()) if job in self.unstored else [],
-            dict(self.pages.get(job, ())),
+            job=job,
+            agents=list(self.agents.get(job, ())),
+            texts=list(self.texts.get(job, ())),
+            earlier=self.earlier.get(job, ()),
+            unstored=list(self.unstored[job].items()) if job in self.unstored else [],
+            pages=dict(self.pages.get(job, ())),
         )
 
     def latest(self, job: JobName, number: int) -> Attempt | None:
@@ -226,7 +233,7 @@ class AttemptTable:
                 self.add_earlier(job, before)
             if before.attempt > attempt.attempt:  # It was given up as lost, and has succeeded.
                 key = attempt.number, attempt.attempt
-                kept = (each for each in self.earlier[job] if (each.number, each.attempt) != key)
+                kept = (old for old in self.earlier[job] if (old.number, old.attempt) != key)
                 self.earlier[job] = tuple(kept)
         self._count(job, attempt, 1)
         pages = self.pages.setdefault(job, {})
@@ -234,6 +241,7 @@ class AttemptTable:
         data = pages.get(page, b"")
         begin = position * _ROW.size
         row = self._pack(job, attempt)
+        # Instances finish in any order. The padding reads as empty rows.
         pages[page] = data[:begin].ljust(begin, b"\0") + row + data[begin + _ROW.size :]
 
     def add_earlier(self, job: JobName, attempt: Attempt) -> None:
@@ -262,14 +270,18 @@ class AttemptTable:
 
     def _pack(self, job: JobName, attempt: Attempt) -> bytes:
         agents = self.agents.setdefault(job, {})
-        flags = _IS_STORED * attempt.is_stored
+        flags = 0
+        if attempt.is_stored:
+            flags |= _IS_STORED
         status = 0
         if attempt.signal is not None:
-            flags = flags | _IS_SIGNALLED
+            flags |= _IS_SIGNALLED
             status = attempt.signal
         elif attempt.exit_code is not None:
-            flags = flags | _HAS_EXITED
+            flags |= _HAS_EXITED
             status = attempt.exit_code
+        if not 0 <= status <= 255:  # The row has one byte for it.
+            status = 255
         return _ROW.pack(
             _CODES[attempt.reason],
             attempt.attempt,
@@ -279,7 +291,7 @@ class AttemptTable:
             attempt.peak_memory_bytes,
             attempt.cpu_ms,
             flags,
-            status if 0 <= status <= 255 else 255,
+            status,
             self._position_of(job, attempt.message),
             self._position_of(job, attempt.last_error_line),
         )
@@ -288,27 +300,35 @@ class AttemptTable:
         if not text:
             return 0
         texts = self.texts.setdefault(job, {})
-        is_full = len(texts) >= TEXTS_MAX
-        return texts.get(text, 0) if is_full else texts.setdefault(text, len(texts) + 1)
+        if len(texts) >= TEXTS_MAX:
+            return texts.get(text, 0)
+        return texts.setdefault(text, len(texts) + 1)
+
+
+def _text_at(texts: Sequence[str], position: int) -> str:
+    """Return the string that a row refers to. Position 0 stands for the empty string."""
+    if not position:
+        return ""
+    return texts[position - 1]
 
 
 def _unpack(number: int, row: bytes, agents: Sequence[AgentId], texts: Sequence[str]) -> Attempt:
     reason, attempt, agent, end_s, end_ms, run_ms, peak, cpu_ms, flags, status, *strings = (
         _ROW.unpack(row)
     )
-    message, line = (texts[position - 1] if position else "" for position in strings)
+    message_position, line_position = strings
     return Attempt(
-        number,
-        attempt,
-        agents[agent],
-        _REASONS[reason - 1],
-        end_s * 1000 + end_ms,
-        round(run_ms),
-        status if flags & _HAS_EXITED else None,
-        status if flags & _IS_SIGNALLED else None,
-        round(peak),
-        round(cpu_ms),
-        message,
-        line,
-        bool(flags & _IS_STORED),
+        number=number,
+        attempt=attempt,
+        agent_id=agents[agent],
+        reason=_REASONS[reason - 1],
+        ended_at_ms=end_s * 1000 + end_ms,
+        run_ms=round(run_ms),
+        exit_code=status if flags & _HAS_EXITED else None,
+        signal=status if flags & _IS_SIGNALLED else None,
+        peak_memory_bytes=round(peak),
+        cpu_ms=round(cpu_ms),
+        message=_text_at(texts, message_position),
+        last_error_line=_text_at(texts, line_position),
+        is_stored=bool(flags & _IS_STORED),
     )

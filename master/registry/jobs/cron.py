@@ -71,8 +71,8 @@ class RunCronJob(JobCommand):
             _put(state.jobs, job, schedule, commit.at_ms)
             return APPLIED
         if overlap is Overlap.REPLACE:
-            for each in active:
-                earlier = state.jobs.records[each]
+            for active_name in active:
+                earlier = state.jobs.records[active_name]
                 replaced = earlier.cancelled or f"{name} takes its place"
                 state.jobs.put(replace(earlier, cancelled=replaced), commit.at_ms)
         if name not in state.jobs.records:

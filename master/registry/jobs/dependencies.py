@@ -78,8 +78,9 @@ def dependents_of(jobs: JobsState, name: JobName) -> list[JobName]:
     """Return the jobs that depend on a job, directly or through others, nearest first."""
     found = [name]
     seen = {name}
-    for each in found:
-        for dependent in jobs.dependents.get(each, ()):
+    # A breadth-first search: the list grows while the loop runs.
+    for dependency in found:
+        for dependent in jobs.dependents.get(dependency, ()):
             if dependent not in seen:
                 seen.add(dependent)
                 found.append(dependent)
@@ -90,8 +91,12 @@ def _dependencies(
     jobs: JobsState, job: JobRecord, *, only_required: bool
 ) -> Iterator[tuple[JobName, JobRecord | None]]:
     """Yield each dependency with its record, which is None if it was removed."""
-    for dependency in () if job.next else job.info.after:
-        if not (only_required and dependency.may_fail):
-            other = jobs.records.get(dependency.job)
-            # A later job may have the same name.
-            yield dependency.job, other if other and other.index <= job.index else None
+    if job.next:  # The job has started.
+        return
+    for dependency in job.info.after:
+        if only_required and dependency.may_fail:
+            continue
+        other = jobs.records.get(dependency.job)
+        if other is not None and other.index > job.index:
+            other = None  # This is a later job with the same name.
+        yield dependency.job, other

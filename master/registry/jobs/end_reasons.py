@@ -55,7 +55,8 @@ def describe_attempt(
     message = update.message or str(update.state)
     if stopping is not None and not is_success:
         stop_reason, message = _STOPS[stopping]
-        reason = reason if outcome in NEVER_STARTED else stop_reason
+        if outcome not in NEVER_STARTED:
+            reason = stop_reason
     elif update.state is TaskState.KILLED:
         message = f"a user killed it: {message}"
     ended_at_ms = min(at_ms, max(task.launched_at_ms, update.timestamp_ms))
@@ -63,19 +64,19 @@ def describe_attempt(
     if update.summary is None and reason is not EndReason.NEVER_STARTED:
         run_ms = max(0, ended_at_ms - task.launched_at_ms)
     return Attempt(
-        task.instance_id.number,
-        task.instance_id.attempt,
-        task.agent_id,
-        reason,
-        ended_at_ms,
-        run_ms,
-        0 if is_success else update.exit_code,
-        None if is_success else update.signal,
-        summary.peak_memory_bytes,
-        summary.cpu_ms,
-        message[:MESSAGE_CHARS_MAX],
-        summary.last_error_line[:LINE_CHARS_MAX],
-        summary.upload is Upload.STORED,
+        number=task.instance_id.number,
+        attempt=task.instance_id.attempt,
+        agent_id=task.agent_id,
+        reason=reason,
+        ended_at_ms=ended_at_ms,
+        run_ms=run_ms,
+        exit_code=0 if is_success else update.exit_code,
+        signal=None if is_success else update.signal,
+        peak_memory_bytes=summary.peak_memory_bytes,
+        cpu_ms=summary.cpu_ms,
+        message=message[:MESSAGE_CHARS_MAX],
+        last_error_line=summary.last_error_line[:LINE_CHARS_MAX],
+        is_stored=summary.upload is Upload.STORED,
     )
 
 
@@ -84,8 +85,10 @@ def _find_reason(update: StatusUpdate, outcome: AttemptOutcome) -> EndReason:
         return EndReason.EXITED
     if outcome in NEVER_STARTED or outcome is AttemptOutcome.INVALID:
         return EndReason.NEVER_STARTED
+    if outcome is AttemptOutcome.KILLED:
+        return EndReason.KILLED
     if outcome is not AttemptOutcome.FAILED:
-        return EndReason.KILLED if outcome is AttemptOutcome.KILLED else EndReason.LOST
+        return EndReason.LOST
     if update.reason in _FAILURES:
         return _FAILURES[update.reason]
     if update.healthy is False and update.reason is not StatusReason.COMMAND_EXECUTOR_FAILED:
@@ -99,4 +102,6 @@ def _find_reason(update: StatusUpdate, outcome: AttemptOutcome) -> EndReason:
         return EndReason.UPLOAD_FAILED
     if update.exit_code == 0 and update.reason is StatusReason.COMMAND_EXECUTOR_FAILED:
         return EndReason.OUTPUT_MISSING
-    return EndReason.LOST if update.exit_code is None else EndReason.SIGNALLED
+    if update.exit_code is None:
+        return EndReason.LOST
+    return EndReason.SIGNALLED

@@ -77,8 +77,9 @@ _OUTCOMES: Final = {
 def outcome_of(update: StatusUpdate, *, is_killed_by_user: bool) -> AttemptOutcome:
     """Return the outcome that the terminal status update of an attempt records."""
     if update.state is TaskState.DROPPED:
-        is_declined = update.reason is StatusReason.CONTAINER_LAUNCH_FAILED
-        return AttemptOutcome.DECLINED if is_declined else AttemptOutcome.REVOKED
+        if update.reason is StatusReason.CONTAINER_LAUNCH_FAILED:
+            return AttemptOutcome.DECLINED
+        return AttemptOutcome.REVOKED
     if update.reason is StatusReason.TASK_KILLED_DURING_LAUNCH and not is_killed_by_user:
         return AttemptOutcome.REVOKED
     return _OUTCOMES.get(update.state, AttemptOutcome.LOST)
@@ -89,6 +90,7 @@ def next_step(
 ) -> Instance | Result:
     """Return the instance's result, or the instance waiting for its next attempt."""
     is_done = finished.outcome is AttemptOutcome.SUCCEEDED and not job.is_service
+    # A gang restarts as a whole, so a success does not count once the instance is being stopped.
     if is_done and not (job.is_gang and instance.stopping is not None):
         return Result.DONE
     if job.is_at_most_once and finished.outcome not in NEVER_STARTED:
@@ -101,15 +103,22 @@ def next_step(
         not_before_ms=finished.at_ms,
         losses=0,
     )
+
+    # A stop that the masters ordered is not a failure, and needs no backoff.
+    if instance.stopping is StopReason.MOVED:
+        return _avoid(waiting, finished.agent_id)
     if instance.stopping is not None:
-        is_moved = instance.stopping is StopReason.MOVED
-        return _avoid(waiting, finished.agent_id) if is_moved else waiting
+        return waiting
+
+    # An attempt that never started says nothing about the instance, so its counts stay.
     if finished.outcome is AttemptOutcome.DECLINED:
         retry_at_ms = finished.at_ms + FIRST_DELAY_MS
         waiting = replace(_avoid(waiting, finished.agent_id), not_before_ms=retry_at_ms)
     is_lost_unstarted = finished.outcome is AttemptOutcome.LOST and instance.is_prefetched
     if finished.outcome in NEVER_STARTED or is_lost_unstarted:
         return replace(waiting, losses=instance.losses)
+
+    # The loss of an agent uses up no retry, until it is so frequent that the instance is suspect.
     if finished.outcome is AttemptOutcome.LOST:
         waiting = _avoid(replace(waiting, losses=instance.losses + 1), finished.agent_id)
         if waiting.losses < LOSSES_MAX:
@@ -117,6 +126,8 @@ def next_step(
     if job.is_service and finished.outcome in _NO_FAILURES:
         retry_at_ms = finished.at_ms + FIRST_DELAY_MS
         return replace(waiting, failures=0, forgiven=0, not_before_ms=retry_at_ms)
+
+    # Everything else is a failure.
     failures = instance.failures + 1
     forgiven = instance.forgiven
     if finished.ran_ms >= HEALTHY_MS:
@@ -138,8 +149,9 @@ def backoff_ms(instance: str, failures: int) -> int:
     restart together, and all masters compute the same delay.
     """
     longest_ms = min(LONGEST_DELAY_MS, FIRST_DELAY_MS << min(failures - 1, 32))
-    part = crc32(f"{instance}/{failures}".encode())
-    return longest_ms - (longest_ms * part >> 33)
+    jitter = crc32(f"{instance}/{failures}".encode())
+    # The checksum has 32 bits, so dividing it by 2**33 gives a fraction below one half.
+    return longest_ms - (longest_ms * jitter >> 33)
 
 
 def _is_final(job: JobInfo, outcome: AttemptOutcome, failures: int) -> bool:
@@ -183,6 +195,7 @@ def reset_gang(jobs: JobsState, job: JobRecord) -> JobRecord:
     have_no_result = job.failed | job.again
     for number in jobs.instances.get(job.info.name, ()):
         have_no_result |= 1 << number
+    # Successes are only counted, so they are found by exclusion from the started instances.
     succeeded = ((1 << job.next) - 1) & ~have_no_result
     return replace(
         job,

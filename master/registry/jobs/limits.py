@@ -48,6 +48,7 @@ def validate_budget(
     all_taken = sum(jobs.bytes_of.values())
     if taken + size <= budget.user_bytes and all_taken + size <= budget.bytes:
         return None
+    # Only a job that does not fit pays for this scan of the finished jobs.
     finished = {name: jobs.records[name].owner for name in jobs.finished}
     taken -= sum(jobs.sizes[name] for name, owner in finished.items() if owner == user)
     all_taken -= sum(jobs.sizes[name] for name in finished)

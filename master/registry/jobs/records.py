@@ -216,7 +216,7 @@ class JobRecord(Value):
     def calls(self) -> CallCounts:
         """The calls of all instances that are done, have failed or were cancelled."""
         sums = map(sum, zip(*_CALLS.iter_unpack(self.call_counts), strict=True))
-        return CallCounts(*(min(each, self.info.calls) for each in sums))
+        return CallCounts(*(min(total, self.info.calls) for total in sums))
 
     def counting_calls(self, number: int, calls: CallCounts) -> "JobRecord":
         """Return the job with the counts of an instance's last attempt."""
@@ -230,9 +230,13 @@ class JobRecord(Value):
 
     def without_repeated_calls(self) -> "JobRecord":
         """Return the job without the counts of the instances that start `again`."""
-        rows = enumerate(_CALLS.iter_unpack(self.call_counts))
-        kept = (_CALLS.pack(*((0, 0) if self.again >> n & 1 else row)) for n, row in rows)
-        return replace(self, call_counts=b"".join(kept))
+        rows: list[bytes] = []
+        for number, counts in enumerate(_CALLS.iter_unpack(self.call_counts)):
+            if self.again >> number & 1:
+                rows.append(_CALLS.pack(0, 0))
+            else:
+                rows.append(_CALLS.pack(*counts))
+        return replace(self, call_counts=b"".join(rows))
 
     @property
     def store_prefix(self) -> str:
@@ -264,13 +268,17 @@ class JobRecord(Value):
         """The instances without an open attempt: first those to restart, then new ones."""
         yield from numbers_in(self._again_wanted)
         new = range(self.next, self.info.count)
-        yield from (n for n in new if not self.withdrawn >> n & 1) if self.withdrawn else new
+        if self.withdrawn:
+            yield from (number for number in new if not self.withdrawn >> number & 1)
+        else:
+            yield from new
 
     @property
     def first_new(self) -> int:
         """The lowest number that has neither been started nor withdrawn."""
-        later = self.withdrawn >> self.next
-        return self.next + (~later & (later + 1)).bit_length() - 1
+        skipped = self.withdrawn >> self.next
+        lowest_clear_bit = ~skipped & (skipped + 1)
+        return self.next + lowest_clear_bit.bit_length() - 1
 
     @property
     def number_skipped(self) -> int:
@@ -313,7 +321,9 @@ class JobRecord(Value):
     @property
     def _again_wanted(self) -> int:
         """The bit set `again`, without the instances beyond a lowered `count`."""
-        return self.again & ((1 << self.info.count) - 1) if self.again else 0
+        if not self.again:
+            return 0  # This avoids building a mask with one bit for each instance.
+        return self.again & ((1 << self.info.count) - 1)
 
 
 def numbers_in(bits: int) -> Iterator[int]:
@@ -339,7 +349,9 @@ def size_of_info(info: JobInfo) -> int:
 
     The result affects `apply`, so a new job field may add to it only when the field is set.
     """
-    instance_bytes = BYTES_PER_INSTANCE + (_CALLS.size if info.calls else 0)
+    instance_bytes = BYTES_PER_INSTANCE
+    if info.calls:
+        instance_bytes += _CALLS.size
     return size_of_strings(info) + instance_bytes * info.count
 
 
@@ -348,7 +360,9 @@ def size_of_strings(value: Any) -> int:
     if isinstance(value, tuple) and set(map(type, value)) == {str}:
         return _STRING_BYTES * len(value) + _length("".join(value))  # There may be 200,000 items.
     if type(value) is str:  # Enum members are excluded, because they need no extra memory.
-        return _STRING_BYTES + _length(value) if value else 0
+        if not value:
+            return 0
+        return _STRING_BYTES + _length(value)
     if isinstance(value, bytes):
         return len(value)
     if isinstance(value, Resources | Routes):  # Release 1.0 must arrive at the same size.
@@ -361,4 +375,6 @@ def size_of_strings(value: Any) -> int:
 
 
 def _length(text: str) -> int:
-    return len(text) if text.isascii() else 4 * len(text)
+    if text.isascii():
+        return len(text)
+    return 4 * len(text)  # Python needs up to four bytes for each character.

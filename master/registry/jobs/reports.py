@@ -87,7 +87,7 @@ class UpdateInstanceStatuses(JobCommand):
         )
 
     def __str__(self) -> str:
-        return ", ".join(f"task {each.task_id} is {each.state}" for each in self.updates)
+        return ", ".join(f"task {update.task_id} is {update.state}" for update in self.updates)
 
     @property
     def weight(self) -> int:
@@ -106,8 +106,11 @@ def _is_unhealthy(task: TaskRecord, update: StatusUpdate) -> bool:
 
 def _as_health_failure(task: TaskRecord, update: StatusUpdate) -> StatusUpdate:
     """Convert the kill with which an agent ends an unhealthy task into a failure."""
-    detail = task.latest.message if task.latest is not None and task.latest.healthy is False else ""
-    message = f"its health check has failed{f' ({detail})' if detail else ''}: {update.message}"
+    message = "its health check has failed"
+    latest = task.latest
+    if latest is not None and latest.healthy is False and latest.message:
+        message += f" ({latest.message})"
+    message += f": {update.message}"
     return replace(update, state=TaskState.FAILED, message=message, healthy=False)
 
 
@@ -146,6 +149,8 @@ def _finish_attempt(
         return _finish_replaced_attempt(
             state, job.counting_calls(number, calls), instance, record, at_ms
         )
+
+    # This is the current attempt, so it decides what happens to the instance.
     if finished.outcome is AttemptOutcome.INVALID and job.info.is_service and not job.is_updating:
         job = replace(job, held=update.message or "its task is invalid")
     step = next_step(job.info, number, instance, finished)
@@ -170,9 +175,15 @@ def _finish_attempt(
         job = job.counting_calls(number, calls).without_result(number)
     elif job.info.is_service and step.failures > instance.failures:
         step = replace(step, last_failure=record.message)
+
+    # The instance stays open only if it gets another attempt.
     is_wanted = not (job.cancelled or job.withdrawn >> number & 1) and number < job.info.count
-    waiting = step if isinstance(step, Instance) and is_wanted else None
-    stopped = abandon_outgoing(state, name, number) if waiting is None else []
+    waiting: Instance | None = None
+    stopped: list[TaskRecord] = []
+    if isinstance(step, Instance) and is_wanted:
+        waiting = step
+    else:
+        stopped = abandon_outgoing(state, name, number)
     state.jobs.set_instance(name, number, waiting)
     if job.info.is_gang and waiting is not None and instance.stopping is None:
         job = reset_gang(state.jobs, job)
@@ -197,7 +208,9 @@ def _finish_replaced_attempt(
     if not record.is_success or job.info.is_service or job.info.is_gang:
         return []
     replacement = task_id_of(job.info.name, record.number, instance.attempt)
-    stopped = [stop_task(state, replacement)] if instance.is_running else []
+    stopped: list[TaskRecord] = []
+    if instance.is_running:
+        stopped.append(stop_task(state, replacement))
     state.jobs.attempts.add(job.info.name, record)
     state.jobs.set_instance(job.info.name, record.number, None)
     state.jobs.put(replace(job, done=job.done + 1), at_ms)
@@ -241,7 +254,10 @@ class StopInstances(JobCommand):
             if job.cancelled or number >= job.info.count:
                 stopped += abandon_outgoing(state, self.job, number)
             instance = state.jobs.instance(self.job, number)
-            is_idle = job.is_unstarted(number) if instance is None else not instance.is_running
+            if instance is None:
+                is_idle = job.is_unstarted(number)
+            else:
+                is_idle = not instance.is_running
             if is_withdrawn and is_idle:
                 state.jobs.set_instance(self.job, number, None)
                 job = job.withdrawing(number)
@@ -257,7 +273,7 @@ class StopInstances(JobCommand):
             task = state.task_of_instance(self.job, number)
             stopped.append(stop_task(state, task.info.task_id))
             if self.reason is StopReason.LOST:
-                job = _replace_lost(state, job, number, instance, task, commit.at_ms)
+                job = _replace_lost(state, job, number, instance, task=task, at_ms=commit.at_ms)
             else:
                 stopping = replace(instance, stopping=self.reason)
                 state.jobs.set_instance(self.job, number, stopping)
@@ -302,16 +318,24 @@ def _replace_lost(
 
     The old task may still be running, so it stays in the registry with a kill request.
     """
-    was_killed = task.kill is not None
-    end = AttemptOutcome.KILLED if was_killed else AttemptOutcome.LOST
-    lost = FinishedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    if task.kill is None:
+        outcome = AttemptOutcome.LOST
+        message = "its agent was lost"
+    else:
+        outcome = AttemptOutcome.KILLED
+        message = "it was killed, and its agent was lost"
+    lost = FinishedAttempt(outcome, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     step = next_step(job.info, number, instance, lost)
     state.jobs.set_instance(job.info.name, number, None)
-    message = "it was killed, and its agent was lost" if was_killed else "its agent was lost"
     record = Attempt(
-        number, instance.attempt, task.agent_id, EndReason.LOST, at_ms, max(0, lost.ran_ms)
+        number=number,
+        attempt=instance.attempt,
+        agent_id=task.agent_id,
+        reason=EndReason.LOST,
+        ended_at_ms=at_ms,
+        run_ms=max(0, lost.ran_ms),
+        message=message,
     )
-    record = replace(record, message=message)
     state.jobs.attempts.add(job.info.name, record)
     if step is Result.FAILED and _keeps_failure(job, number, instance):
         return fail(job, record, is_invalid=False)

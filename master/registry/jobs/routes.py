@@ -47,4 +47,6 @@ def validate_route_labels(
     if not user or not is_enrolled or not routes.operator_only:
         return None
     is_operator = validate_permission(user, state.access.grant_of(user), Verb.OPERATE) is None
-    return None if is_operator else routes.operator_only
+    if is_operator:
+        return None
+    return routes.operator_only

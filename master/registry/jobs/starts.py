@@ -71,6 +71,7 @@ class StartInstances(JobCommand):
         for assignment in self.starts:
             due = [number for number in assignment.numbers if number in waiting]
             del due[slots - len(started) :]
+            # `_ports_with_room` stops when the agent is full, so the other instances keep waiting.
             for number, ports in zip(
                 due, _ports_with_room(state, job.info, assignment), strict=False
             ):
@@ -78,11 +79,11 @@ class StartInstances(JobCommand):
                     state,
                     job,
                     number,
-                    waiting.pop(number),
-                    assignment.agent_id,
-                    commit,
-                    ports,
-                    self.role,
+                    instance=waiting.pop(number),
+                    agent_id=assignment.agent_id,
+                    commit=commit,
+                    ports=ports,
+                    role=self.role,
                 )
                 started.append(task)
                 job = with_attempt(job, task)
@@ -103,8 +104,10 @@ def limits_on(state: RegistryState, role: str) -> tuple[Quantities, ...]:
     Only the leader knows how much of them offers and proposals take. So a start carries the limits
     that it was checked against, and is refused if they have changed since.
     """
-    found = (state.roles.get(name) for name in (role, *ancestor_roles(role))) if state.roles else ()
-    return tuple(each.limit for each in found if each is not None and each.limit.each)
+    if not state.roles:
+        return ()
+    records = (state.roles.get(name) for name in (role, *ancestor_roles(role)))
+    return tuple(record.limit for record in records if record is not None and record.limit.each)
 
 
 def number_active(state: RegistryState, job: JobInfo) -> int:
@@ -186,7 +189,9 @@ def start_attempt(
 
 def with_attempt(job: JobRecord, task: TaskRecord) -> JobRecord:
     attempt = task.instance_id.attempt
-    return job if attempt <= job.highest_attempt else replace(job, highest_attempt=attempt)
+    if attempt <= job.highest_attempt:
+        return job
+    return replace(job, highest_attempt=attempt)
 
 
 def open_instances(
@@ -284,7 +289,15 @@ class PrefetchInstances(JobCommand):
                 agent_id = last.agent_id
                 behind = last.info.task_id
                 last = start_attempt(
-                    state, job, number, waiting.pop(number), agent_id, commit, (), self.role, behind
+                    state,
+                    job,
+                    number,
+                    instance=waiting.pop(number),
+                    agent_id=agent_id,
+                    commit=commit,
+                    ports=(),
+                    role=self.role,
+                    behind=behind,
                 )
                 prefetched.append(last)
                 job = with_attempt(job, last)

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
-from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, AttemptTable
+from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, AttemptTable
 from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, size_of
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import InstanceId
@@ -83,10 +83,14 @@ class JobsState:
     def instance(self, job: JobName, number: int) -> Instance | None:
         return self.instances.get(job, {}).get(number)
 
-    def is_outgoing(self, each: InstanceId) -> bool:
+    def is_outgoing(self, instance_id: InstanceId) -> bool:
         """Return whether a surge is replacing this attempt."""
-        instance = self.instance(each.job, each.number) if each.job in self.surging else None
-        return bool(instance and instance.outgoing and instance.outgoing.attempt == each.attempt)
+        if instance_id.job not in self.surging:
+            return False
+        instance = self.instance(instance_id.job, instance_id.number)
+        if instance is None or instance.outgoing is None:
+            return False
+        return instance.outgoing.attempt == instance_id.attempt
 
     def number_open(self, job: JobName) -> int:
         return len(self.instances.get(job, ()))
@@ -105,12 +109,16 @@ class JobsState:
     def state_of(self, record: JobRecord) -> JobState:
         name = record.info.name
         if record.ended_at_ms is None:
-            return JobState.RUNNING if self.number_running(name) else JobState.WAITING
+            if self.number_running(name):
+                return JobState.RUNNING
+            return JobState.WAITING
         if record.cancelled:
             return JobState.CANCELLED
         if record.failed:
             return JobState.FAILED
-        return JobState.CANCELLED if record.withdrawn else JobState.DONE
+        if record.withdrawn:
+            return JobState.CANCELLED
+        return JobState.DONE
 
     # Changes
 
@@ -124,8 +132,10 @@ class JobsState:
         # A service that was scaled to 0 waits to be scaled up again.
         has_no_work_left = not (record.unstarted or record.schedule) and record.info.count > 0
         has_finished = not open_instances and (bool(record.cancelled) or has_no_work_left)
-        if has_finished is (record.ended_at_ms is None):
-            record = replace(record, ended_at_ms=at_ms if has_finished else None)
+        if has_finished and record.ended_at_ms is None:
+            record = replace(record, ended_at_ms=at_ms)
+        elif not has_finished and record.ended_at_ms is not None:
+            record = replace(record, ended_at_ms=None)  # For example, the job was retried.
         if name not in self.records:
             self._record_dependencies(record)
             self._forget_past(name)
@@ -153,8 +163,8 @@ class JobsState:
         record = self.records.pop(job)
         self.finished.pop(job, None)
         self.attempts.forget(job)
-        for each in record.info.after:
-            drop_key(self.dependents, each.job, job)
+        for dependency in record.info.after:
+            drop_key(self.dependents, dependency.job, job)
         if self.state_of(record) is not JobState.DONE:
             return
         for name in self.dependents.get(job, ()):
@@ -165,8 +175,9 @@ class JobsState:
     def retire(self, job: JobName) -> None:
         """Keep only the result of a job and, if it is small, its latest attempts."""
         record = self.records[job]
-        numbers = range(record.next if record.next <= ROWS_PER_PAGE else 0)
-        latest = [self.attempts.latest(job, number) for number in numbers]
+        latest: list[Attempt | None] = []
+        if record.next <= ROWS_PER_PAGE:
+            latest = [self.attempts.latest(job, number) for number in range(record.next)]
         self.forget(job)
         if not record.is_run:
             for attempt in filter(None, latest):
@@ -203,8 +214,8 @@ class JobsState:
         return min((name for name in self.finished if numbers[owners[name]] == most), key=self._age)
 
     def _record_dependencies(self, record: JobRecord) -> None:
-        for each in record.info.after:
-            self.dependents.setdefault(each.job, {})[record.info.name] = None
+        for dependency in record.info.after:
+            self.dependents.setdefault(dependency.job, {})[record.info.name] = None
 
     def finished_by_age(self, owner: str | None = None) -> list[JobName]:
         """Return the finished jobs of this owner, or of all owners, oldest first."""
@@ -221,7 +232,8 @@ class JobsState:
                 return  # The usual case, which only compares object identities.
         if before is not None:
             add(self.bytes_of, before.owner, -self.sizes.pop(name))
-            add(self.open_of, before.owner, -(before.ended_at_ms is None))
+            if before.ended_at_ms is None:
+                add(self.open_of, before.owner, -1)
             for claim in before.route_claims:
                 drop_key(self.route_claims[claim], before.owner, name)
                 if not self.route_claims[claim]:
@@ -229,7 +241,8 @@ class JobsState:
         if after is not None:
             self.sizes[name] = size_of(after)
             add(self.bytes_of, after.owner, self.sizes[name])
-            add(self.open_of, after.owner, after.ended_at_ms is None)
+            if after.ended_at_ms is None:
+                add(self.open_of, after.owner, 1)
             for claim in after.route_claims:
                 add_key(self.route_claims.setdefault(claim, {}), after.owner, name)
 

@@ -75,45 +75,7 @@ class SubmitJob(JobCommand):
         if error := validate_secrets(state, self.info, commit.by):
             return refused(RefusalReason.INVALID, f"secrets: {error}")
         if known is None:
-            if error := validate_inputs(state.jobs, self.info, commit.by):
-                return refused(RefusalReason.INVALID, f"input_from: {error}")
-            met: list[JobName] = []
-            for each in self.info.after:
-                other = state.jobs.records.get(each.job)
-                past = state.jobs.past.get(each.job) if other is None else None
-                if past is not None and (
-                    each.may_fail or state.jobs.state_of(past) is JobState.DONE
-                ):
-                    met.append(each.job)
-                    continue
-                if other is None:
-                    return refused(RefusalReason.INVALID, f"after: there is no job {each.job}")
-                if other.schedule is not None:
-                    return refused(
-                        RefusalReason.INVALID,
-                        f"after: {each.job} is a cron job, which never finishes",
-                    )
-            schedule = None if self.info.cron is None else CronState(commit.at_ms)
-            job = JobRecord(
-                self.info,
-                commit.index,
-                commit.at_ms,
-                owner=commit.by,
-                schedule=schedule,
-                met=tuple(met),
-                is_enrolled=commit.is_enrolled,
-                request_id=self.request_id,
-            )
-            job = job.starting_at(state.restore.first_attempt)
-            if state.jobs.running_on(name):
-                highest = max(job.highest_attempt, _highest_attempt(state, name))
-                job = replace(job, highest_attempt=highest, first_attempt=highest + 1)
-            if commit.budget is not None:
-                size = size_of_info(self.info)
-                needed = {each.job for each in self.info.after}
-                make_room(state.jobs, job.owner, commit.budget, size, needed)
-            state.jobs.put(job, commit.at_ms)
-            return APPLIED
+            return self._add_job(state, commit)
         info = self.info
         if info.scale is not None:  # The count of the job file is only the initial one.
             info = replace(info, count=info.scale.clamp(known.info.count))
@@ -122,8 +84,54 @@ class SubmitJob(JobCommand):
         known = replace(known, request_id=self.request_id)
         return change_job(state, known, info, commit.at_ms)
 
+    def _add_job(self, state: RegistryState, commit: Commit) -> Outcome:
+        """Add a job whose name is free, unless its inputs or dependencies are invalid."""
+        name = self.info.name
+        if error := validate_inputs(state.jobs, self.info, commit.by):
+            return refused(RefusalReason.INVALID, f"input_from: {error}")
+        met: list[JobName] = []
+        for dependency in self.info.after:
+            other = state.jobs.records.get(dependency.job)
+            if other is None:
+                # The result of an evicted job can still satisfy the dependency.
+                past = state.jobs.past.get(dependency.job)
+                is_met = past is not None and (
+                    dependency.may_fail or state.jobs.state_of(past) is JobState.DONE
+                )
+                if not is_met:
+                    detail = f"after: there is no job {dependency.job}"
+                    return refused(RefusalReason.INVALID, detail)
+                met.append(dependency.job)
+            elif other.schedule is not None:
+                detail = f"after: {dependency.job} is a cron job, which never finishes"
+                return refused(RefusalReason.INVALID, detail)
+        schedule = None if self.info.cron is None else CronState(commit.at_ms)
+        job = JobRecord(
+            self.info,
+            commit.index,
+            commit.at_ms,
+            owner=commit.by,
+            schedule=schedule,
+            met=tuple(met),
+            is_enrolled=commit.is_enrolled,
+            request_id=self.request_id,
+        )
+        job = job.starting_at(state.restore.first_attempt)
+        if state.jobs.running_on(name):
+            # An earlier job of this name still has tasks, whose ids must not be reused.
+            highest = max(job.highest_attempt, _highest_attempt(state, name))
+            job = replace(job, highest_attempt=highest, first_attempt=highest + 1)
+        if commit.budget is not None:
+            size = size_of_info(self.info)
+            needed = {dependency.job for dependency in self.info.after}
+            make_room(state.jobs, job.owner, commit.budget, size, needed)
+        state.jobs.put(job, commit.at_ms)
+        return APPLIED
+
     def _is_repeated(self, state: RegistryState) -> bool:
-        known = state.jobs.find(self.info.name) if self.request_id else None
+        if not self.request_id:
+            return False
+        known = state.jobs.find(self.info.name)
         return known is not None and known.request_id == self.request_id
 
     def validate_capacity(
@@ -152,19 +160,21 @@ def _validate_reuse(jobs: JobsState, job: JobRecord, info: JobInfo) -> str | Non
     name = info.name
     is_done = jobs.state_of(job) is JobState.DONE
     can_retry = not is_done and bool(job.unstarted or not job.info.is_at_most_once)
-    retry = f"; to repeat only what has not succeeded: trimast job retry {name}" * can_retry
-    return (
-        f"there is a job {name} that {'was cancelled' if job.cancelled else 'has finished'}, so "
+    ending = "was cancelled" if job.cancelled else "has finished"
+    error = (
+        f"there is a job {name} that {ending}, so "
         f"nothing was submitted; choose another name, or first run: trimast job forget {name}"
-        f"{retry}"
     )
+    if can_retry:
+        error += f"; to repeat only what has not succeeded: trimast job retry {name}"
+    return error
 
 
 def _highest_attempt(state: RegistryState, name: JobName) -> int:
     """Return the highest attempt that an earlier job of this name left on unreachable agents."""
     tasks = (task for agent in state.jobs.running_on(name) for task in state.tasks_of_agent(agent))
     found = (task.instance_id for task in tasks if task.framework_id == JOBS)
-    return max((each.attempt for each in found if each.job == name), default=0)
+    return max((instance.attempt for instance in found if instance.job == name), default=0)
 
 
 class ControlJob(JobCommand):
@@ -222,7 +232,7 @@ def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> None:
     """Undo the cancellations that the failure of a retried job has caused."""
     jobs = state.jobs
     # A job is always newer than its dependencies.
-    found = [jobs.records[each] for each in dependents_of(jobs, name)]
+    found = [jobs.records[dependent] for dependent in dependents_of(jobs, name)]
     for job in sorted(found, key=lambda job: job.index):
         if not job.is_cancelled_by_dependency or validate_dependencies(jobs, job) is not None:
             continue
@@ -290,6 +300,7 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
                 job = reset_gang(jobs, job)
             if not job.info.is_at_most_once:
                 job = replace(job, again=job.again | job.failed, failed=0, failures=())
+            # Withdrawn instances from `next` on have never started, so they start as new ones.
             job = replace(job, again=job.again | job.withdrawn & ((1 << job.next) - 1))
             return replace(
                 job.without_repeated_calls(),
@@ -339,6 +350,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
         return refused(RefusalReason.JOB_EXISTS, detail)
     if not info.runs_like(job.info):
         version = job.newest_version + 1
+        # An unfinished update has not proven its version, so the rollback target stays.
         good = job.good if job.is_updating else StableVersion(job.version, job.info)
         job = replace(job, version=version, newest_version=version, good=good, is_updating=True)
         job = replace(job, again=job.again | job.failed, failed=0, failures=())
@@ -387,7 +399,9 @@ class ScaleJob(JobCommand):
             return "a gang, or a service with one instance per item, has a fixed count"
         if scale is not None and scale.clamp(self.count) != self.count:
             return f"its `scale` allows {scale.min} to {scale.max}; submit it with other bounds"
-        return None if scale or not self.reason else "it no longer has `scale`"
+        if self.reason and not scale:  # The job has changed since the leader chose this count.
+            return "it no longer has `scale`"
+        return None
 
     def __str__(self) -> str:
         return f"scale job {self.job} to {self.count}"
@@ -449,7 +463,8 @@ def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
         if getattr(info, attribute) != getattr(job.info, attribute):
             return f"there is a job {name} with another `{field}`; {hint}"
     if (info.cron is None) != (job.info.cron is None):
-        return f"there is a job {name} {'with' if job.info.cron else 'without'} `cron`; {hint}"
+        preposition = "with" if job.info.cron else "without"
+        return f"there is a job {name} {preposition} `cron`; {hint}"
     if info.cron is not None:
         return None
     if info.is_gang and info.count != job.info.count:

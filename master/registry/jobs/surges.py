@@ -56,8 +56,13 @@ class SurgeInstances(JobCommand):
                 case SurgeStep.BEGIN if task is None and instance.is_running:
                     if not (instance.stopping or job.cancelled or number >= job.info.count):
                         outgoing = Outgoing(instance.attempt, instance.version, self.reason)
-                        waiting = Instance(instance.attempt, False, commit.at_ms, outgoing=outgoing)
-                        waiting = replace(waiting, version=instance.version)
+                        waiting = Instance(
+                            instance.attempt,
+                            is_running=False,
+                            not_before_ms=commit.at_ms,
+                            version=instance.version,
+                            outgoing=outgoing,
+                        )
                         state.jobs.set_instance(self.job, number, waiting)
                 case SurgeStep.RETIRE if task is not None and task.kill is None:
                     stopped.append(stop_task(state, task.info.task_id))
@@ -91,7 +96,9 @@ def abandon_outgoing(state: RegistryState, name: JobName, number: int) -> list[T
     instance = state.jobs.instance(name, number)
     if instance is not None and instance.outgoing is not None:
         state.jobs.set_instance(name, number, replace(instance, outgoing=None))
-    return [] if task is None else [stop_task(state, task.info.task_id)]
+    if task is None:
+        return []
+    return [stop_task(state, task.info.task_id)]
 
 
 def revert_surge(
@@ -109,10 +116,19 @@ def revert_surge(
         return job, []
     stopped = []
     if instance.is_running:
-        stopped.append(newer := stop_task(state, task_id_of(name, number, instance.attempt)))
+        newer = stop_task(state, task_id_of(name, number, instance.attempt))
+        stopped.append(newer)
         run_ms = max(0, at_ms - newer.launched_at_ms)
-        record = Attempt(number, instance.attempt, newer.agent_id, EndReason.UPDATED, at_ms, run_ms)
+        record = Attempt(
+            number=number,
+            attempt=instance.attempt,
+            agent_id=newer.agent_id,
+            reason=EndReason.UPDATED,
+            ended_at_ms=at_ms,
+            run_ms=run_ms,
+        )
         state.jobs.attempts.add_earlier(name, replace(record, message="its job was rolled back"))
     restored = Instance(instance.outgoing.attempt, version=instance.outgoing.version)
     state.jobs.set_instance(name, number, restored)
+    # The attempt number has gone back, so the next attempt must skip the task ids already used.
     return replace(job, first_attempt=job.highest_attempt + 1), stopped
