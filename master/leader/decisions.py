@@ -56,7 +56,9 @@ from trimast.master.registry.jobs.routes import validate_route_labels
 from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
 from trimast.master.registry.jobs.surges import SurgeInstances
+from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pools import MoveMachine, RequestMachines, SetPool
+from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.reservations import (
     AcknowledgeOperation,
     ConvertResources,
@@ -95,7 +97,8 @@ def on_command_requested(
     budget = None
     if isinstance(command, SubmitJob):
         access = state.registry.access
-        budget = budget_for(state, access.grant_of(by) if is_enrolled else FULL_ACCESS)
+        grant = access.grant_of(by) if is_enrolled else FULL_ACCESS
+        budget = budget_for(state, grant)
         error = command.validate_capacity(state.registry, by, budget)
         if error is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, error)
@@ -169,10 +172,9 @@ def on_command_decided(
             return _respond_to_operator(event) + on_job_changed(state, command, event, now_ms)
         case StartInstances() as command:
             effects = on_instances_started(state, command, event, now_ms)
-            started = () if isinstance(outcome, Refused) else outcome.tasks
             for start in command.starts:
                 note_use(state, start.agent_id)
-            return effects + prefetch_behind(state, started, now_ms)
+            return effects + prefetch_behind(state, _tasks_of(outcome), now_ms)
         case PrefetchInstances() as command:
             return on_instances_prefetched(state, command, event, now_ms)
         case UpdateInstanceStatuses() as command:
@@ -186,17 +188,16 @@ def on_command_decided(
         case FinishUpdate() as command:
             update_jobs(state, (command.job,), now_ms)
             keep_room_for_replacements(state, command.job, now_ms)
-            return kill_tasks(state, () if isinstance(outcome, Refused) else outcome.tasks)
+            return kill_tasks(state, _tasks_of(outcome))
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)
         case ReleaseHold() as command:
             on_hold_released(state, command, now_ms)
             return _respond_to_operator(event)
         case SetRoles() as command:
-            followed = (
-                [] if isinstance(outcome, Refused) else apply_role_changes(state, command, now_ms)
-            )
-            return _respond_to_operator(event) + followed
+            if isinstance(outcome, Refused):
+                return _respond_to_operator(event)
+            return _respond_to_operator(event) + apply_role_changes(state, command, now_ms)
         case SetPool() as command:
             state.pools.abilities.pop(command.info.name, None)
             state.schedule_by(PeriodicTask.SCALE_POOLS, now_ms, now_ms)
@@ -210,6 +211,13 @@ def on_command_decided(
         case _:
             # Applying the command to the registry was all there was to do.
             return _respond_to_operator(event)
+
+
+def _tasks_of(outcome: Outcome) -> tuple[TaskRecord, ...]:
+    """Return the job tasks that a command has started or stopped."""
+    if isinstance(outcome, Refused):
+        return ()
+    return outcome.tasks
 
 
 def _should_retry(event: CommandDecided) -> bool:

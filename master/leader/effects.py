@@ -264,6 +264,12 @@ def propose(
         is_enrolled, budget, is_refusal_folded: See `Entry`.
     """
     entry = Entry(
-        state.epoch, state.wall_ms(now_ms), command, by, is_enrolled, budget, is_refusal_folded
+        epoch=state.epoch,
+        at_ms=state.wall_ms(now_ms),
+        command=command,
+        by=by,
+        is_enrolled=is_enrolled,
+        budget=budget,
+        is_refusal_folded=is_refusal_folded,
     )
     return Propose(entry, correlation_id)

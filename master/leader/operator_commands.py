@@ -55,12 +55,15 @@ def on_operators_conversion_decided(
     agent_id = command.agent_id
     operation = command.operation
     is_refused = isinstance(event.outcome, Refused)
-    if not is_refused:
+    if isinstance(event.outcome, Refused):
+        promised = operation.consumed
+        error = event.outcome.detail
+    else:
         state.ledger.convert(agent_id, operation.consumed, operation.converted)
-    left = operation.consumed if is_refused else operation.converted
-    state.ledger.cancel_promise(agent_id, _OPERATORS, left)
+        promised = operation.converted
+        error = ""
+    state.ledger.cancel_promise(agent_id, _OPERATORS, promised)
     state.offer_soon((agent_id,), now_ms)
-    error = event.outcome.detail if isinstance(event.outcome, Refused) else ""
     effects: list[LeaderEffect] = [
         LogOperation(NO_FRAMEWORK, agent_id, operation.kind.name, str(operation.resources), error)
     ]
@@ -86,15 +89,17 @@ def _validate_conversion(state: LeaderState, event: ConversionRequested) -> Refu
     if not unused.covers(operation.consumed):
         detail = f"{agent_id} has less than {operation.consumed} unused"
         # As in Mesos, a volume that is in use or unknown is the mistake of the caller.
-        is_volume = operation.kind is OperationKind.DESTROY
-        reason = RefusalReason.INVALID if is_volume else RefusalReason.NOT_ENOUGH_RESOURCES
-        return refused(reason, detail)
+        if operation.kind is OperationKind.DESTROY:
+            return refused(RefusalReason.INVALID, detail)
+        return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
     error = validate_volumes(operation, unused, state.registry.total_on(agent_id))
     if error is None and operation.kind is OperationKind.RESERVE:
         state.update_shares()
         for role, amounts in reserved_amounts(operation.converted):
             error = next(iter(limits_against(state, role, amounts)), error)
-    return None if error is None else refused(RefusalReason.INVALID, error)
+    if error is not None:
+        return refused(RefusalReason.INVALID, error)
+    return None
 
 
 # Handles operators who pause or resume a task.

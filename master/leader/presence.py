@@ -158,7 +158,9 @@ class AgentPresence:
 
     def active_link(self, agent_id: AgentId) -> AgentLink | None:
         link = self.link_of.get(agent_id)
-        return link if link is not None and link.stage is LinkStage.ACTIVE else None
+        if link is None or link.stage is not LinkStage.ACTIVE:
+            return None
+        return link
 
 
 StreamId = NewType("StreamId", int)

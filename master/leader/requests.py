@@ -36,7 +36,7 @@ _PER_ATTEMPT_FIELDS: Final = {
 
 
 def request_number(event: ev.LeaderEvent) -> int:
-    """Return the id of the request that waits for an `RespondToOperator`, or 0 if none does."""
+    """Return the id of the request that waits for a `RespondToOperator`, or 0 if none does."""
     match event:
         case (
             ev.CommandRequested()
@@ -61,7 +61,9 @@ NOT_SUBSCRIBED: Final = refused(RefusalReason.FRAMEWORK_UNKNOWN, "Framework is n
 
 def respond_to_request(request: int, outcome: Outcome = APPLIED) -> list[LeaderEffect]:
     """Respond to a request. Do nothing if `request` is 0, which means that no client waits."""
-    return [RespondToOperator(request, outcome, 0)] if request else []
+    if not request:
+        return []
+    return [RespondToOperator(request, outcome, 0)]
 
 
 def request_digest(event: ev.LeaderEvent) -> bytes | None:
@@ -70,8 +72,12 @@ def request_digest(event: ev.LeaderEvent) -> bytes | None:
         return None
     if isinstance(event, ev.CommandDecided) and not request_number(event):
         return None
-    what = event.command if isinstance(event, ev.CommandDecided | ev.CommandRequested) else event
-    return sha256(repr(_plain(what)).encode(errors="backslashreplace")).digest()
+    if isinstance(event, ev.CommandDecided | ev.CommandRequested):
+        # A command has the same digest before its proposal and after its commit.
+        content = _plain(event.command)
+    else:
+        content = _plain(event)
+    return sha256(repr(content).encode(errors="backslashreplace")).digest()
 
 
 def _plain(value: Any) -> Any:
@@ -85,5 +91,5 @@ def _plain(value: Any) -> Any:
     if isinstance(value, frozenset):
         return sorted(map(repr, value))
     if isinstance(value, Iterable) and not isinstance(value, str | bytes):
-        return [_plain(each) for each in value]
+        return [_plain(item) for item in value]
     return value

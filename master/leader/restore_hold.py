@@ -65,7 +65,7 @@ def resolve_differences(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if state.registry.restore.is_held:
         return []
     links = state.agents.links.values()
-    link = next((each for each in links if each.unknown_tasks or each.missing_tasks), None)
+    link = next((link for link in links if link.unknown_tasks or link.missing_tasks), None)
     if link is None:
         return []
     state.reschedule(PeriodicTask.RESOLVE_DIFFERENCES, now_ms, is_more=True)

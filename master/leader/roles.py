@@ -28,16 +28,19 @@ def validate_role_limits(state: LeaderState, command: SetRoles) -> str | None:
     state.update_shares()
     order = state.allocator.order
     for change in command.changes:
-        for one in change.limit.each if change.limit is not None else ():
+        if change.limit is None:
+            continue
+        for limit in change.limit.each:
             offered = sum(
-                offer.resources.amounts.scalar_milli(one.name)
+                offer.resources.amounts.scalar_milli(limit.name)
                 for offer in _offers_in(state, change.name)
             )
-            used = order.used(change.name, one.name) - offered
-            if used > one.milli:
+            used = order.used(change.name, limit.name) - offered
+            if used > limit.milli:
                 return (
-                    f"{change.name} uses {milli_text(used)} {one.name}, which is more than"
-                    f" {milli_text(one.milli)}; with `force`, it starts nothing until it uses less"
+                    f"{change.name} uses {milli_text(used)} {limit.name}, which is more than"
+                    f" {milli_text(limit.milli)};"
+                    " with `force`, it starts nothing until it uses less"
                 )
     return None
 
@@ -66,11 +69,14 @@ def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> li
 
 def limits_against(state: LeaderState, role: str, more: Resources) -> list[str]:
     """Describe the limits that keep a role from using `more`, and who set them."""
-    return [
-        f"role {record.name} uses {milli_text(used)} of {milli_text(limit)} {name} in its"
-        f" quota{f'; {record.set_by} set this limit' if record.set_by else ''}"
-        for record, name, used, limit in state.allocator.order.limits_against(role, more)
-    ]
+    descriptions: list[str] = []
+    for record, name, used, limit in state.allocator.order.limits_against(role, more):
+        usage = f"{milli_text(used)} of {milli_text(limit)} {name}"
+        description = f"role {record.name} uses {usage} in its quota"
+        if record.set_by:
+            description += f"; {record.set_by} set this limit"
+        descriptions.append(description)
+    return descriptions
 
 
 def _offers_in(state: LeaderState, role: str) -> Iterator[Offer]:

@@ -208,7 +208,8 @@ class LeaderState:
     @property
     def _offer_secrets(self) -> tuple[bytes, ...]:
         """The encrypted keys of the certificate authority, which only masters ever see."""
-        return tuple(each.sealed_key for each in self.registry.access.authorities) or (b"",)
+        authorities = self.registry.access.authorities
+        return tuple(authority.sealed_key for authority in authorities) or (b"",)
 
     def _new_id(self, kind: str) -> str:
         self._ids_given += 1

@@ -45,6 +45,7 @@ def take_over(
         state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
     _resume_shares(state)
     _resume_accounts(state)
+    # Deadlines are not replicated, so they start afresh. No agent has connected to this leader yet.
     lost_at_ms = state.agent_deadline_ms(now_ms, settings.agent_reregister_timeout_ms)
     state.agents.lost_at_ms = dict.fromkeys(registry.agents, lost_at_ms)
     for agent in registry.inactive_agents():

@@ -71,6 +71,7 @@ def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             break
         agents.schedule_ping(link, now_ms + interval_ms)
         if link.stage is not LinkStage.ADMITTING:
+            # The timeout runs from the first unanswered ping, so later pings must not restart it.
             asked_ms, _ = agents.unanswered.get(link.link_id, (link.last_message_ms, 0))
             if link.last_message_ms >= asked_ms:
                 agents.unanswered[link.link_id] = now_ms, state.listening_ms(now_ms)

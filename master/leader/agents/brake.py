@@ -30,9 +30,13 @@ def count_unresponsive(state: LeaderState) -> int:
     lost = state.jobs.lost_since_ms
     given_up = state.jobs.given_up
     agents = state.agents
-    confirmed = sum(each in lost and each not in given_up for each in agents.confirmed_lost)
-    awaited = len(agents.awaited) if len(agents.awaited) >= MASS_LOSS_MIN else 0
-    return len(lost) - len(given_up) - confirmed + awaited
+    confirmed = sum(
+        1 for agent_id in agents.confirmed_lost if agent_id in lost and agent_id not in given_up
+    )
+    unresponsive = len(lost) - len(given_up) - confirmed
+    if len(agents.awaited) >= MASS_LOSS_MIN:
+        unresponsive += len(agents.awaited)
+    return unresponsive
 
 
 def is_engaged(state: LeaderState) -> bool:
@@ -93,6 +97,7 @@ def try_to_give_up(state: LeaderState, agent_id: AgentId, now_ms: int) -> bool:
         return True
     gap_ms = max(1, 1000 // max(RATE_MIN, size * RATE_PERMILLE // 1000))
     burst = max(BURST_MIN, size * BURST_PERCENT // 100)
+    # A token bucket, kept as the time of the next token. It saves up at most `burst` tokens.
     next_ms = max(agents.next_give_up_ms, now_ms - (burst - 1) * gap_ms)
     if next_ms > now_ms:
         return False

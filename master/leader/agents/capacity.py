@@ -13,11 +13,14 @@ def on_broken_gpus(state: LeaderState, event: BrokenGpus, now_ms: int) -> list[L
     if link is None:
         return []
     link.last_message_ms = now_ms
-    is_worse = not {each.gpu for each in link.broken_gpus} >= {each.gpu for each in event.gpus}
+    known = {broken.gpu for broken in link.broken_gpus}
+    is_worse = any(broken.gpu not in known for broken in event.gpus)
     link.broken_gpus = event.gpus
     state.allocator.changed[link.agent_id] = None
     state.offer_soon((link.agent_id,), now_ms)
-    withdrawn = withdraw_offers_of_agent(state, link.agent_id) if is_worse else []
+    withdrawn: list[LeaderEffect] = []
+    if is_worse:  # Open offers may include the GPU that has just broken.
+        withdrawn = withdraw_offers_of_agent(state, link.agent_id)
     return withdrawn + record_broken_gpus(state, link, now_ms)
 
 

@@ -49,14 +49,16 @@ def machine_ids_of(state: LeaderState, agent: AgentRecord) -> tuple[MachineId, .
     """Return the ids by which a maintenance schedule can name the agent's machine."""
     link = state.agents.link_of.get(agent.agent_id)
     hostname = agent.info.hostname.lower()
-    ip = (link.ip_address if link is not None else "") or hostname
+    ip = hostname
+    if link is not None and link.ip_address:
+        ip = link.ip_address
     return MachineId(hostname, ip), MachineId(hostname), MachineId(ip=ip)
 
 
 def find_down_machines(state: LeaderState, agent: AgentRecord) -> list[MachineId]:
     """Return the ids under which the agent's machine is down for maintenance."""
     records = map(state.registry.machines.get, machine_ids_of(state, agent))
-    return [each.machine for each in records if each is not None and each.is_down]
+    return [record.machine for record in records if record is not None and record.is_down]
 
 
 def validate_activation(state: LeaderState, agent: AgentRecord) -> str | None:
@@ -110,7 +112,8 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
     for name, numbers in moving.items():
         if moved < MOVED_MAX:
             stops = _move(state, jobs.records[name], numbers, now_ms)
-            moved += bool(stops)
+            if stops:
+                moved += 1
             effects += stops
     return effects + stop_attempts(state, overdue, StopReason.DRAINED, now_ms)
 
@@ -122,10 +125,12 @@ def _move(
     name = job.info.name
     instances = state.registry.jobs.instances[job.info.name]
     moved = state.jobs.moved.setdefault(name, {})
-    for each, before in list(moved.items()):
-        instance = instances.get(each)
-        if instance is None or (instance.attempt != before and is_instance_up(state, name, each)):
-            del moved[each]
+    for number, old_attempt in list(moved.items()):
+        instance = instances.get(number)
+        if instance is None or (
+            instance.attempt != old_attempt and is_instance_up(state, name, number)
+        ):
+            del moved[number]
     # An instance that is both here and in `moved` has not been stopped yet, or has come back.
     down = moved.keys() | _down_for_update(state, job)
     down.update(state.registry.jobs.surging.get(name, ()))
@@ -133,7 +138,9 @@ def _move(
     if limit <= 0 or job.held or job.cancelled:
         return []
     numbers = sorted((n for n in numbers if n < job.info.count), key=lambda n: n not in moved)
-    chosen, effects = replace_instances(state, job, numbers, limit, StopReason.DRAINED, now_ms)
+    chosen, effects = replace_instances(
+        state, job, numbers, limit=limit, reason=StopReason.DRAINED, now_ms=now_ms
+    )
     moved.update({number: instances[number].attempt for number in chosen})
     return effects
 
@@ -146,7 +153,11 @@ def _down_for_update(state: LeaderState, job: JobRecord) -> set[int]:
         return set()
     return {
         number
-        for number, each in state.registry.jobs.instances[name].items()
+        for number, instance in state.registry.jobs.instances[name].items()
         if not is_instance_up(state, name, number)
-        or (job.is_updating and each.version == job.version and (number, job.version) not in proven)
+        or (
+            job.is_updating
+            and instance.version == job.version
+            and (number, job.version) not in proven
+        )
     }

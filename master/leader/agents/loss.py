@@ -52,7 +52,7 @@ def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[Leade
     if link is None:
         return []
     link.last_message_ms = now_ms
-    link.samples = {each.task_id: each for each in event.samples}
+    link.samples = {sample.task_id: sample for sample in event.samples}
     return record_broken_gpus(state, link, now_ms)
 
 
@@ -60,7 +60,9 @@ def on_agent_disconnected(
     state: LeaderState, event: AgentDisconnected, now_ms: int
 ) -> list[LeaderEffect]:
     link = state.agents.links.get(event.link_id)
-    return _disconnect(state, link, "its connection was closed", now_ms) if link is not None else []
+    if link is None:
+        return []
+    return _disconnect(state, link, "its connection was closed", now_ms)
 
 
 def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEffect]:
@@ -100,9 +102,12 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     for agent_id in list(islice(state.agents.to_exclude, LOST_AT_ONCE_MAX)):
         exclude_from_shares(state, agent_id)
     messages = 0
-    due_ms = now_ms + (MARKED_AGAIN_MS if state.agents.to_exclude else state.settings.tick_ms)
+    due_ms = now_ms + state.settings.tick_ms
+    if state.agents.to_exclude:
+        due_ms = now_ms + MARKED_AGAIN_MS
     brake.extend_stall_hold(state, now_ms)
     is_held = brake.holds_marking(state)
+    # Agents that the brake holds stay in the list, so continue behind those already examined.
     overdue = state.agents.lost_by(state.listening_ms(now_ms))[state.agents.skipped :]
     skipped = 0
     for agent_id in overdue[:EXAMINED_MAX]:
@@ -114,6 +119,7 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             skipped += 1
             continue
         messages += tasks + len(state.frameworks.stream_of)
+        # The first agent always passes, or one with very many tasks would never be marked.
         if effects and (messages > MARKED_TASKS_MAX or len(effects) >= MARKED_AGENTS_MAX):
             due_ms = now_ms + MARKED_AGAIN_MS
             break
@@ -123,9 +129,11 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             state.agents.marking.add(agent_id)
             effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
     else:
-        is_more = len(overdue) > EXAMINED_MAX
-        state.agents.skipped = state.agents.skipped + skipped if is_more else 0
-        due_ms = now_ms + MARKED_AGAIN_MS if is_more else due_ms
+        if len(overdue) > EXAMINED_MAX:
+            state.agents.skipped += skipped
+            due_ms = now_ms + MARKED_AGAIN_MS
+        else:
+            state.agents.skipped = 0  # The pass is complete.
     state.schedule_by(PeriodicTask.MARK_LOST_AGENTS, due_ms, now_ms)
     return [*brake.report_change(state, now_ms), *effects]
 
@@ -168,10 +176,10 @@ def on_agent_marked_unreachable(
     effects += announce_tasks(
         state,
         agent_id,
-        StatusReason.AGENT_REMOVED,
-        "The agent cannot be reached",
-        now_ms,
-        TaskState.UNREACHABLE,
+        reason=StatusReason.AGENT_REMOVED,
+        message="The agent cannot be reached",
+        now_ms=now_ms,
+        task_state=TaskState.UNREACHABLE,
     )
     if len(state.ledger.accounts) > len(state.registry.agents):
         effects += forget_removed_agents(state, now_ms)

@@ -17,7 +17,14 @@ from trimast.model.task_lifecycle import TaskState
 
 def report_task_gone(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
     message = "Task is unknown to the agent"
-    return _report(state, task, TaskState.GONE, StatusReason.TASK_UNKNOWN, message, now_ms)
+    return _report(
+        state,
+        task,
+        TaskState.GONE,
+        reason=StatusReason.TASK_UNKNOWN,
+        message=message,
+        now_ms=now_ms,
+    )
 
 
 def report_task_removed(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
@@ -29,7 +36,7 @@ def report_task_removed(state: LeaderState, task: TaskRecord, now_ms: int) -> Pr
     elif state_known_to(state, task.framework_id, final_state) is not final_state:
         # A framework that is not partition-aware knows only this reason.
         reason = StatusReason.AGENT_REMOVED
-    return _report(state, task, final_state, reason, message, now_ms)
+    return _report(state, task, final_state, reason=reason, message=message, now_ms=now_ms)
 
 
 def _report(

@@ -54,7 +54,13 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
         return [SendOrder(event.link_id, AgentRejected(reason))]
     agent_id = event.agent_id or requested or state.new_agent_id()
     link = AgentLink(
-        event.link_id, agent_id, event.info, event.digest, LinkStage.ADMITTING, now_ms, now_ms
+        link_id=event.link_id,
+        agent_id=agent_id,
+        info=event.info,
+        digest=event.digest,
+        stage=LinkStage.ADMITTING,
+        last_message_ms=now_ms,
+        ping_at_ms=now_ms,
     )
     link.is_short_of_space = event.is_short_of_space
     link.is_new = not event.agent_id
@@ -75,6 +81,7 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
     if record is not None and is_unreachable and event.stall:
         return effects + _welcome(state, link, now_ms)  # It stays unreachable until it recovers.
     link.was_unreachable = is_unreachable
+    # The registry already describes this agent, as is usual after a failover: nothing to commit.
     if record is not None and record.claimed_info == event.info and not link.was_unreachable:
         return effects + _welcome(state, link, now_ms)
     return [*effects, propose(state, AdmitAgent(agent_id, event.info), now_ms, event.link_id)]
@@ -141,6 +148,7 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
         if expected in held:
             held.discard(expected)
         elif task.state is TaskState.STAGING:
+            # The launch is committed, but its order may have been lost with a link or a leader.
             effects.append(run_task(state, link.link_id, task))
         elif must_postpone_loss(state, task):
             link.missing_tasks[task.key] = task.fence
@@ -172,12 +180,12 @@ def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEff
         SendOrder(
             link.link_id,
             Welcome(
-                link.agent_id,
-                state.registry.leader_id or MasterId(""),
-                state.settings.agent_timeout_ms,
-                differs,
-                max(state.settings.agent_ping_ms, link.ping_at_ms - now_ms),
-                state.registry.agents[link.agent_id].distrusted,
+                agent_id=link.agent_id,
+                master_id=state.registry.leader_id or MasterId(""),
+                link_timeout_ms=state.settings.agent_timeout_ms,
+                send_inventory=differs,
+                ping_ms=max(state.settings.agent_ping_ms, link.ping_at_ms - now_ms),
+                distrusted=state.registry.agents[link.agent_id].distrusted,
             ),
         )
     ]
@@ -186,7 +194,9 @@ def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEff
     if volumes is not None:
         # Sent before any task that may use them.
         effects.append(SendOrder(link.link_id, KeepVolumes(volumes)))
-    return effects if differs else effects + _activate(state, link, tasks, now_ms)
+    if differs:
+        return effects  # `on_inventory_received` activates the agent.
+    return effects + _activate(state, link, tasks, now_ms)
 
 
 def _activate(

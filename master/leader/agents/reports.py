@@ -68,8 +68,10 @@ def on_report_decided(
     state: LeaderState, command: UpdateTaskStatus, outcome: Outcome, now_ms: int
 ) -> list[LeaderEffect]:
     if isinstance(outcome, Refused):
-        is_done = outcome.reason in _OBSOLETE_REPORT_REASONS
-        return _confirm(state, command.updates) if is_done else []
+        if outcome.reason in _OBSOLETE_REPORT_REASONS:
+            # Sending them again would change nothing, so the agent may forget them.
+            return _confirm(state, command.updates)
+        return []
     assert outcome.task is not None
     known = outcome.task.sequence
     taken = [update for update in command.updates if update.sequence <= known]
@@ -77,7 +79,9 @@ def on_report_decided(
 
 
 def on_task_marked_gone(state: LeaderState, outcome: Outcome, now_ms: int) -> list[LeaderEffect]:
-    return [] if isinstance(outcome, Refused) else _on_new_state(state, outcome, now_ms)
+    if isinstance(outcome, Refused):
+        return []
+    return _on_new_state(state, outcome, now_ms)
 
 
 def on_report_acknowledged(
@@ -117,8 +121,10 @@ def on_acknowledgement_decided(
 
 def _confirm(state: LeaderState, updates: Sequence[StatusUpdate]) -> list[LeaderEffect]:
     link = state.agents.link_of.get(updates[0].agent_id)
+    if link is None:
+        return []
     uuids = tuple(update.uuid for update in updates)
-    return [SendOrder(link.link_id, ReportsTaken(uuids))] if link is not None else []
+    return [SendOrder(link.link_id, ReportsTaken(uuids))]
 
 
 def _on_new_state(state: LeaderState, applied: Applied, now_ms: int) -> list[LeaderEffect]:

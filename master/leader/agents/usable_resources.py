@@ -18,7 +18,8 @@ def usable_free(state: LeaderState, agent_id: AgentId) -> Resources:
         return free
     tasks = (task for task in state.registry.tasks_of_agent(agent_id) if task.holds_resources)
     taken = {gpu for task in tasks for gpu in task.gpus.split(",")}
-    return _subtract_gpus(free, sum(each.gpu not in taken for each in link.broken_gpus))
+    unused_broken = [broken for broken in link.broken_gpus if broken.gpu not in taken]
+    return _subtract_gpus(free, len(unused_broken))
 
 
 def offerable(state: LeaderState, agent_id: AgentId) -> Resources:

@@ -78,7 +78,9 @@ class OfferFilters:
         if shared is not None and not self.allows(shared, agent_id, resources, now_ms):
             return False
         filters = self._filters.get(participant)
-        declined = None if filters is None else filters.get(agent_id)
+        if filters is None:
+            return True
+        declined = filters.get(agent_id)
         if declined is None or declined.until_ms <= now_ms:
             return True
         return not declined.resources.covers(resources)
@@ -94,8 +96,9 @@ class OfferFilters:
 
     def clear_framework(self, framework_id: FrameworkId) -> None:
         """Drop a framework's filters in all roles."""
-        for participant in [each for each in self._filters if each.framework_id == framework_id]:
-            self.clear(participant)
+        for participant in list(self._filters):
+            if participant.framework_id == framework_id:
+                self.clear(participant)
 
     def drop_expired(self, now_ms: int) -> list[AgentId]:
         """Drop expired filters and return the agents that they applied to."""
@@ -204,7 +207,7 @@ class Allocator:
 
     def remove_framework(self, framework_id: FrameworkId) -> None:
         """Stop allocating to a framework in all of its roles."""
-        self.remove([each for each in self.order.wanting if each.framework_id == framework_id])
+        self.remove([taker for taker in self.order.wanting if taker.framework_id == framework_id])
 
     def reconsider(self, agent_ids: Iterable[AgentId]) -> None:
         """Make these agents candidates, because resources were freed or may be wanted now."""
@@ -264,6 +267,7 @@ class Allocator:
                 if recipient in self.jobs:
                     del self.jobs[recipient]
                     before = left
+                    # A copy, because the ledger clears the original when jobs start an instance.
                     passed = dict(passed)
                     yield recipient
                     left = free_on(agent_id)
@@ -273,11 +277,14 @@ class Allocator:
                     self.order.give(recipient, part)
                     self.pacer.charge(recipient, agent_id)
                     yield agent_id, recipient, part
-                    left = NOTHING if part is left else left - part
+                    if part is left:
+                        break
+                    left -= part
             del self.candidates[agent_id]
             checks += 1
+        # Jobs may use any agent, so they get their turn even if there is no candidate.
         while self.jobs and not self.candidates:
-            recipient = next(each for each in self.order.least_served() if each in self.jobs)
+            recipient = next(taker for taker in self.order.least_served() if taker in self.jobs)
             del self.jobs[recipient]
             yield recipient
 
@@ -314,7 +321,8 @@ class Allocator:
         nothing_reserved = is_plain(left)
         allows = self.filters.allows
         examined = 0
-        again: tuple[Participant, Resources] | None = None
+        # The first participant that has already passed on these resources, in case all have.
+        fallback: tuple[Participant, Resources] | None = None
         for participant in self._allocation_order(agent_id, left, passed):
             examined += 1
             if participant.framework_id == JOBS:
@@ -330,13 +338,19 @@ class Allocator:
                 if part is not seen:
                     self.held_back[agent_id] = None
                 seen = part
-            if ((nothing_reserved and not allowed) or is_worth_offering(seen)) and allows(
-                participant, agent_id, seen, now_ms
-            ):
-                if participant not in passed or not passed[participant].covers(seen):
-                    return participant, seen, examined
-                again = again or (participant, seen)
-        return (None, NOTHING, examined) if again is None else (*again, examined)
+            # The caller has checked that the whole of `left` is worth offering.
+            is_whole = nothing_reserved and not allowed
+            if not (is_whole or is_worth_offering(seen)):
+                continue
+            if not allows(participant, agent_id, seen, now_ms):
+                continue
+            if participant not in passed or not passed[participant].covers(seen):
+                return participant, seen, examined
+            if fallback is None:
+                fallback = (participant, seen)
+        if fallback is None:
+            return None, NOTHING, examined
+        return (*fallback, examined)
 
     def _allocation_order(
         self, agent_id: AgentId, left: Resources, passed: Passed

@@ -139,8 +139,13 @@ class OfferLedger:
         account = self.accounts[agent_id]
         assert account.offered == NOTHING
         taken = account.promised + account.used
-        account.shrunk_to = None if total.covers(taken) else total
-        account.total = total if account.shrunk_to is None else taken
+        if total.covers(taken):
+            account.shrunk_to = None
+            account.total = total
+        else:
+            # The account must stay balanced, so it shrinks as resources are given back.
+            account.shrunk_to = total
+            account.total = taken
         before = account.free
         account.free = account.total - taken
         self._update_idle(before, account.free)
@@ -226,6 +231,7 @@ class OfferLedger:
         account.used -= resources
         self._give_back(agent_id, resources)
         left = resources.amounts
+        # `mark_unreachable` has already taken the lost part out of the holder's share.
         if account.lost and holder in account.lost:
             lost = account.lost[holder]
             account.lost[holder] = lost - lost.common(left)

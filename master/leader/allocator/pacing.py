@@ -103,7 +103,9 @@ class OfferPacer:
     @property
     def next_refill_ms(self) -> int | None:
         """The time of the next refill, or None if nobody waits for one."""
-        return self._refilled_ms + REFILL_MS if self._sweeping or self.has_exhausted else None
+        if self._sweeping or self.has_exhausted:
+            return self._refilled_ms + REFILL_MS
+        return None
 
     def add(self, participant: Participant) -> None:
         self._wanting.add(participant)
@@ -179,7 +181,8 @@ class OfferPacer:
         elapsed_ms = now_ms - self._refilled_ms
         if elapsed_ms < REFILL_MS:
             return
-        self._refilled_ms, burst = now_ms, self._burst
+        self._refilled_ms = now_ms
+        burst = self._burst
         groups: dict[int, list[Participant]] = {}
         for participant in self._refilling:
             budget = self._budgets[participant]
@@ -222,6 +225,7 @@ class OfferPacer:
             if agent_id is None:
                 del self._sweeping[participant]
                 continue
+            # Reinserted last, so that the sweeps take turns.
             self._runnable[participant] = None
             prospect = inspect(participant, agent_id)
             if prospect is Prospect.FULL:
@@ -268,6 +272,7 @@ class OfferPacer:
         if not budget.has_credit:
             return
         self.solvent[participant] = None
+        # A sweep is needed only if agents were examined while the participant had no credit.
         if budget.exhausted_at not in {None, self.examined}:
             self.begin_sweep(participant)
         elif participant in self._sweeping:

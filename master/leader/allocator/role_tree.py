@@ -70,7 +70,9 @@ def quota_usage(node: RoleNode, name: str) -> int:
 
 def _wanted_guarantee(node: RoleNode, name: str) -> int:
     """Return the unused guarantees of the roles in a subtree that want resources."""
-    below = sum(_wanted_guarantee(each, name) for _, _, each in node.waiting) if node.kept else 0
+    below = 0
+    if node.kept:
+        below = sum(_wanted_guarantee(child, name) for _, _, child in node.waiting)
     return max(below, node.guarantee.get(name, 0) - quota_usage(node, name))
 
 
@@ -172,7 +174,7 @@ class RoleTree:
     def in_order(self, participants: Iterable[Participant]) -> list[Participant]:
         """Sort participants that want resources into allocation order."""
         self._refresh()
-        return sorted(participants, key=lambda each: places_above(self._leaves[each]))
+        return sorted(participants, key=lambda participant: places_above(self._leaves[participant]))
 
     def add(self, participant: Participant) -> None:
         """Record that the participant wants resources."""
@@ -200,9 +202,9 @@ class RoleTree:
         """Set the unused resources that are reserved for exactly this role."""
         node = self._group(role)
         changes = diff_amounts(dict(idle.amounts.scalars), node.idle)
-        for each in path_to_root(node):
-            add_to(each.idle, changes)
-            self._update_kept(each)
+        for ancestor in path_to_root(node):
+            add_to(ancestor.idle, changes)
+            self._update_kept(ancestor)
         self._prune(node)
 
     def set_past(self, past: Mapping[str, Mapping[str, float]]) -> None:
@@ -219,8 +221,8 @@ class RoleTree:
     def _change_past(self, role: str, past: Amounts) -> None:
         node = self._group(role)
         changes = diff_amounts(past, node.past)
-        for each in path_to_root(node):
-            add_to(each.past, changes)
+        for ancestor in path_to_root(node):
+            add_to(ancestor.past, changes)
         self._prune(node)
 
     def resize_cluster(self, before: Resources = NOTHING, after: Resources = NOTHING) -> None:
@@ -241,20 +243,23 @@ class RoleTree:
 
     def resume_outside(self, used: Mapping[AgentId, Resources], total: Resources) -> None:
         """Set the usage on all agents and its total, while none of them is part of `cluster`."""
-        self._outside, self._outside_total = dict(used), dict(total.scalars)
+        self._outside = dict(used)
+        self._outside_total = dict(total.scalars)
 
     def apply_settings(self, names: Iterable[str]) -> None:
         """Apply the changed settings of these roles."""
         limits = (role.limit for role in self.roles.values())
         self._has_limits = any(limit.each for limit in limits)
-        guaranteed = {one.name for role in self.roles.values() for one in role.guarantee.each}
+        guaranteed = {
+            quantity.name for role in self.roles.values() for quantity in role.guarantee.each
+        }
         # Resources whose last guarantee was removed must be released too.
         self._guaranteed |= guaranteed
         for name in names:
             node = self._role(name)
             self._set_up(node, name)
-            for each in path_to_root(node):
-                self._update_kept(each)
+            for ancestor in path_to_root(node):
+                self._update_kept(ancestor)
             self._prune(node)
         self._guaranteed = frozenset(guaranteed)
         if not guaranteed:
@@ -304,16 +309,20 @@ class RoleTree:
         """
         headroom = Amounts()
         nodes = list(self._limited_nodes(role))
-        reserved = list(reserved) if nodes else []
+        if not nodes:
+            return headroom
+        reserved = list(reserved)  # It may be an iterator, and is read once for each node.
         for path, node in nodes:
             inside = [amounts for at, amounts in reserved if is_within_role(at, path)]
             for name, limit in node.limit.items():
-                taken = quota_usage(node, name) + sum(each.scalar_milli(name) for each in inside)
+                taken = quota_usage(node, name) + sum(part.scalar_milli(name) for part in inside)
                 headroom[name] = min(max(0, limit - taken), headroom.get(name, limit))
         return headroom
 
     def _limited_nodes(self, role: str) -> Iterator[tuple[str, RoleNode]]:
-        for name in (role, *ancestor_roles(role)) if self._has_limits else ():
+        if not self._has_limits:
+            return
+        for name in (role, *ancestor_roles(role)):
             if name in self.roles and self.roles[name].limit.each:
                 yield name, self._role(name)
 
@@ -330,11 +339,17 @@ class RoleTree:
         allowed = Amounts()
         levels = [(node, node.parent) for node in path_to_root(leaf) if node.parent is not None]
         for name in self._guaranteed:
+            # What is set aside for others is what the siblings keep, at every level of the path.
             kept = sum(up.kept_below.get(name, 0) - node.kept.get(name, 0) for node, up in levels)
             shortfall = root.kept_below.get(name, 0) - kept
             if participant.framework_id == JOBS and kept:
-                wanting = (e for node, up in levels for _, _, e in up.waiting if e is not node)
-                kept = sum(_wanted_guarantee(each, name) for each in wanting)
+                wanting = (
+                    sibling
+                    for node, up in levels
+                    for _, _, sibling in up.waiting
+                    if sibling is not node
+                )
+                kept = sum(_wanted_guarantee(sibling, name) for sibling in wanting)
             used = quota_usage(root, name) - self._outside_total.get(name, 0)
             allowed[name] = max(0, shortfall, self.cluster.get(name, 0) - used - kept)
         self._prune(leaf)
@@ -348,8 +363,8 @@ class RoleTree:
         released: Mapping[Participant, Resources] = _NOBODY,
     ) -> Iterator[None]:
         """Change the usage that quotas see, for the duration of the block. The order stays."""
-        changes = [(each, 1, amounts) for each, amounts in used.items()]
-        changes += [(each, -1, amounts) for each, amounts in released.items()]
+        changes = [(holder, 1, amounts) for holder, amounts in used.items()]
+        changes += [(holder, -1, amounts) for holder, amounts in released.items()]
 
         def shift(direction: int) -> None:
             for participant, sign, amounts in changes:
@@ -370,16 +385,23 @@ class RoleTree:
     ) -> list[Participant]:
         """Return those who would be served before a participant if these resources were free."""
         self._refresh()
+        is_alone = len(self.wanting) == 1 and participant in self.wanting
+        if is_alone or not self.wanting:
+            return []
         ahead: list[Participant] = []
-        if len(self.wanting) > (participant in self.wanting):
-            with self.assuming(released=released):
-                leaf = self._leaf(participant)
-                for node in path_to_root(leaf):
-                    share = self._share(node)
-                    for _, _, other in node.parent.waiting if node.parent else ():
-                        if other is not node and self._share(other) <= share:
-                            key = other.key
-                            ahead += [key] if isinstance(key, Participant) else leaves_of(other)
+        with self.assuming(released=released):
+            for node in path_to_root(self._leaf(participant)):
+                if node.parent is None:
+                    break
+                share = self._share(node)
+                # `assuming` leaves the stored order as it is, so shares are computed afresh.
+                for _, _, sibling in node.parent.waiting:
+                    if sibling is node or self._share(sibling) > share:
+                        continue
+                    if isinstance(sibling.key, Participant):
+                        ahead.append(sibling.key)
+                    else:
+                        ahead += leaves_of(sibling)
         return ahead
 
     def limits_against(
@@ -391,11 +413,11 @@ class RoleTree:
             if record is None:
                 continue
             node = self._role(name)
-            for one in record.limit.each:
-                used = quota_usage(node, one.name)
-                asked = more.amounts.scalar_milli(one.name)
-                if asked and used + asked > one.milli:
-                    yield record, one.name, used, one.milli
+            for limit in record.limit.each:
+                used = quota_usage(node, limit.name)
+                asked = more.amounts.scalar_milli(limit.name)
+                if asked and used + asked > limit.milli:
+                    yield record, limit.name, used, limit.milli
 
     def used(self, role: str, name: str) -> int:
         """Return the thousandths of a resource that a role's subtree uses or has reserved."""
@@ -408,18 +430,21 @@ class RoleTree:
 
     def is_below_guarantee(self, role: str) -> bool:
         """Return whether the role or an ancestor uses less than its guarantee."""
-        nodes = path_to_root(self._role(role)) if self._guaranteed else ()
+        if not self._guaranteed:
+            return False
         return any(
-            quota_usage(e, name) < milli for e in nodes for name, milli in e.guarantee.items()
+            quota_usage(node, name) < milli
+            for node in path_to_root(self._role(role))
+            for name, milli in node.guarantee.items()
         )
 
-    def times_owed(self, role: str, one: Resources, limit: int) -> int:
-        """Return how many times `one` fits into the unmet guarantee of the role or an ancestor."""
+    def times_owed(self, role: str, needed: Resources, limit: int) -> int:
+        """Return how often `needed` fits into the unmet guarantee of the role or an ancestor."""
         times = 0
         for node in path_to_root(self._role(role)):
             missing = [
                 max(0, node.guarantee[name] - quota_usage(node, name)) // milli
-                for name, milli in one.amounts.scalars
+                for name, milli in needed.amounts.scalars
                 if name in node.guarantee
             ]
             if missing:
@@ -455,11 +480,15 @@ class RoleTree:
                 share = self._share(node)
                 if share != place[0]:
                     waiting = parent.waiting
-                    del waiting[0 if waiting[0] is place else bisect_left(waiting, place)]
+                    if waiting[0] is place:  # The usual case: the first in order was served.
+                        del waiting[0]
+                    else:
+                        del waiting[bisect_left(waiting, place)]
                     # Among equal shares, the most recently served comes last. Otherwise the newest
                     # of many roles would starve.
                     self._places_given += 1
-                    node.place = (share, self._places_given if share > place[0] else place[1], node)
+                    age = self._places_given if share > place[0] else place[1]
+                    node.place = (share, age, node)
                     insort(waiting, node.place)
             node = parent
 
@@ -526,9 +555,9 @@ class RoleTree:
         leaf = self._leaves.get(participant)
         if leaf is None:
             group = self._group(participant.role)
-            leaf = self._leaves[participant] = group.children[participant] = RoleNode(
-                group, participant
-            )
+            leaf = RoleNode(group, participant)
+            self._leaves[participant] = leaf
+            group.children[participant] = leaf
         return leaf
 
     def _group(self, role: str) -> RoleNode:
@@ -549,8 +578,8 @@ class RoleTree:
     def _set_up(self, node: RoleNode, name: str) -> None:
         role = self.roles.get(name, RoleRecord(name))
         node.weight_milli = role.weight_milli
-        node.limit = {one.name: one.milli for one in role.limit.each}
-        node.guarantee = {one.name: one.milli for one in role.guarantee.each}
+        node.limit = {quantity.name: quantity.milli for quantity in role.limit.each}
+        node.guarantee = {quantity.name: quantity.milli for quantity in role.guarantee.each}
 
     def _prune(self, node: RoleNode) -> None:
         """Remove empty nodes, except those with a limit or a guarantee."""

@@ -52,9 +52,9 @@ def within(resources: Resources, allowed: Mapping[str, int]) -> Resources:
     return Resources.of(cut, dict(resources.ranges), dict(resources.sets))
 
 
-def times_within(one: Resources, allowed: Mapping[str, int], limit: int) -> int:
-    """Return how many instances that each need `one` may start, up to `limit`."""
-    for name, milli in one.amounts.scalars:
+def times_within(needed: Resources, allowed: Mapping[str, int], limit: int) -> int:
+    """Return how many instances may start, up to `limit`, if each one takes `needed`."""
+    for name, milli in needed.amounts.scalars:
         if name in allowed:
             limit = min(limit, allowed[name] // milli)
     return limit

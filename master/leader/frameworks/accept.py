@@ -37,7 +37,9 @@ def on_offers_accepted(
     stream = state.frameworks.subscribed(event.stream_id)
     if stream is None:
         return respond_to_request(event.request, NOT_SUBSCRIBED)
-    closed = next((each for each in event.offer_ids if not _is_open_to(state, stream, each)), None)
+    closed = next(
+        (offer_id for offer_id in event.offer_ids if not _is_open_to(state, stream, offer_id)), None
+    )
     reason = _validate_accept(state, stream, event)
     offers = _close_offers(state, stream, event.offer_ids)
     if reason is not None:
@@ -50,20 +52,22 @@ def on_offers_accepted(
     assert agent_id is not None
     role = _role_of(state, stream, event.offer_ids[0], offers, agent_id)
     left = total_of(offer.resources for offer in offers)
-    effects: list[LeaderEffect] = [CountOffers("accepted", len(offers))] if offers else []
+    effects: list[LeaderEffect] = []
+    if offers:
+        effects.append(CountOffers("accepted", len(offers)))
     if not event.launches:  # Same as a DECLINE.
         holder = Participant(stream.framework_id, role)
-        add_filter(state, stream, holder, agent_id, left, event.refuse_ms, now_ms)
+        add_filter(state, stream, holder, agent_id, left, refuse_ms=event.refuse_ms, now_ms=now_ms)
         state.offer_soon((agent_id,), now_ms)
         return effects + respond_to_request(event.request)
     accept = Accept(
-        stream.stream_id,
-        stream.framework_id,
-        role,
-        agent_id,
-        deque(event.launches),
-        left,
-        event.refuse_ms,
+        stream_id=stream.stream_id,
+        framework_id=stream.framework_id,
+        role=role,
+        agent_id=agent_id,
+        steps=deque(event.launches),
+        left=left,
+        refuse_ms=event.refuse_ms,
         closed_offer=closed,
         request=event.request,
     )
@@ -106,8 +110,12 @@ def _validate_accept(
     error = _validate_offers(state, stream, event)
     if error is not None:
         return f"with invalid offers: {error}"
-    reason = validate_task_memory(state, stream) if event.launches else None
-    return None if reason is None else f"while {reason}"
+    if not event.launches:
+        return None
+    reason = validate_task_memory(state, stream)
+    if reason is not None:
+        return f"while {reason}"
+    return None
 
 
 def _reject_steps(
@@ -120,7 +128,15 @@ def _reject_steps(
         message = f"Task launched {reason}"
         agent_id = next((task.agent_id for task in tasks_of(step)), None)
         return [
-            reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
+            reject_task(
+                state,
+                stream,
+                task_id,
+                TaskState.DROPPED,
+                message=message,
+                now_ms=now_ms,
+                agent_id=agent_id,
+            )
             for task_id in ids_of(step)
         ]
 
@@ -169,7 +185,9 @@ def _validate_offers(
     if len(set(offer_ids)) < len(offer_ids):
         return "Duplicate offer in offer list"
     is_open = {offer_id: _is_open_to(state, stream, offer_id) for offer_id in offer_ids}
-    offers = [state.ledger.open_offers[each].offer for each in offer_ids if is_open[each]]
+    offers = [
+        state.ledger.open_offers[offer_id].offer for offer_id in offer_ids if is_open[offer_id]
+    ]
     agents = {offer.agent_id for offer in offers}
     roles = {offer.role for offer in offers}
     named = next(iter(agents), None) or _agent_named(event)
@@ -200,7 +218,11 @@ def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | N
     if not registry.access.is_limited(user, is_enrolled=stream.is_enrolled):
         return None
     frameworks = {*registry.frameworks_with_tasks(), *registry.extra_bytes}
-    owned = (each for each in frameworks if owner_of_framework(registry, each) == user)
+    owned = (
+        framework_id
+        for framework_id in frameworks
+        if owner_of_framework(registry, framework_id) == user
+    )
     taken = sum(map(registry.bytes_taken_by, owned))
     if taken <= limit:
         return None
@@ -221,9 +243,9 @@ def run_on_free_resources(state: LeaderState, accept: Accept, now_ms: int) -> li
 
     The agent need not be connected yet: committed launches are sent when it connects.
     """
-    if state.frameworks.subscribed(accept.stream_id) is None or not can_launch_on(
-        state, accept.agent_id
-    ):
+    is_subscribed = state.frameworks.subscribed(accept.stream_id) is not None
+    if not is_subscribed or not can_launch_on(state, accept.agent_id):
+        # No step can succeed, so there is no need to make room.
         return run_steps(state, accept, now_ms)
     rescinded = _make_room(state, accept, now_ms)
     return rescinded + run_steps(state, accept, now_ms)

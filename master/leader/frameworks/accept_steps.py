@@ -81,7 +81,14 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
             message = "Killed before it was launched"
             effects += [
                 reject_task(
-                    state, stream, task_id, TaskState.KILLED, message, now_ms, agent_id, reason
+                    state,
+                    stream,
+                    task_id,
+                    TaskState.KILLED,
+                    message=message,
+                    now_ms=now_ms,
+                    agent_id=agent_id,
+                    reason=reason,
                 )
                 for task_id in ids_of(step)
             ]
@@ -89,7 +96,10 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
             effects += _drop(state, stream, agent_id, step, now_ms)
         else:
             effects += propose_launch(state, stream, accept, step, now_ms)
-        done += 1 if isinstance(step, Operation | InvalidOperation) else max(1, len(ids_of(step)))
+        if isinstance(step, Operation | InvalidOperation):
+            done += 1
+        else:
+            done += max(1, len(ids_of(step)))
         if done >= STEPS_MAX and accept.steps:
             if not _wait_for_last(state, accept, effects):
                 state.paused_accepts.append(_wait(state, accept))
@@ -143,7 +153,15 @@ def _finish(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffec
             )
     stream = state.frameworks.subscribed(accept.stream_id)
     if stream is not None and accept.closed_offer is None:
-        add_filter(state, stream, accept.holder, agent_id, accept.left, accept.refuse_ms, now_ms)
+        add_filter(
+            state,
+            stream,
+            accept.holder,
+            agent_id,
+            accept.left,
+            refuse_ms=accept.refuse_ms,
+            now_ms=now_ms,
+        )
     state.offer_soon((agent_id,), now_ms)
     return effects + respond_to_request(accept.request)
 
@@ -162,6 +180,7 @@ def _forget(state: LeaderState, framework_id: FrameworkId, step: Step) -> bool:
     """Stop tracking a waiting step, and return whether one of its tasks should be killed."""
     if not state.accepted or isinstance(step, Operation | InvalidOperation):
         return False
+    # A list, because `any` would stop a generator before all tasks are removed.
     killed = [state.accepted.pop(TaskKey(framework_id, task_id), False) for task_id in ids_of(step)]
     return any(killed)
 
@@ -172,7 +191,16 @@ def _drop(
     reason = StatusReason.AGENT_DISCONNECTED
     message = "Agent disconnected"
     return [
-        reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id, reason)
+        reject_task(
+            state,
+            stream,
+            task_id,
+            TaskState.DROPPED,
+            message=message,
+            now_ms=now_ms,
+            agent_id=agent_id,
+            reason=reason,
+        )
         for task_id in ids_of(step)
     ]
 
@@ -218,9 +246,9 @@ def on_volumes_destroyed(
     link.last_message_ms = now_ms
     due = state.registry.volumes.get(link.agent_id, ())
     deleted = tuple(v for v in event.volumes if VolumeRecord(v, is_doomed=True) in due)
-    return (
-        [propose(state, RemoveDestroyedVolumes(link.agent_id, deleted), now_ms)] if deleted else []
-    )
+    if not deleted:
+        return []
+    return [propose(state, RemoveDestroyedVolumes(link.agent_id, deleted), now_ms)]
 
 
 def _validate_step(state: LeaderState, accept: Accept, operation: Operation) -> str | None:
@@ -246,9 +274,10 @@ def _validate_step(state: LeaderState, accept: Accept, operation: Operation) -> 
                     f"its principal is {kind.principal!r}, but the framework's is"
                     f" {framework.principal!r}"
                 )
-        error = None if stream is None else validate_reservation_share(state, stream, operation)
-        if error is not None:
-            return error
+        if stream is not None:
+            error = validate_reservation_share(state, stream, operation)
+            if error is not None:
+                return error
     if not accept.left.covers(operation.consumed):
         return f"it needs {operation.consumed}, but only {accept.left} of the offers is left"
     total = state.registry.total_on(accept.agent_id)
@@ -268,9 +297,9 @@ def can_launch_on(state: LeaderState, agent_id: AgentId) -> bool:
 def _is_agent_usable(state: LeaderState, accept: Accept) -> bool:
     """Return whether the agent accepts launches and still has the remaining resources."""
     agent_id = accept.agent_id
-    return can_launch_on(state, agent_id) and state.ledger.accounts[agent_id].free.covers(
-        accept.left
-    )
+    if not can_launch_on(state, agent_id):
+        return False
+    return state.ledger.accounts[agent_id].free.covers(accept.left)
 
 
 def _log_operation(command: ConvertResources, error: str) -> LogOperation:
@@ -306,7 +335,7 @@ def validate_reservation_kinds(
     if max(map(len, names)) > KIND_CHARS_MAX:
         return f"its role, labels and path have more than {KIND_CHARS_MAX} characters"
     reserved = names_in(state.registry.reserved.get(agent_id, NOTHING))
-    number = sum(kind_of(name).principal == user for name in reserved)
+    number = sum(1 for name in reserved if kind_of(name).principal == user)
     if number + len(names) <= KINDS_MAX:
         return None
     return (
@@ -325,8 +354,8 @@ def validate_reservation_share(
     if percent >= 100 or not is_limited:
         return None
     # Uncommitted reservations count too, since a client can send many at once.
-    deciding = [each.deciding for each in state.accepts.values() if each.deciding is not None]
-    pending = [each.resources for each in deciding if each.kind is OperationKind.RESERVE]
+    deciding = [accept.deciding for accept in state.accepts.values() if accept.deciding is not None]
+    pending = [step.resources for step in deciding if step.kind is OperationKind.RESERVE]
     held = _reserved_by(user, [*state.registry.reserved.values(), *pending])
     cluster_total = Counter[str]()
     for agent in state.registry.agents.values():

@@ -37,7 +37,9 @@ def on_offers_declined(
         add_filter(state, stream, *declined, event.refuse_ms, now_ms)
         count += 1
         state.offer_soon((offer.agent_id,), now_ms)
-    return [CountOffers("declined", count)] if count else []
+    if not count:
+        return []
+    return [CountOffers("declined", count)]
 
 
 def on_offers_suppressed(state: LeaderState, event: OffersSuppressed) -> list[LeaderEffect]:
@@ -49,9 +51,11 @@ def on_offers_suppressed(state: LeaderState, event: OffersSuppressed) -> list[Le
 
 def on_offers_revived(state: LeaderState, event: OffersRevived, now_ms: int) -> list[LeaderEffect]:
     stream = state.frameworks.subscribed(event.stream_id)
-    revived = [] if stream is None else _participants(state, stream, event.roles)
-    if stream is not None and revived:
-        clear_filters_of(state, stream.framework_id, [each.role for each in revived])
+    if stream is None:
+        return []
+    revived = _participants(state, stream, event.roles)
+    if revived:
+        clear_filters_of(state, stream.framework_id, [participant.role for participant in revived])
         state.allocator.add(revived)
         for participant in revived:
             state.allocator.pacer.revive(participant)

@@ -63,7 +63,9 @@ def _tasks_of_built_in_executor(
     if keys:
         tasks = [registry.tasks[key] for key in keys]
         executor = tasks[0].info.executor
-        return tasks if executor is not None and executor.kind is ExecutorKind.DEFAULT else []
+        if executor is not None and executor.kind is ExecutorKind.DEFAULT:
+            return tasks
+        return []
     task = registry.tasks.get(TaskKey(framework_id, TaskId(event.executor_id)))
     if task is None or task.info.executor is not None or task.agent_id != event.agent_id:
         return []
@@ -99,4 +101,6 @@ def _route(
         return None
     link.last_message_ms = now_ms
     stream = state.frameworks.stream_of.get(event.framework_id)
-    return None if stream is None else (stream.stream_id, link.agent_id)
+    if stream is None:
+        return None
+    return stream.stream_id, link.agent_id

@@ -24,11 +24,9 @@ def on_launch_decided(
     state: LeaderState, launch: LaunchTask | LaunchGroup, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     effects = _finish_launch(state, launch, event.outcome, now_ms)
-    return (
-        effects + resume_steps(state, event.correlation_id, now_ms)
-        if event.correlation_id
-        else effects
-    )
+    if event.correlation_id:  # An ACCEPT waits for this launch.
+        effects += resume_steps(state, event.correlation_id, now_ms)
+    return effects
 
 
 def _finish_launch(
@@ -45,7 +43,9 @@ def _finish_launch(
         if stream is not None and outcome.reason is RefusalReason.OVERLOADED:
             # Without a filter the framework could try again at once, only to be refused again.
             free = state.ledger.accounts[agent_id].free
-            add_filter(state, stream, holder, agent_id, free, RETRY_AFTER_MS, now_ms)
+            add_filter(
+                state, stream, holder, agent_id, free, refuse_ms=RETRY_AFTER_MS, now_ms=now_ms
+            )
         state.offer_soon((agent_id,), now_ms)
         return _report_refusal(state, launch, outcome, now_ms)
     state.ledger.commit_promise(agent_id, launch.takes)
@@ -77,12 +77,12 @@ def _report_refusal(
             master_update(
                 state,
                 now_ms,
-                launch.framework_id,
-                task.task_id,
-                task.agent_id,
-                task_state,
-                reason,
-                refused.detail,
+                framework_id=launch.framework_id,
+                task_id=task.task_id,
+                agent_id=task.agent_id,
+                task_state=task_state,
+                reason=reason,
+                message=refused.detail,
             ),
         )
         for task in launch.tasks

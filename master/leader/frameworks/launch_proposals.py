@@ -38,17 +38,34 @@ def propose_launch(
                 f" valid, and {agent_id} has not enough left. {shortage}"
             )
             return [
-                reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
+                reject_task(
+                    state,
+                    stream,
+                    task_id,
+                    TaskState.DROPPED,
+                    message=message,
+                    now_ms=now_ms,
+                    agent_id=agent_id,
+                )
                 for task_id in ids_of(launch)
             ]
         error = shortage
-    command = None if error is not None else _command(state, stream, launch, accept.role)
+    command: LaunchTask | LaunchGroup | None = None
+    if error is None:
+        command = _command(state, stream, launch, accept.role)
     if command is None:
         is_group = isinstance(launch, TaskGroup | InvalidGroup)
         reason = StatusReason.TASK_GROUP_INVALID if is_group else StatusReason.TASK_INVALID
         return [
             reject_task(
-                state, stream, task_id, TaskState.ERROR, error or "", now_ms, agent_id, reason
+                state,
+                stream,
+                task_id,
+                TaskState.ERROR,
+                message=error or "",
+                now_ms=now_ms,
+                agent_id=agent_id,
+                reason=reason,
             )
             for task_id in ids_of(launch)
         ]
@@ -78,11 +95,13 @@ def _command(
     match launch:
         case TaskGroup():
             shared = role_in_executor(state, stream.framework_id, launch.tasks[0])
-            role = role if shared is None else shared
+            if shared is not None:
+                role = shared
             return LaunchGroup(stream.framework_id, launch.tasks, shared is not None, role)
         case TaskInfo():
             shared = role_in_executor(state, stream.framework_id, launch)
-            role = role if shared is None else shared
+            if shared is not None:
+                role = shared
             return LaunchTask(stream.framework_id, launch, shared is not None, role)
         case _:
             return None
@@ -135,16 +154,16 @@ def _validate_size(
     if executor is not None and not has_executor(state, stream, tasks[0]):
         wanted.append(executor.resources)
     remaining = left
-    for each in wanted:
-        error = validate_parts(each, remaining)
+    for resources in wanted:
+        error = validate_parts(resources, remaining)
         if error is not None:
             return error
-        if not remaining.covers(each):
+        if not remaining.covers(resources):
             return (
                 f"Total resources {total_of(wanted)} required by task and its executor is more "
                 f"than available {left}"
             )
-        remaining -= each
+        remaining -= resources
     return None
 
 
@@ -160,7 +179,14 @@ def reject_task(
 ) -> SendUpdate:
     message = message[:REJECTION_CHARS_MAX]
     update = master_update(
-        state, now_ms, stream.framework_id, task_id, agent_id, task_state, reason, message
+        state,
+        now_ms,
+        framework_id=stream.framework_id,
+        task_id=task_id,
+        agent_id=agent_id,
+        task_state=task_state,
+        reason=reason,
+        message=message,
     )
     return SendUpdate(stream.stream_id, update)
 

@@ -76,11 +76,12 @@ def rescind_expired(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     expired = state.ledger.expired_offers(now_ms, RESCINDED_MAX)
     is_more = len(expired) == RESCINDED_MAX
     state.reschedule(PeriodicTask.RESCIND_EXPIRED_OFFERS, now_ms, is_more=is_more)
+    # A framework that is launching tasks keeps its offers if nobody else wants resources.
     busy = _only_taker(state, now_ms)
     for offer in expired:
         if offer.framework_id == busy:
             state.ledger.renew(offer.offer_id, now_ms + timeout_ms)
-    unanswered = [each for each in expired if each.framework_id != busy]
+    unanswered = [offer for offer in expired if offer.framework_id != busy]
     effects = rescind_unanswered(state, unanswered, now_ms)
     return effects + rescind_unanswered(state, offers_for_others(state, now_ms), now_ms)
 
@@ -95,11 +96,14 @@ def rescind_unanswered(state: LeaderState, offers: list[Offer], now_ms: int) -> 
 def _only_taker(state: LeaderState, now_ms: int) -> FrameworkId | None:
     """Return the only framework that wants resources, if it is launching tasks steadily."""
     takers = list(islice(state.allocator.order.least_served(), 2))
-    stream = state.frameworks.stream_of.get(takers[0].framework_id) if len(takers) == 1 else None
+    if len(takers) != 1:
+        return None
+    stream = state.frameworks.stream_of.get(takers[0].framework_id)
     if stream is None or stream.launched_ms is None:
         return None
-    is_busy = now_ms - stream.launched_ms < state.settings.offer_timeout_ms
-    return stream.framework_id if is_busy else None
+    if now_ms - stream.launched_ms >= state.settings.offer_timeout_ms:
+        return None
+    return stream.framework_id
 
 
 def withdraw_offers_of_agent(state: LeaderState, agent_id: AgentId) -> list[LeaderEffect]:
@@ -112,7 +116,7 @@ def withdraw_lost_roles(
 ) -> list[LeaderEffect]:
     """Rescind offers to a framework for roles that it does not have any more."""
     roles = state.registry.frameworks[framework_id].info.roles
-    offers = [each for each in state.ledger.offers_to(framework_id) if each.role not in roles]
+    offers = [offer for offer in state.ledger.offers_to(framework_id) if offer.role not in roles]
     for offer in offers:
         defer_to_other_users(state, offer, now_ms)
     return rescind(state, offers, now_ms)
@@ -123,7 +127,7 @@ def withdraw_own_offers(
 ) -> list[LeaderEffect]:
     """Rescind the offers of one agent to one framework."""
     offers = state.ledger.offers_of(agent_id)
-    return rescind(state, [each for each in offers if each.framework_id == framework_id], now_ms)
+    return rescind(state, [offer for offer in offers if offer.framework_id == framework_id], now_ms)
 
 
 def discard_offers_to(
@@ -135,7 +139,9 @@ def discard_offers_to(
         defer_to_other_users(state, offer, now_ms)
         state.ledger.close(offer.offer_id)
     state.offer_soon([offer.agent_id for offer in offers], now_ms)
-    return [CountOffers("rescinded", len(offers))] if offers else []
+    if not offers:
+        return []
+    return [CountOffers("rescinded", len(offers))]
 
 
 def rescind(state: LeaderState, offers: list[Offer], now_ms: int | None) -> list[LeaderEffect]:

@@ -39,7 +39,11 @@ def send_operation_updates(
 
 
 def repeat_operation_updates(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    overdue = [(k, d) for k, d in state.operation_deliveries.items() if d.retry_at_ms <= now_ms]
+    overdue = [
+        (key, delivery)
+        for key, delivery in state.operation_deliveries.items()
+        if delivery.retry_at_ms <= now_ms
+    ]
     effects: list[LeaderEffect] = []
     for key, delivery in overdue:
         record = state.registry.operation(*key)

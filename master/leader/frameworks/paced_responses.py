@@ -37,12 +37,16 @@ def respond_in_batches(
         ]
     is_first = not stream.batched_responses
     stream.batched_responses.append(BatchedResponse(iter(items), respond))
-    return _next_batch(stream, now_ms) if is_first else []
+    if not is_first:
+        return []  # An earlier response waits for `StreamDrained`, and this one follows it.
+    return _next_batch(stream, now_ms)
 
 
 def on_stream_drained(state: LeaderState, event: StreamDrained, now_ms: int) -> list[LeaderEffect]:
     stream = state.frameworks.subscribed(event.stream_id)
-    return [] if stream is None else _next_batch(stream, now_ms)
+    if stream is None:
+        return []
+    return _next_batch(stream, now_ms)
 
 
 def _next_batch(stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:

@@ -65,8 +65,11 @@ def on_state_check_requested(
         if task is None:
             return _explicit(state, stream, (task_id, None), now_ms)
         known = state_known_to(state, stream.framework_id, state.registry.state_of(task))
-        return [] if known is event.state else [_latest(state, stream, task, now_ms)]
+        if known is event.state:
+            return []
+        return [_latest(state, stream, task, now_ms)]
 
+    # None marks the end, so that the confirmation follows the last update.
     return respond_in_batches(stream, (*event.task_ids, None), respond, now_ms)
 
 
@@ -74,8 +77,9 @@ def _if_alive(
     state: LeaderState, stream: FrameworkStream, task_id: TaskId, now_ms: int
 ) -> list[LeaderEffect]:
     task = state.registry.tasks.get(TaskKey(stream.framework_id, task_id))
-    is_alive = task is not None and not task.state.is_terminal
-    return [_latest(state, stream, task, now_ms)] if task is not None and is_alive else []
+    if task is None or task.state.is_terminal:
+        return []
+    return [_latest(state, stream, task, now_ms)]
 
 
 def _explicit(
@@ -97,12 +101,12 @@ def _explicit(
     update = master_update(
         state,
         now_ms,
-        stream.framework_id,
-        task_id,
-        agent_id,
-        task_state,
-        StatusReason.RECONCILIATION,
-        message,
+        framework_id=stream.framework_id,
+        task_id=task_id,
+        agent_id=agent_id,
+        task_state=task_state,
+        reason=StatusReason.RECONCILIATION,
+        message=message,
     )
     return [SendUpdate(stream.stream_id, update)]
 
@@ -113,12 +117,12 @@ def _latest(
     update = master_update(
         state,
         now_ms,
-        task.framework_id,
-        task.info.task_id,
-        task.agent_id,
-        state.registry.state_of(task),
-        StatusReason.RECONCILIATION,
-        _LATEST,
+        framework_id=task.framework_id,
+        task_id=task.info.task_id,
+        agent_id=task.agent_id,
+        task_state=state.registry.state_of(task),
+        reason=StatusReason.RECONCILIATION,
+        message=_LATEST,
     )
     if task.latest is not None:
         update = replace(
@@ -211,6 +215,7 @@ def on_kill_requested(state: LeaderState, event: KillRequested, now_ms: int) -> 
         return respond_to_request(event.request, NOT_SUBSCRIBED)
     key = TaskKey(stream.framework_id, event.task_id)
     if key in state.accepted:
+        # Its launch has not been proposed yet, so `run_steps` reports it as killed instead.
         state.accepted[key] = True
         return respond_to_request(event.request)
     task = state.registry.tasks.get(key)

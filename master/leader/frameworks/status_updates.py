@@ -39,8 +39,9 @@ def _send_reports(
 ) -> list[LeaderEffect]:
     stream.undelivered.pop(task_id)
     task = state.registry.tasks.get(TaskKey(stream.framework_id, task_id))
-    reports = task.reports if task is not None else ()
-    return [_send(state, stream, report, now_ms) for report in reports]
+    if task is None:
+        return []
+    return [_send(state, stream, report, now_ms) for report in task.reports]
 
 
 def _send(
@@ -73,13 +74,16 @@ def retry_deliveries(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def _waiting_report(state: LeaderState, delivery: Delivery) -> StatusUpdate | None:
     task = state.registry.tasks.get(delivery.key)
-    reports = task.reports if task is not None else ()
-    return next((report for report in reports if report.uuid == delivery.uuid), None)
+    if task is None:
+        return None
+    return next((report for report in task.reports if report.uuid == delivery.uuid), None)
 
 
 def _for_framework(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
     known = state_known_to(state, update.framework_id, update.state)
-    return update if known is update.state else replace(update, state=known)
+    if known is update.state:
+        return update
+    return replace(update, state=known)
 
 
 def master_update(
@@ -92,8 +96,9 @@ def master_update(
     reason: StatusReason,
     message: str,
 ) -> StatusUpdate:
-    is_unreachable = task_state is TaskState.UNREACHABLE
-    agent = state.registry.agents.get(agent_id) if agent_id and is_unreachable else None
+    unreachable_ms = 0
+    if agent_id and task_state is TaskState.UNREACHABLE:
+        unreachable_ms = unreachable_since_ms(state.registry.agents.get(agent_id))
     return StatusUpdate(
         framework_id=framework_id,
         task_id=task_id,
@@ -103,7 +108,7 @@ def master_update(
         timestamp_ms=state.wall_ms(now_ms),
         reason=reason,
         message=message,
-        unreachable_ms=unreachable_since_ms(agent),
+        unreachable_ms=unreachable_ms,
     )
 
 
@@ -125,9 +130,16 @@ def announce_tasks(
         stream = state.frameworks.stream_of.get(task.framework_id)
         if stream is None or task.state.is_terminal:
             continue
-        shown = task_state or task.state
-        key = task.framework_id, task.info.task_id
-        update = master_update(state, now_ms, *key, agent_id, shown, reason, message)
+        update = master_update(
+            state,
+            now_ms,
+            framework_id=task.framework_id,
+            task_id=task.info.task_id,
+            agent_id=agent_id,
+            task_state=task_state or task.state,
+            reason=reason,
+            message=message,
+        )
         effects.append(SendUpdate(stream.stream_id, replace(update, executor_id=task.executor_id)))
     return effects
 
@@ -139,7 +151,9 @@ def state_known_to(
     framework = state.registry.frameworks.get(framework_id)
     if framework is not None and framework.info.is_partition_aware:
         return task_state
-    return TaskState.LOST if task_state in _FINER_THAN_LOST else task_state
+    if task_state in _FINER_THAN_LOST:
+        return TaskState.LOST
+    return task_state
 
 
 _FINER_THAN_LOST = {

@@ -55,12 +55,9 @@ def on_framework_subscribed(
     if framework_id in state.registry.completed_frameworks:
         return [CloseFrameworkStream(event.stream_id, FRAMEWORK_REMOVED_MESSAGE)]
     known = state.registry.frameworks.get(framework_id)
-    has_other_principal = known is not None and known.info.principal != event.info.principal
-    reason = (
-        PRINCIPAL_CHANGED
-        if has_other_principal
-        else _validate_framework_count(state, event, framework_id)
-    )
+    if known is not None and known.info.principal != event.info.principal:
+        return [CloseFrameworkStream(event.stream_id, PRINCIPAL_CHANGED, is_refusal=True)]
+    reason = _validate_framework_count(state, event, framework_id)
     if reason is not None:
         return [CloseFrameworkStream(event.stream_id, reason, is_refusal=True)]
     state.frameworks.streams[event.stream_id] = FrameworkStream(
@@ -84,7 +81,7 @@ def _validate_framework_count(
     is_limited = state.registry.access.is_limited(user, is_enrolled=event.is_enrolled)
     if framework_id in frameworks or not is_limited:
         return None
-    owned = {each.framework_id for each in frameworks.values() if each.info.principal == user}
+    owned = {known.framework_id for known in frameworks.values() if known.info.principal == user}
     for stream in state.frameworks.streams.values():  # The log may not have admitted them yet.
         if stream.user == user and stream.framework_id != framework_id:
             owned.add(stream.framework_id)
@@ -104,14 +101,17 @@ def on_framework_admitted(
         state.frameworks.streams.pop(StreamId(event.correlation_id), None)
         if stream is None:
             return []
-        # Closed without an error, so that the framework tries again.
-        is_busy = event.outcome.reason is RefusalReason.OVERLOADED
-        return [CloseFrameworkStream(stream.stream_id, "" if is_busy else event.outcome.detail)]
+        if event.outcome.reason is RefusalReason.OVERLOADED:
+            # Closed without an error, so that the framework tries again.
+            return [CloseFrameworkStream(stream.stream_id)]
+        return [CloseFrameworkStream(stream.stream_id, event.outcome.detail)]
     framework_id = command.framework_id
     subscription = state.registry.frameworks[framework_id].subscription
     if stream is None:  # It has disconnected before it was admitted.
         current = state.frameworks.stream_of.get(framework_id)
         if current is not None:
+            # The older stream stays, and needs the new number: the registry ignores the
+            # disconnection of an earlier subscription.
             current.subscription = subscription
             return []
         return _start_failover_timeout(state, framework_id, subscription, now_ms)
@@ -213,7 +213,9 @@ def _notify_agents(state: LeaderState, stream: FrameworkStream, now_ms: int) -> 
             return []
         notified.add(task.agent_id)
         link = state.agents.active_link(task.agent_id)
-        return [] if link is None else [SendOrder(link.link_id, order)]
+        if link is None:
+            return []
+        return [SendOrder(link.link_id, order)]
 
     return respond_in_batches(stream, state.registry.task_ids_of(framework_id), notify, now_ms)
 
@@ -290,9 +292,11 @@ def on_tasks_retired(
     executors: dict[SendOrder, None] = {}
     for task_id in command.task_ids:
         task = state.registry.tasks.get(TaskKey(framework_id, task_id))
-        link = None if task is None else state.agents.active_link(task.agent_id)
-        if task is None or link is None:
-            continue  # The task has terminated, or will be killed when its agent reconnects.
+        if task is None:
+            continue  # The task has terminated.
+        link = state.agents.active_link(task.agent_id)
+        if link is None:
+            continue  # The task will be killed when its agent reconnects.
         effects.append(SendOrder(link.link_id, KillTask(framework_id, task_id, grace_ms=None)))
         if task.info.executor is not None:
             executor_id = task.info.executor.executor_id

@@ -104,7 +104,9 @@ def clear_filters_of(state: LeaderState, framework_id: FrameworkId, roles: Colle
     """
     filters = state.allocator.filters
     backoff = state.frameworks.backoffs.get(framework_id)
-    ignored = [] if backoff is None else [place for place in backoff.ignored if place[0] in roles]
+    ignored: list[tuple[str, AgentId]] = []
+    if backoff is not None:
+        ignored = [(role, agent_id) for role, agent_id in backoff.ignored if role in roles]
     for role in roles:
         holder = Participant(framework_id, role)
         for agent_id in list(filters.of(holder)):
@@ -125,7 +127,9 @@ def offers_for_others(state: LeaderState, now_ms: int) -> list[Offer]:
         # Jobs take what they need: see `master/leader/jobs/offer_reclaim.py`.
         and participant.framework_id != JOBS
     ]
-    offers = unanswered_offers(state, now_ms, PATIENCE_MS, EXAMINED_MAX) if frameworks else []
+    if not frameworks:
+        return []
+    offers = unanswered_offers(state, now_ms, PATIENCE_MS, EXAMINED_MAX)
     found: list[Offer] = []
     for participant in frameworks:
         offer = next((o for o in offers if _is_wanted(state, participant, o, now_ms)), None)
@@ -162,11 +166,13 @@ def ignored_offers(
     for (role, agent_id), offer_id in backoff.ignored.items():
         holder = Participant(framework_id, role)
         declined = state.allocator.filters.of(holder).get(agent_id)
-        found[offer_id] = holder, agent_id, NOTHING if declined is None else declined.resources
+        resources = NOTHING if declined is None else declined.resources
+        found[offer_id] = (holder, agent_id, resources)
     return found
 
 
 def _next_wait_ms(backoff: OfferBackoff, opened: OpenOffer, now_ms: int) -> int:
+    # Offers that were open together count once, however many agents the framework has ignored.
     if opened.made_ms > backoff.counted_ms:
         backoff.times += 1
         backoff.counted_ms = now_ms

@@ -56,9 +56,9 @@ def find_pools(state: LeaderState, job: JobInfo) -> list[tuple[PoolRecord, int]]
     found = []
     for pool in state.registry.pools.values():
         room = _imagine(state, _NEW, pool.info.name, pool.info.shape_of(_NEW))
-        if pool.info.max and (each := count_placeable(job, room, job.count)):
-            found.append((pool, each))
-    return sorted(found, key=lambda each: _size_of(each[0]))
+        if pool.info.max and (per_machine := count_placeable(job, room, job.count)):
+            found.append((pool, per_machine))
+    return sorted(found, key=lambda candidate: _size_of(candidate[0]))
 
 
 def _size_of(pool: PoolRecord) -> tuple[list[int], str]:
@@ -81,7 +81,8 @@ def measure_demand(state: LeaderState, demand: Demand) -> Iterator[int]:
     trial = _Trial(demand)
     trial.spare.update({name: pool.info.max for name, pool in registry.pools.items()})
     for machine in list(registry.pool_machines.values()):
-        trial.spare[machine.pool] -= machine.stage is not Stage.RELEASED
+        if machine.stage is not Stage.RELEASED:
+            trial.spare[machine.pool] -= 1
         if _is_coming(state, machine):
             trial.coming.append(_imagine(state, machine.id, machine.pool, machine.shape))
         yield 1
@@ -113,11 +114,15 @@ def _place_job(
         return
     job = record.info
     wall_ms = state.wall_ms(now_ms)
-    waiting = 1 if is_update else len(state.jobs.startable(record, INSTANCES_MAX, wall_ms))
+    if is_update:
+        waiting = 1
+    else:
+        waiting = len(state.jobs.startable(record, INSTANCES_MAX, wall_ms))
     if not waiting:
         return
     snapshot = Snapshot(state, job)
-    snapshot.stopped, snapshot.planned = int(is_update), trial.planned
+    snapshot.stopped = 1 if is_update else 0
+    snapshot.planned = trial.planned
     startable = assess_limits(snapshot, waiting).instances
     snapshot.may_grow = True
     wanted = assess_limits(snapshot, waiting).instances
@@ -125,7 +130,8 @@ def _place_job(
         return
     if job.is_gang:  # If guarantees leave it too little, one more machine may be enough.
         startable = max(startable, wanted - 1)
-    since_ms = demand.since_ms[name] = state.pools.demand.since_ms.get(name, now_ms)
+    since_ms = state.pools.demand.since_ms.get(name, now_ms)
+    demand.since_ms[name] = since_ms
     update_agent_index(state)
     scanned = state.jobs.agents.scanned
     agent_ids = list(islice(candidate_agents(state, job), AGENTS_MAX))
@@ -133,6 +139,7 @@ def _place_job(
     if len(agent_ids) == AGENTS_MAX:
         return
 
+    # Fill the present agents first, then the machines that are coming, and only then new ones.
     placed: list[tuple[Room, int]] = []
     left = wanted
     for agent_id in agent_ids:
@@ -141,8 +148,8 @@ def _place_job(
             room.free -= room.free.common(trial.taken.get(agent_id, NOTHING))
             if count := count_placeable(job, room, startable):
                 placed.append((room, count))
-                startable = startable - count
-                left = left - count
+                startable -= count
+                left -= count
             yield 2
     for room in trial.coming:
         if not left:
@@ -152,19 +159,20 @@ def _place_job(
             left -= count
         yield 1
     new: list[tuple[str, Room]] = []
-    for pool, each in pools:
+    for pool, per_machine in pools:
         info = pool.info
         if now_ms - since_ms < info.delay_ms or wall_ms < pool.retry_at_ms:
             continue
-        for _ in range(min(trial.spare[info.name], -(-left // each))):
+        for _ in range(min(trial.spare[info.name], -(-left // per_machine))):
             room = _imagine(state, _NEW, info.name, info.shape_of(_NEW))
             new.append((info.name, room))
-            placed.append((room, min(each, left)))
-            left -= min(each, left)
+            placed.append((room, min(per_machine, left)))
+            left -= min(per_machine, left)
             yield 1
     if job.is_gang and left:
         return  # Machines for a part of a gang would only idle.
 
+    # Record the placements, so that later jobs of this round do not count on the same room.
     needed = job.template.resources.amounts
     trial.planned[job.role] = trial.planned.get(job.role, NOTHING) + needed.times(wanted - left)
     for room, count in placed:

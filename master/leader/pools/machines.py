@@ -53,7 +53,10 @@ def scale_pools(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if memory.steps is None and not memory.unexamined:
         memory.round_began_ms = now_ms
     if not (registry.restore.is_held or memory.requesting):
-        effects = _examine_some(state, now_ms) if memory.unexamined else _measure(state, now_ms)
+        if memory.unexamined:
+            effects = _examine_some(state, now_ms)
+        else:
+            effects = _measure(state, now_ms)
     if memory.steps is not None or memory.unexamined:
         state.reschedule(PeriodicTask.SCALE_POOLS, now_ms, is_more=True)
     else:  # A long queue must not keep the leader busy with rounds.
@@ -73,8 +76,10 @@ def _measure(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         spent += cost
         if spent >= COST_MAX:
             return []
-    memory.steps, memory.demand, memory.unexamined = None, memory.next_demand, list(machines)
-    stages = Counter((each.pool, each.stage) for each in machines.values())
+    memory.steps = None
+    memory.demand = memory.next_demand
+    memory.unexamined = list(machines)
+    stages = Counter((machine.pool, machine.stage) for machine in machines.values())
     effects: list[LeaderEffect] = []
     for name, pool in state.registry.pools.items():
         pending = stages[name, Stage.REQUESTED] + stages[name, Stage.BOOTING]
@@ -95,7 +100,9 @@ def _request(state: LeaderState, pool: PoolRecord, spare: int, now_ms: int) -> l
     memory = state.pools
     name = pool.info.name
     wall_ms = state.wall_ms(now_ms)
-    needed = 0 if state.agents.awaited and _is_settling(state, now_ms) else memory.demand.new[name]
+    needed = memory.demand.new[name]
+    if state.agents.awaited and _is_settling(state, now_ms):
+        needed = 0  # The agents that have yet to reconnect may have enough room.
     count = min(max(needed, pool.info.min - memory.serving[name]), spare, REQUESTED_MAX)
     if count <= 0 or wall_ms < pool.retry_at_ms:
         return []
@@ -106,7 +113,9 @@ def _request(state: LeaderState, pool: PoolRecord, spare: int, now_ms: int) -> l
         machine_id = AgentId(f"{name}-{wall_ms // 1000:x}-{state.epoch}-{memory.requested}")
         secret = _derive_secret(state, machine_id)
         machines.append((machine_id, secret and hashlib.sha256(secret).digest()))
-    reason = f"job {memory.demand.first_job[name]} waits" if needed else "below the minimum"
+    reason = "below the minimum"
+    if needed:
+        reason = f"job {memory.demand.first_job[name]} waits"
     memory.requesting.add(name)
     return [propose(state, RequestMachines(name, tuple(machines), reason), now_ms)]
 
@@ -164,17 +173,22 @@ def _examine(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[Leade
             return _examine_agent(state, pool, machine, now_ms)
         case Stage.RELEASING:
             _, due_ms = memory.retries.get(machine_id, (0, 0))
-            return _run_hook(state, machine, "delete") if due_ms <= now_ms else []
+            if now_ms < due_ms:
+                return []
+            return _run_hook(state, machine, "delete")
+        # In the remaining cases the machine has been released.
         case _ if (agent := state.registry.agents.get(machine_id)) is not None:
             if agent.state is AgentState.ACTIVE:
                 return dismiss_agent(state, machine_id, "its pool has released it", now_ms)
-            return [] if agent.is_removed else [propose(state, RemoveAgent(machine_id), now_ms)]
+            if agent.is_removed:
+                return []
+            return [propose(state, RemoveAgent(machine_id), now_ms)]
         case _ if machine.has_registered:
             return _move(state, machine, Stage.FORGOTTEN, "", now_ms)
         case _:  # A `create` that was interrupted may have taken effect after the first `delete`.
-            return (
-                _run_hook(state, machine, "delete") if age_ms >= pool.info.boot_timeout_ms else []
-            )
+            if age_ms < pool.info.boot_timeout_ms:
+                return []
+            return _run_hook(state, machine, "delete")
 
 
 def _examine_agent(
@@ -218,6 +232,7 @@ def _examine_agent(
     if is_needed:
         return []
     reason = f"drained and idle{_describe_loss(_find_results(state, machine.id, now_ms))}"
+    # A launch may be committed before this command, so the registry checks for tasks again.
     return _move(state, machine, Stage.RELEASING, reason, now_ms, if_idle=True)
 
 
@@ -258,12 +273,17 @@ def _keeps_results(state: LeaderState, machine: PoolMachine, now_ms: int) -> boo
 
 
 def _describe_loss(jobs: list[str]) -> str:
-    return f"; results of these jobs are lost: {list_jobs(jobs)}" if jobs else ""
+    if not jobs:
+        return ""
+    return f"; results of these jobs are lost: {list_jobs(jobs)}"
 
 
 def list_jobs(jobs: list[str]) -> str:
     """Return the first few names, and the number of the others."""
-    return ", ".join(jobs[:3]) + (f" and {len(jobs) - 3} more" if len(jobs) > 3 else "")
+    names = ", ".join(jobs[:3])
+    if len(jobs) > 3:
+        return f"{names} and {len(jobs) - 3} more"
+    return names
 
 
 def _move(
@@ -277,8 +297,19 @@ def _move(
     if_idle: bool = False,
 ) -> list[LeaderEffect]:
     state.pools.moving.add(machine.id)
-    state.pools.serving[machine.pool] += _is_serving(stage) - _is_serving(machine.stage)
-    command = MoveMachine(machine.id, machine.stage, stage, reason, is_failure, if_idle)
+    # Count the move before it is committed, so that the rest of the round keeps to the bounds.
+    if _is_serving(machine.stage):
+        state.pools.serving[machine.pool] -= 1
+    if _is_serving(stage):
+        state.pools.serving[machine.pool] += 1
+    command = MoveMachine(
+        machine_id=machine.id,
+        before=machine.stage,
+        stage=stage,
+        reason=reason,
+        is_failure=is_failure,
+        if_idle=if_idle,
+    )
     return [propose(state, command, now_ms)]
 
 
@@ -291,7 +322,9 @@ def _run_hook(state: LeaderState, machine: PoolMachine, action: str) -> list[Lea
     if len(running) >= HOOKS_MAX:
         return []
     running.add(machine.id)
-    secret = _derive_secret(state, machine.id) if action == "create" and machine.token else b""
+    secret = b""
+    if action == "create" and machine.token:
+        secret = _derive_secret(state, machine.id)
     return [RunHook(action, machine, state.registry.pools[machine.pool].info, secret)]
 
 
@@ -333,4 +366,6 @@ def on_machine_moved(
     if command.stage is Stage.FORGOTTEN:
         note_use(state, name)
         state.jobs.clear_lost_agent(name)
-    return follow_drain(state, name, now_ms) if name in state.registry.agents else []
+    if name not in state.registry.agents:
+        return []
+    return follow_drain(state, name, now_ms)
