@@ -3,11 +3,14 @@
 import asyncio
 import signal
 import sys
-from dataclasses import replace
+from collections.abc import Callable
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+import grpc
 import structlog
+from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from trimast.master.api.access_routes import AccessRoutes
@@ -95,7 +98,7 @@ from trimast.net.http_server import (
     new_application,
 )
 from trimast.net.metrics import add_metrics_route, new_registry
-from trimast.net.open_files import raise_open_files_limit, share_open_files
+from trimast.net.open_files import ConnectionShares, raise_open_files_limit, share_open_files
 from trimast.net.origin_checks import CrossSiteGuard, HostNames
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.disk_threads import DiskThreads
@@ -126,6 +129,58 @@ OBJECTS_PER_TASK: Final = 16
 """The estimated number of objects per task that Python's garbage collector tracks."""
 
 
+@dataclass(frozen=True, slots=True)
+class _Replica:
+    """The running replicated log, its registry, and the parts that all other parts share."""
+
+    own_id: MasterId
+    prometheus: CollectorRegistry
+    registry_log: RegistryLog
+    access: MasterAccess
+    metrics: MasterMetrics
+    leader_changes: LeaderChanges
+    throttle: Throttle
+    has_token_key: bool
+    leadership: Leadership
+    replicated_log: RaftLog
+    directory: PeerDirectory
+    leader_check: LeaderCheck
+
+
+@dataclass(frozen=True, slots=True)
+class _LeaderParts:
+    """The parts that connect the leader to its clients. Followers have them too.
+
+    Attributes:
+        on_epoch: The functions that are called, in order, when a new epoch begins.
+    """
+
+    links: Streams[Order]
+    streams: Streams[StreamEffect]
+    cipher: SecretCipher
+    backup_source: BackupSource
+    operator_requests: OperatorRequests
+    admission: Admission
+    deaf_time: DeafTime
+    cluster: ClusterService
+    watch: ClusterWatch
+    description: MasterDescription
+    on_epoch: list[Callable[[], None]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Servers:
+    """The servers of a master, and the parts that run alongside them."""
+
+    grpc_server: grpc.aio.Server
+    http: HttpServer
+    zookeeper: ZooKeeperServer
+    publisher: LeaderPublisher
+    replicator: ContentReplicator
+    addresses: AddressReader
+    files: FileWatch
+
+
 async def run_master(config: MasterConfig) -> None:
     """Serve until SIGTERM or SIGINT.
 
@@ -135,17 +190,76 @@ async def run_master(config: MasterConfig) -> None:
     """
     make_failed_asserts_fatal(asyncio.get_running_loop())
     check_data_format(config.data_dir)  # The audit log is opened before the replicated log.
-    connections = share_open_files(
+    connections = _share_connections(config)
+    stopped = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
+
+    replica = await _start_replica(config)
+    # The log is running now. Nothing may await until all of its callbacks are set below.
+    leader = _start_leader_parts(config, replica)
+    _configure_gc(replica)
+    _add_collector(replica)
+    loop_watch = LoopWatch(replica.prometheus, period_s=LOOP_WATCH_S)
+    systemd = SystemdNotify()
+    servers = _build_servers(config, replica, leader, connections)
+
+    dns = None
+    try:
+        grpc_port = await replica.access.start_grpc(servers.grpc_server)
+        await servers.http.start()
+        if config.dns_port is not None:
+            from trimast.master.discovery.dns_server import dns_server  # The import is slow.
+
+            dns = dns_server(
+                servers.addresses, config.dns_server, replica.prometheus, connections.other // 5
+            )
+            await dns.start(config.host, config.dns_port)
+        if config.zookeeper_port is not None:
+            await servers.zookeeper.start(config.host, config.zookeeper_port)
+        await _announce_start(config, replica, connections, grpc_port, servers.http)
+        sys.dont_write_bytecode = True  # A lazy import would write on the event loop.
+        systemd.ready()
+        background_tasks = _start_background_tasks(config, replica, leader, servers)
+
+        await stopped.wait()
+        for task in background_tasks:
+            task.cancel()
+        systemd.stopping()
+        outcome = await transfer_before_shutdown(
+            replica.replicated_log, within_s=TRANSFER_TIMEOUT_S
+        )
+        log.info("master_stopping", id=replica.own_id, transfer=outcome)
+    finally:
+        loop_watch.stop()
+        systemd.stop()
+        # Stop the log first. Losing leadership closes all streams, so clients look for the next
+        # leader.
+        await replica.replicated_log.stop()
+        await servers.grpc_server.stop(STOP_GRACE_S)
+        await servers.http.stop()
+        servers.zookeeper.stop()
+        if dns is not None:
+            dns.stop()
+    log.info("master_stopped", id=replica.own_id)
+
+
+def _share_connections(config: MasterConfig) -> ConnectionShares:
+    """Raise the limit of open files, and divide it between the ports."""
+    other_max = 0
+    if config.zookeeper_port is not None or config.dns_port is not None:
+        other_max = OTHER_CONNECTIONS_MAX
+    return share_open_files(
         raise_open_files_limit(),
         # Frameworks and watchers hold connections open; the usual limit remains for other clients.
         http_max=config.frameworks_max + WATCHERS_MAX + CONNECTIONS_MAX,
         agents_max=config.agents_max,
-        other_max=OTHER_CONNECTIONS_MAX
-        * (config.zookeeper_port is not None or config.dns_port is not None),
+        other_max=other_max,
     )
-    stopped = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
+
+
+async def _start_replica(config: MasterConfig) -> _Replica:
+    """Restore the registry from the data directory, and start replicating the log."""
     own_id = MasterId(config.id)
     prometheus = new_registry()
     registry_log = RegistryLog()
@@ -157,10 +271,10 @@ async def run_master(config: MasterConfig) -> None:
     leader_changes = LeaderChanges(prometheus, wall_ms())
     registry_log.observers.append(leader_changes.on_applied)
     throttle = Throttle()
-    links: Streams[Order] = Streams(throttle)
-    streams: Streams[StreamEffect] = Streams(throttle)
     registry_log.failed = lambda where: metrics.internal_errors.labels(where).inc()
-    token_key = b"" if access.signer is None else access.signer.registry_key
+    token_key = b""
+    if access.signer is not None:
+        token_key = access.signer.registry_key
     settings = replace(config.leader_settings, token_key=token_key)
     leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
     registry_log.request_failed = leadership.refused_requests.add
@@ -168,11 +282,7 @@ async def run_master(config: MasterConfig) -> None:
     if raft.tls is not None:
         raft = replace(raft, tls=replace(raft.tls, is_revoked=access.is_revoked_master))
     replicated_log = await RaftLog.start(
-        raft,
-        registry_log,
-        leadership,
-        on_fatal=_abort_on_log_failure,
-        observer=metrics,
+        raft, registry_log, leadership, on_fatal=_abort_on_log_failure, observer=metrics
     )
     access.revoked = replicated_log.close_revoked_sessions
     directory = PeerDirectory(
@@ -182,29 +292,52 @@ async def run_master(config: MasterConfig) -> None:
         access.identity,
     )
     leader_check = LeaderCheck(leadership, directory, replicated_log)
+    return _Replica(
+        own_id=own_id,
+        prometheus=prometheus,
+        registry_log=registry_log,
+        access=access,
+        metrics=metrics,
+        leader_changes=leader_changes,
+        throttle=throttle,
+        has_token_key=bool(token_key),
+        leadership=leadership,
+        replicated_log=replicated_log,
+        directory=directory,
+        leader_check=leader_check,
+    )
+
+
+def _start_leader_parts(config: MasterConfig, replica: _Replica) -> _LeaderParts:
+    """Build the parts that perform a leader's effects, and allow this master to lead."""
+    access = replica.access
+    leadership = replica.leadership
+    prometheus = replica.prometheus
+    registry_log = replica.registry_log
     registry_key = None if access.signer is None else access.signer.registry_key
     cipher = SecretCipher(registry_key, config.secrets_key, config.local_dir)
     cipher.find_key()  # Read the file now, so that no launch waits for the disk.
     backup_source = BackupSource(
-        config,
-        registry_log.state,
-        lambda: _position(replicated_log),
-        registry_key,
-        leadership,
-        cipher.find_key,
+        config=config,
+        registry=registry_log.state,
+        position=lambda: _position(replica.replicated_log),
+        seal_key=registry_key,
+        leadership=leadership,
+        find_secrets_key=cipher.find_key,
     )
     backup_sender = BackupSender(backup_source)
     add_backup_metrics(prometheus, config, registry_log.state)
     operator_requests = OperatorRequests()
     admission = Admission(lambda: leadership.leader is not None, prometheus)
     deaf_time = DeafTime(monotonic_ms, lambda: bool(admission.backlog), prometheus)
-    leadership.began, leadership.deaf_ms = admission.advance, deaf_time.total_ms
+    leadership.began = admission.advance
+    leadership.deaf_ms = deaf_time.total_ms
     cluster = ClusterService(
-        leader_check, registry_log, backup_sender, operator_requests, admission
+        replica.leader_check, registry_log, backup_sender, operator_requests, admission
     )
-    failovers = FailoverRecorder(leadership, registry_log.state, replicated_log.status)
+    failovers = FailoverRecorder(leadership, registry_log.state, replica.replicated_log.status)
 
-    on_epoch = [cluster.leader_watch.epoch_begun, failovers.epoch_begun]
+    on_epoch: list[Callable[[], None]] = [cluster.leader_watch.epoch_begun, failovers.epoch_begun]
 
     def epoch_begun() -> None:
         for notify in on_epoch:
@@ -212,26 +345,55 @@ async def run_master(config: MasterConfig) -> None:
 
     registry_log.epoch_begun = epoch_begun
     watch = ClusterWatch(lambda: _leader_of(leadership), prometheus)
-    description = MasterDescription(config, directory, wall_ms() / 1000)
+    description = MasterDescription(config, replica.directory, wall_ms() / 1000)
     hooks = HookRunner(
-        registry_log.state, directory, leadership.submit, prometheus, config.local_dir
+        registry_log.state, replica.directory, leadership.submit, prometheus, config.local_dir
     )
+    links: Streams[Order] = Streams(replica.throttle)
+    streams: Streams[StreamEffect] = Streams(replica.throttle)
     performer = EffectPerformer(
-        links, streams, operator_requests, watch, metrics, failovers, leadership.submit, hooks
+        links=links,
+        streams=streams,
+        operator_requests=operator_requests,
+        watch=watch,
+        metrics=replica.metrics,
+        failovers=failovers,
+        submit=leadership.submit,
+        hooks=hooks,
     )
-    leadership.begin(replicated_log, performer)
+    leadership.begin(replica.replicated_log, performer)
+    return _LeaderParts(
+        links=links,
+        streams=streams,
+        cipher=cipher,
+        backup_source=backup_source,
+        operator_requests=operator_requests,
+        admission=admission,
+        deaf_time=deaf_time,
+        cluster=cluster,
+        watch=watch,
+        description=description,
+        on_epoch=on_epoch,
+    )
+
+
+def _configure_gc(replica: _Replica) -> None:
     # Long garbage collections run only on followers, since a paused leader delays the cluster.
     enable_incremental_gc(
         soon=asyncio.get_running_loop().call_soon_threadsafe,
-        in_use=lambda: OBJECTS_PER_TASK * len(registry_log.state.tasks),
-        may_take_long=lambda: leadership.leader is None,
+        in_use=lambda: OBJECTS_PER_TASK * len(replica.registry_log.state.tasks),
+        may_take_long=lambda: replica.leadership.leader is None,
     )
-    _add_collector(prometheus, registry_log, leadership, replicated_log)
-    loop_watch = LoopWatch(prometheus, period_s=LOOP_WATCH_S)
-    systemd = SystemdNotify()
 
+
+def _build_servers(
+    config: MasterConfig, replica: _Replica, leader: _LeaderParts, connections: ConnectionShares
+) -> _Servers:
+    """Build the gRPC, HTTP and ZooKeeper servers. They do not listen yet."""
+    access = replica.access
+    prometheus = replica.prometheus
     limits = CallLimits(
-        own_id,
+        replica.own_id,
         agents_max=config.agents_max,
         frameworks_max=config.frameworks_max,
         operator_calls_max=config.operator_calls_max,
@@ -241,132 +403,26 @@ async def run_master(config: MasterConfig) -> None:
         clients=access.client_calls,
         room_for_agents=connections.agents,
     )
-    server = new_grpc_server(limits, connections_max=connections.grpc)
-    cluster_pb2_grpc.add_ClusterServicer_to_server(cluster, server)
-    waits = JobWaiters(registry_log.state)
-    registry_log.jobs_changed = waits.changed
-    content = ContentStore(
-        config.data_dir / CONTENT_DIRECTORY,
-        2 * config.disk_reserve_bytes,
-        lambda: registry_log.state.jobs.records,
-    )
-    replicator = ContentReplicator(
-        content,
-        lambda: registry_log.state.jobs.records,
-        directory,
-        replicated_log.status,
-        prometheus,
-    )
-    registry_log.observers.append(replicator.on_applied)
+    grpc_server = new_grpc_server(limits, connections_max=connections.grpc)
+    cluster_pb2_grpc.add_ClusterServicer_to_server(leader.cluster, grpc_server)
+    replicator = _add_content_service(grpc_server, config, replica)
+    _add_link_services(grpc_server, replica, leader, limits)
 
-    def on_snapshot_installed(index: int) -> None:
-        access.on_snapshot_installed(index, wall_ms())
-        replicator.on_snapshot_installed()
-
-    # Set this after the start, so that restoring the master's own snapshot does not trigger it.
-    registry_log.replaced = on_snapshot_installed
-    content_pb2_grpc.add_ContentServicer_to_server(
-        ContentService(content, prometheus, replicator.may_get), server
+    health = MasterHealth(
+        replica.leader_check, replica.replicated_log.peers, replicator.validate_complete
     )
-    agent_link_pb2_grpc.add_AgentLinkServicer_to_server(
-        AgentService(
-            leader_check,
-            links,
-            limits.idle_agents,
-            admission,
-            cluster.describe_master,
-            lambda: len(registry_log.state.agents),
-            cipher.decrypt_order,
-        ),
-        server,
+    prometheus.register(QuorumCollector(replica.own_id, health.members))
+    app = _new_guarded_application(config, replica, health)
+    addresses = AddressReader(replica.registry_log.state, replica.replicated_log)
+    _mount_api(app, config, replica, leader, health=health, addresses=addresses)
+    _mount_web_ui(app, config, replica)
+    _mount_mesos_api(app, replica, leader, limits)
+
+    zookeeper = ZooKeeperServer(
+        access.users, replica.throttle, prometheus, connections.other * 4 // 5
     )
-    agent_link_pb2_grpc.add_RunningJobsServicer_to_server(RunningJobsService(leader_check), server)
-    scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(
-        SchedulerService(leader_check, streams, metrics.called, limits.idle_frameworks), server
-    )
-    health = MasterHealth(leader_check, replicated_log.peers, replicator.validate_complete)
-    prometheus.register(QuorumCollector(own_id, health.members))
-    app = new_application()
-    access.guard(app)
-    names = HostNames(config.host, config.host_names, known=directory.host_names)
-    CrossSiteGuard(
-        names, config.jsonp_origins, lambda request: is_from_web_ui(request, directory)
-    ).mount(app)
-    certificates = partial(_certificate_expiry_times, access, replicated_log)
-    add_metrics_route(app, prometheus, certificates)
-    add_recent_log_route(app)
-    add_health_routes(app, health, registry_log)
-    addresses = AddressReader(registry_log.state, replicated_log)
-    services = ServiceRoutes(addresses)
-    sandboxes = SandboxRoutes(access.identity)
-    services.mount(app)
-    app.on_cleanup.append(sandboxes.close)
-    supervision = Supervision(config.supervisor, own_id, config.local_dir)
-    route_owners = [
-        AccessRoutes(access),
-        BackupRoutes(access.unknown_identities),
-        MasterRoutes(leader_check),
-        StatusRoutes(config, leader_check, health, addresses, certificates, admission),
-        DrillRoutes(
-            config.cluster,
-            leader_check,
-            leader_changes,
-            supervision,
-            replicated_log,
-            health,
-            config.local_dir,
-        ),
-        AgentRoutes(),
-        FrameworkRoutes(),
-        JobRoutes(waits, config.default_store),
-        ReportRoutes(registry_log.history),
-        LogRoutes(sandboxes),
-        RoleRoutes(),
-        SecretRoutes(cipher),
-        SessionRoutes(leader_check),
-        PoolRoutes(config.default_store, access.identity is None or bool(token_key)),
-        TaskRoutes(registry_log.history),
-        sandboxes,
-        services,
-    ]
-    if access.identity is not None:
-        from trimast.master.api.join_routes import JoinRoutes  # See `master/auth/guard.py`.
-
-        route_owners.append(
-            JoinRoutes(
-                leader_check, operator_requests, access.signer, lambda: registry_log.state.access
-            )
-        )
-    route_owners.append(OpenApiRoutes(route_owners))
-    Router(leader_check, registry_log.state, operator_requests).mount(app, route_owners)
-
-    def connected_peers() -> list[str]:
-        return [
-            peer.replica_id
-            for peer in replicated_log.peers()
-            if peer.connected and (peer.contact_ago_ms or 0) < CONTACT_AGO_MAX_MS
-        ]
-
-    hub = WatchHub(config.cluster, leader_check, registry_log, connected_peers, config.local_dir)
-    WatchApi(hub, registry_log).mount(app)
-    WebUi(directory).mount(app)
-    forwarding = CallForwarder(leader_check, limits, throttle, prometheus)
-    on_epoch.append(forwarding.leader_changed)
-    MesosEndpoints(
-        leader_check,
-        description,
-        streams,
-        operator_requests,
-        watch,
-        metrics,
-        prometheus,
-        limits,
-        throttle,
-        forwarding,
-    ).mount(app)
-    zookeeper = ZooKeeperServer(access.users, throttle, prometheus, connections.other * 4 // 5)
-    publisher = LeaderPublisher(leader_check, registry_log.state, zookeeper)
-    on_epoch.append(publisher.epoch_begun)
+    publisher = LeaderPublisher(replica.leader_check, replica.registry_log.state, zookeeper)
+    leader.on_epoch.append(publisher.epoch_begun)
     http = HttpServer(
         app,
         host=config.host,
@@ -380,62 +436,229 @@ async def run_master(config: MasterConfig) -> None:
         agents=partial(limits.count_open, Caller.AGENT),
         http=http.count_connections,
     )
-    dns = None
-    try:
-        grpc_port = await access.start_grpc(server)
-        await http.start()
-        if config.dns_port is not None:
-            from trimast.master.discovery.dns_server import dns_server  # The import is slow.
+    return _Servers(
+        grpc_server=grpc_server,
+        http=http,
+        zookeeper=zookeeper,
+        publisher=publisher,
+        replicator=replicator,
+        addresses=addresses,
+        files=files,
+    )
 
-            dns = dns_server(addresses, config.dns_server, prometheus, connections.other // 5)
-            await dns.start(config.host, config.dns_port)
-        if config.zookeeper_port is not None:
-            await zookeeper.start(config.host, config.zookeeper_port)
-        grpc_address = join_host_port(config.host, grpc_port)
-        if not config.peers:
-            directory.set_own_ports(grpc=grpc_port, http=http.port)
-        room = min(config.agents_max, connections.agents)
-        log.info("master_started", id=own_id, grpc=grpc_address, http=http.address, agents_max=room)
-        if config.ready_file is not None:
-            await DiskThreads("ready").run(
-                write_ready_file, config.ready_file, id=own_id, http=http.address, grpc=grpc_address
-            )
-        sys.dont_write_bytecode = True  # A lazy import would write on the event loop.
-        systemd.ready()
-        background_tasks = [
-            start_critical_task(transfer_when_partitioned(leader_check, admission)),
-            start_critical_task(files.run()),
-            start_critical_task(access.run(leadership.submit)),
-            start_critical_task(replicator.run()),
-            start_critical_task(deaf_time.run(throttle)),
+
+def _add_content_service(
+    server: grpc.aio.Server, config: MasterConfig, replica: _Replica
+) -> ContentReplicator:
+    """Serve the files of jobs, and return the part that copies them from other masters."""
+    registry_log = replica.registry_log
+    content = ContentStore(
+        config.data_dir / CONTENT_DIRECTORY,
+        2 * config.disk_reserve_bytes,
+        lambda: registry_log.state.jobs.records,
+    )
+    replicator = ContentReplicator(
+        content,
+        lambda: registry_log.state.jobs.records,
+        replica.directory,
+        replica.replicated_log.status,
+        replica.prometheus,
+    )
+    registry_log.observers.append(replicator.on_applied)
+
+    def on_snapshot_installed(index: int) -> None:
+        replica.access.on_snapshot_installed(index, wall_ms())
+        replicator.on_snapshot_installed()
+
+    # Set this after the start, so that restoring the master's own snapshot does not trigger it.
+    registry_log.replaced = on_snapshot_installed
+    content_pb2_grpc.add_ContentServicer_to_server(
+        ContentService(content, replica.prometheus, replicator.may_get), server
+    )
+    return replicator
+
+
+def _add_link_services(
+    server: grpc.aio.Server, replica: _Replica, leader: _LeaderParts, limits: CallLimits
+) -> None:
+    """Add the gRPC services for agents and frameworks."""
+    leader_check = replica.leader_check
+    agent_link_pb2_grpc.add_AgentLinkServicer_to_server(
+        AgentService(
+            leader_check=leader_check,
+            links=leader.links,
+            idle_streams=limits.idle_agents,
+            admission=leader.admission,
+            describe_master=leader.cluster.describe_master,
+            cluster_size=lambda: len(replica.registry_log.state.agents),
+            decrypt=leader.cipher.decrypt_order,
+        ),
+        server,
+    )
+    agent_link_pb2_grpc.add_RunningJobsServicer_to_server(RunningJobsService(leader_check), server)
+    scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(
+        SchedulerService(
+            leader_check, leader.streams, replica.metrics.called, limits.idle_frameworks
+        ),
+        server,
+    )
+
+
+def _new_guarded_application(
+    config: MasterConfig, replica: _Replica, health: MasterHealth
+) -> web.Application:
+    """Return an HTTP application with the access checks and the monitoring endpoints."""
+    directory = replica.directory
+    app = new_application()
+    replica.access.guard(app)
+    names = HostNames(config.host, config.host_names, known=directory.host_names)
+    CrossSiteGuard(
+        names, config.jsonp_origins, lambda request: is_from_web_ui(request, directory)
+    ).mount(app)
+    certificates = partial(_certificate_expiry_times, replica.access, replica.replicated_log)
+    add_metrics_route(app, replica.prometheus, certificates)
+    add_recent_log_route(app)
+    add_health_routes(app, health, replica.registry_log)
+    return app
+
+
+def _mount_api(
+    app: web.Application,
+    config: MasterConfig,
+    replica: _Replica,
+    leader: _LeaderParts,
+    *,
+    health: MasterHealth,
+    addresses: AddressReader,
+) -> None:
+    """Mount Trimast's own HTTP API, and the endpoints for service discovery."""
+    access = replica.access
+    leader_check = replica.leader_check
+    registry_log = replica.registry_log
+    waits = JobWaiters(registry_log.state)
+    registry_log.jobs_changed = waits.changed
+    services = ServiceRoutes(addresses)
+    sandboxes = SandboxRoutes(access.identity)
+    services.mount(app)
+    app.on_cleanup.append(sandboxes.close)
+    supervision = Supervision(config.supervisor, replica.own_id, config.local_dir)
+    route_owners = [
+        AccessRoutes(access),
+        BackupRoutes(access.unknown_identities),
+        MasterRoutes(leader_check),
+        StatusRoutes(
+            config=config,
+            leader_check=leader_check,
+            health=health,
+            reader=addresses,
+            certificates=partial(_certificate_expiry_times, access, replica.replicated_log),
+            admission=leader.admission,
+        ),
+        DrillRoutes(
+            cluster=config.cluster,
+            leader_check=leader_check,
+            changes=replica.leader_changes,
+            supervision=supervision,
+            raft_log=replica.replicated_log,
+            health=health,
+            local_dir=config.local_dir,
+        ),
+        AgentRoutes(),
+        FrameworkRoutes(),
+        JobRoutes(waits, config.default_store),
+        ReportRoutes(registry_log.history),
+        LogRoutes(sandboxes),
+        RoleRoutes(),
+        SecretRoutes(leader.cipher),
+        SessionRoutes(leader_check),
+        PoolRoutes(config.default_store, access.identity is None or replica.has_token_key),
+        TaskRoutes(registry_log.history),
+        sandboxes,
+        services,
+    ]
+    if access.identity is not None:
+        from trimast.master.api.join_routes import JoinRoutes  # See `master/auth/guard.py`.
+
+        join_routes = JoinRoutes(
+            leader_check, leader.operator_requests, access.signer, lambda: registry_log.state.access
+        )
+        route_owners.append(join_routes)
+    route_owners.append(OpenApiRoutes(route_owners))
+    Router(leader_check, registry_log.state, leader.operator_requests).mount(app, route_owners)
+
+
+def _mount_web_ui(app: web.Application, config: MasterConfig, replica: _Replica) -> None:
+    def connected_peers() -> list[str]:
+        return [
+            peer.replica_id
+            for peer in replica.replicated_log.peers()
+            if peer.connected and (peer.contact_ago_ms or 0) < CONTACT_AGO_MAX_MS
         ]
-        if config.identity is not None:
-            background_tasks.append(
-                start_critical_task(persist_members(config.identity, directory))
-            )
-        if config.backup_dir is not None:
-            scheduler = BackupScheduler(backup_source, config.backup_dir.absolute())
-            background_tasks.append(start_critical_task(scheduler.run()))
-        if config.zookeeper_port is not None:
-            background_tasks.append(start_critical_task(publisher.run()))
-        await stopped.wait()
-        for task in background_tasks:
-            task.cancel()
-        systemd.stopping()
-        outcome = await transfer_before_shutdown(replicated_log, within_s=TRANSFER_TIMEOUT_S)
-        log.info("master_stopping", id=own_id, transfer=outcome)
-    finally:
-        loop_watch.stop()
-        systemd.stop()
-        # Stop the log first. Losing leadership closes all streams, so clients look for the next
-        # leader.
-        await replicated_log.stop()
-        await server.stop(STOP_GRACE_S)
-        await http.stop()
-        zookeeper.stop()
-        if dns is not None:
-            dns.stop()
-    log.info("master_stopped", id=own_id)
+
+    leader_check = replica.leader_check
+    registry_log = replica.registry_log
+    hub = WatchHub(config.cluster, leader_check, registry_log, connected_peers, config.local_dir)
+    WatchApi(hub, registry_log).mount(app)
+    WebUi(replica.directory).mount(app)
+
+
+def _mount_mesos_api(
+    app: web.Application, replica: _Replica, leader: _LeaderParts, limits: CallLimits
+) -> None:
+    forwarding = CallForwarder(replica.leader_check, limits, replica.throttle, replica.prometheus)
+    leader.on_epoch.append(forwarding.leader_changed)
+    MesosEndpoints(
+        leader_check=replica.leader_check,
+        description=leader.description,
+        streams=leader.streams,
+        operator_requests=leader.operator_requests,
+        watch=leader.watch,
+        metrics=replica.metrics,
+        prometheus=replica.prometheus,
+        limits=limits,
+        throttle=replica.throttle,
+        forwarding=forwarding,
+    ).mount(app)
+
+
+async def _announce_start(
+    config: MasterConfig,
+    replica: _Replica,
+    connections: ConnectionShares,
+    grpc_port: int,
+    http: HttpServer,
+) -> None:
+    """Publish the addresses on which this master listens, whose ports may be ephemeral."""
+    own_id = replica.own_id
+    grpc_address = join_host_port(config.host, grpc_port)
+    if not config.peers:
+        replica.directory.set_own_ports(grpc=grpc_port, http=http.port)
+    room = min(config.agents_max, connections.agents)
+    log.info("master_started", id=own_id, grpc=grpc_address, http=http.address, agents_max=room)
+    if config.ready_file is not None:
+        await DiskThreads("ready").run(
+            write_ready_file, config.ready_file, id=own_id, http=http.address, grpc=grpc_address
+        )
+
+
+def _start_background_tasks(
+    config: MasterConfig, replica: _Replica, leader: _LeaderParts, servers: _Servers
+) -> list[asyncio.Task[None]]:
+    tasks: list[asyncio.Task[None]] = [
+        start_critical_task(transfer_when_partitioned(replica.leader_check, leader.admission)),
+        start_critical_task(servers.files.run()),
+        start_critical_task(replica.access.run(replica.leadership.submit)),
+        start_critical_task(servers.replicator.run()),
+        start_critical_task(leader.deaf_time.run(replica.throttle)),
+    ]
+    if config.identity is not None:
+        tasks.append(start_critical_task(persist_members(config.identity, replica.directory)))
+    if config.backup_dir is not None:
+        scheduler = BackupScheduler(leader.backup_source, config.backup_dir.absolute())
+        tasks.append(start_critical_task(scheduler.run()))
+    if config.zookeeper_port is not None:
+        tasks.append(start_critical_task(servers.publisher.run()))
+    return tasks
 
 
 def _position(replicated_log: RaftLog) -> LogPosition:
@@ -443,18 +666,13 @@ def _position(replicated_log: RaftLog) -> LogPosition:
     return LogPosition(index, term, replicated_log.membership().configuration)
 
 
-def _add_collector(
-    prometheus: CollectorRegistry,
-    registry_log: RegistryLog,
-    leadership: Leadership,
-    replicated_log: RaftLog,
-) -> None:
-    prometheus.register(
+def _add_collector(replica: _Replica) -> None:
+    replica.prometheus.register(
         StateCollector(
-            log_status=replicated_log.status,
-            peers=replicated_log.peers,
-            registry=registry_log.state,
-            leader=lambda: _leader_of(leadership),
+            log_status=replica.replicated_log.status,
+            peers=replica.replicated_log.peers,
+            registry=replica.registry_log.state,
+            leader=lambda: _leader_of(replica.leadership),
         )
     )
 
@@ -463,11 +681,15 @@ def _certificate_expiry_times(access: MasterAccess, replicated_log: RaftLog) -> 
     if access.identity is not None:
         return access.identity.expiry_times()
     expires_in_s = replicated_log.certificate_expires_in_s()  # Only the Raft port may have TLS.
-    return {} if expires_in_s is None else {"own": wall_ms() / 1000 + expires_in_s}
+    if expires_in_s is None:
+        return {}
+    return {"own": wall_ms() / 1000 + expires_in_s}
 
 
 def _leader_of(leadership: Leadership) -> LeaderState | None:
-    return leadership.leader.state if leadership.leader is not None else None
+    if leadership.leader is None:
+        return None
+    return leadership.leader.state
 
 
 def _abort_on_log_failure(fatal: Fatal) -> None:
