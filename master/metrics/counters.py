@@ -36,12 +36,23 @@ _UNKNOWN: Final = "unknown"
 
 
 class MasterMetrics:
-    """The metrics of the leader and, as a `LogObserver`, of the log."""
+    """The metrics of the leader and, as a `LogObserver`, of the log.
+
+    Known label values are created at the start, so that their series exist with the value 0.
+    """
 
     def __init__(self, registry: CollectorRegistry, state: RegistryState) -> None:
         self._failover = FailoverMetrics(registry)
         self.frameworks = FrameworkCounts()
         self._task_starts = TaskStartMetrics(registry, state)
+        self._add_log_metrics(registry)
+        self._add_snapshot_metrics(registry)
+        self._add_replica_metrics(registry)
+        self._add_leader_metrics(registry)
+        self._add_proposal_metrics(registry)
+        self._add_workload_metrics(registry)
+
+    def _add_log_metrics(self, registry: CollectorRegistry) -> None:
         self.entries = Counter(
             "trimast_log_entries_committed",
             "Log entries applied by this master.",
@@ -65,6 +76,8 @@ class MasterMetrics:
         self.synced_bytes = Counter(
             "trimast_log_synced_bytes", "Bytes written to the log.", registry=registry
         )
+
+    def _add_snapshot_metrics(self, registry: CollectorRegistry) -> None:
         self.snapshot_duration = Histogram(
             "trimast_log_snapshot_duration_seconds",
             "Time to write a snapshot, including fsync.",
@@ -89,6 +102,8 @@ class MasterMetrics:
             "Snapshots received from a leader.",
             registry=registry,
         )
+
+    def _add_replica_metrics(self, registry: CollectorRegistry) -> None:
         self.digests_compared = Counter(
             "trimast_log_state_digests_compared",
             "State hashes compared with another master's.",
@@ -129,12 +144,17 @@ class MasterMetrics:
             ["cause"],
             registry=registry,
         )
+        for rejection in REJECTIONS:
+            self.frames_rejected.labels(rejection)
+
+    def _add_leader_metrics(self, registry: CollectorRegistry) -> None:
         self.commands_decided = Counter(
             "trimast_master_commands_decided",
             "Commands proposed by this master as leader, by outcome.",
             ["command", "outcome"],
             registry=registry,
         )
+        self._decided: dict[tuple[type[Command], str], Counter] = {}
         self.allocation = Histogram(
             "trimast_master_allocation_seconds",
             "Duration of each allocation of free resources. Above 0.1 s, heartbeats may be late.",
@@ -147,6 +167,9 @@ class MasterMetrics:
             ["fate"],
             registry=registry,
         )
+        self._offers_by_fate = {
+            fate: self.offers.labels(fate) for fate in ("sent", "accepted", "declined", "rescinded")
+        }
         self.tasks_ordered = Counter(
             "trimast_master_run_orders",
             "Orders to run a task, including repeated ones.",
@@ -158,6 +181,7 @@ class MasterMetrics:
             ["kind"],
             registry=registry,
         )
+        self._updates = (self.updates.labels("first"), self.updates.labels("repeat"))
         self.lost_updates = Counter(
             "trimast_master_lost_updates",
             "Status updates with state LOST sent to frameworks, by reason.",
@@ -176,6 +200,8 @@ class MasterMetrics:
             ["kind"],
             registry=registry,
         )
+        for kind in ("first", "repeat"):
+            self.operation_updates.labels(kind)
         self.internal_errors = Counter(
             "trimast_master_internal_errors",
             "Internal errors that this master has survived, by component. Its log has "
@@ -183,11 +209,15 @@ class MasterMetrics:
             ["where"],
             registry=registry,
         )
+        for where in ("leading", "applying", "announcing"):
+            self.internal_errors.labels(where)
         self.takeovers = Counter(
             "trimast_master_takeovers",
             "Number of times this master became leader.",
             registry=registry,
         )
+
+    def _add_proposal_metrics(self, registry: CollectorRegistry) -> None:
         self.proposals_pending = Gauge(
             "trimast_log_proposals_pending",
             "Commands proposed by this master that are neither committed nor refused yet.",
@@ -199,6 +229,10 @@ class MasterMetrics:
             ["cause"],
             registry=registry,
         )
+        for cause in (*RefusalCause, _UNKNOWN):
+            self.proposals_failed.labels(cause)
+
+    def _add_workload_metrics(self, registry: CollectorRegistry) -> None:
         self.tasks_ended = Counter(
             "trimast_master_tasks_ended",
             "Tasks that finished while this master was leader, by state. returned: "
@@ -206,6 +240,8 @@ class MasterMetrics:
             ["state"],
             registry=registry,
         )
+        for end in (*sorted(TERMINAL_STATES), _RETURNED):
+            self.tasks_ended.labels(str(end))
         self.calls = Counter(
             "trimast_master_calls",
             "Valid calls of frameworks, and of operators through the Mesos API.",
@@ -215,21 +251,6 @@ class MasterMetrics:
         # The counters are cached, because a lookup by labels is slower than an increment.
         self._calls: dict[tuple[str, str], Counter] = {}
         self.calls.labels("scheduler", "SUBSCRIBE")  # The metric must exist before the first call.
-        for end in (*sorted(TERMINAL_STATES), _RETURNED):
-            self.tasks_ended.labels(str(end))
-        self._offers_by_fate = {
-            fate: self.offers.labels(fate) for fate in ("sent", "accepted", "declined", "rescinded")
-        }
-        for where in ("leading", "applying", "announcing"):
-            self.internal_errors.labels(where)
-        for rejection in REJECTIONS:
-            self.frames_rejected.labels(rejection)
-        for cause in (*RefusalCause, _UNKNOWN):
-            self.proposals_failed.labels(cause)
-        self._updates = (self.updates.labels("first"), self.updates.labels("repeat"))
-        for kind in ("first", "repeat"):
-            self.operation_updates.labels(kind)
-        self._decided: dict[tuple[type[Command], str], Counter] = {}
 
     # Leader
 
@@ -265,9 +286,11 @@ class MasterMetrics:
                 self._updates[effect.is_repeat].inc()
                 if effect.update.state is TaskState.LOST and not effect.is_repeat:
                     reason = effect.update.reason
-                    self.lost_updates.labels(reason.name.lower() if reason else "").inc()
+                    label = reason.name.lower() if reason else ""
+                    self.lost_updates.labels(label).inc()
             case fx.SendOperationUpdate():
-                self.operation_updates.labels("repeat" if effect.is_repeat else "first").inc()
+                kind = "repeat" if effect.is_repeat else "first"
+                self.operation_updates.labels(kind).inc()
             case fx.SendOffers():
                 self._offers_by_fate["sent"].inc(len(effect.offers))
             case fx.CountOffers():
@@ -364,5 +387,6 @@ def _terminal_label(report: StatusUpdate) -> str:
     Agents use TASK_KILLED_DURING_LAUNCH with DROPPED only for revoked instances.
     """
     is_dropped = report.state is TaskState.DROPPED
-    is_returned = is_dropped and report.reason is StatusReason.TASK_KILLED_DURING_LAUNCH
-    return _RETURNED if is_returned else report.state.value
+    if is_dropped and report.reason is StatusReason.TASK_KILLED_DURING_LAUNCH:
+        return _RETURNED
+    return report.state.value
