@@ -198,15 +198,21 @@ class AccessRoutes:
         access = call.registry.access.copy()
         access.assign_uids()  # After an upgrade, the next change of access stores the same uids.
         return Access(
-            [_describe_identity(access, identity) for identity in access.identities.values()],
-            [_describe_token(token) for token in access.tokens.values()],
-            {
+            identities=[
+                _describe_identity(access, identity) for identity in access.identities.values()
+            ],
+            tokens=[_describe_token(token) for token in access.tokens.values()],
+            grants={
                 user: Permissions(grant.level, grant.roles, grant.users, grant.priority_max)
                 for user, grant in access.grants.items()
             },
-            [each.certificate_pem.decode("ascii") for each in access.authorities],
-            access.has_retired_authority,
-            {user: account.login or str(account.uid) for user, account in access.accounts.items()},
+            authorities=[
+                authority.certificate_pem.decode("ascii") for authority in access.authorities
+            ],
+            has_retired_authority=access.has_retired_authority,
+            accounts={
+                user: account.login or str(account.uid) for user, account in access.accounts.items()
+            },
         )
 
     @route("PUT", "/v1/tokens/{digest}", Verb.ADMIN)
@@ -224,7 +230,9 @@ class AccessRoutes:
         if error := validate_token_limits(body.kind, uses=body.uses, valid_ms=valid_ms):
             raise ApiError(400, error)
         # Masters of release 1.0 cannot store the author, and an upgrade may need new tokens.
-        author = current_principal().by if call.registry.has_rules_of_1_1 else ""
+        author = ""
+        if call.registry.has_rules_of_1_1:
+            author = current_principal().by
         trusted = None
         if body.resources or body.attributes:
             try:
@@ -309,7 +317,9 @@ class AccessRoutes:
             raise ApiError(409, "this master has no key for the authority of the cluster")
         from trimast.auth.authority import NoAuthority  # See `master/auth/guard.py`.
 
-        files = None if body.chain is None else (body.chain.encode(), body.key.encode())
+        files: tuple[bytes, bytes] | None = None
+        if body.chain is not None:
+            files = (body.chain.encode(), body.key.encode())
         try:
             authority = await asyncio.to_thread(
                 signer.next_authority, access.authorities[0], files, generate=body.generate

@@ -102,7 +102,9 @@ class AgentRoutes:
             return (
                 name in ("", agent.agent_id, agent.info.hostname)
                 and state in (None, state_of(agent))
-                and has_labels(((each.name, each.text) for each in agent.info.attributes), label)
+                and has_labels(
+                    ((attribute.name, attribute.text) for attribute in agent.info.attributes), label
+                )
             )
 
         return Listing(
@@ -135,8 +137,10 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        drain = Drain(None if body.deadline_ms is None else wall_ms() + body.deadline_ms)
-        await call.commit(DrainAgent(_find(call, agent_id).agent_id, drain))
+        deadline_ms: int | None = None
+        if body.deadline_ms is not None:
+            deadline_ms = wall_ms() + body.deadline_ms
+        await call.commit(DrainAgent(_find(call, agent_id).agent_id, Drain(deadline_ms)))
 
     @route("POST", "/v1/agents/{agent_id}/activate", Verb.OPERATE)
     async def activate_agent(self, call: Call, agent_id: str) -> None:
@@ -194,15 +198,20 @@ class AgentRoutes:
             agent_id: The id of the agent.
         """
         identity = call.registry.access.identities.get((IdentityKind.AGENT, agent_id))
-        known = (None if identity is None else identity.trusted) or AgentTraits()
         if not (body.resources or body.attributes):
             known = _find(call, agent_id).claimed_info.traits
+        elif identity is not None and identity.trusted is not None:
+            known = identity.trusted
+        else:
+            known = AgentTraits()
+        resources = known.resources
+        attributes = known.attributes
         try:
-            trusted = AgentTraits(
-                known.hostname,
-                resources_from_text(body.resources) if body.resources else known.resources,
-                attributes_from_text(body.attributes) if body.attributes else known.attributes,
-            )
+            if body.resources:
+                resources = resources_from_text(body.resources)
+            if body.attributes:
+                attributes = attributes_from_text(body.attributes)
+            trusted = AgentTraits(known.hostname, resources, attributes)
         except ValueError as error:
             raise ApiError(400, str(error)) from None
         await call.commit(TrustAgent(AgentId(agent_id), trusted))

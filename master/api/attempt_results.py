@@ -142,12 +142,16 @@ def find_task(
         named = InstanceId.parse(TaskId(task_id))
     except ValueError:
         return None
-    job = call.registry.jobs.find(named.job) if framework_id == JOBS else None
+    if framework_id != JOBS:
+        return None
+    job = call.registry.jobs.find(named.job)
     # An earlier job with the same name has lower fences.
     if job is None or 0 < fence < job.index or not 0 <= named.number < job.next:
         return None
     location = locate_attempt(call.registry, job, named.number, named.attempt)
-    return LocatedAttempt(job, location) if location and location.agent_id == agent_id else None
+    if not location or location.agent_id != agent_id:
+        return None
+    return LocatedAttempt(job, location)
 
 
 def check_may_read(job: JobRecord, what: str) -> None:

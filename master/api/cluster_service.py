@@ -141,7 +141,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
 @lru_cache(maxsize=2)
 def _digest(authorities_pem: bytes) -> bytes:
     """Return the SHA-256 of the authorities, or b"" if the cluster has no certificate authority."""
-    return sha256(authorities_pem).digest() if authorities_pem else b""
+    if not authorities_pem:
+        return b""
+    return sha256(authorities_pem).digest()
 
 
 WATCHERS_MAX: Final = 10_000

@@ -102,7 +102,7 @@ class ServiceRoutes:
             raise ApiError(404, f"there is no job {name}")
         if format == "prometheus":
             return prometheus_targets(JobName(name), found)
-        return Addresses(found.version, [Address(each.first, *each) for each in found])
+        return Addresses(found.version, [Address(address.first, *address) for address in found])
 
     async def _wait_for_change(self, name: JobName, known: str) -> ServiceAddresses:
         end_ms = monotonic_ms() + WAIT_MAX_MS
@@ -120,7 +120,9 @@ class ServiceRoutes:
         name = JobName(request.match_info["name"])
         found = await self._reader.addresses_of(name)
         job = self._reader.registry.jobs.records.get(name)
-        return web.json_response([] if job is None else nomad_service(job, found))
+        if job is None:
+            return web.json_response([])
+        return web.json_response(nomad_service(job, found))
 
     async def _marathon_apps(self, _request: web.Request) -> web.Response:
         self._reader.check_current()
@@ -148,43 +150,47 @@ def prometheus_targets(name: JobName, addresses: Iterable[InstanceAddress]) -> l
     """Return the targets for `http_sd_configs`. Source: Prometheus, "HTTP SD"."""
     return [
         TargetGroup(
-            [each.first], {"__meta_trimast_job": name, "__meta_trimast_instance": str(each.number)}
+            [address.first],
+            {"__meta_trimast_job": name, "__meta_trimast_instance": str(address.number)},
         )
-        for each in addresses
+        for address in addresses
     ]
 
 
 def nomad_services(jobs: Iterable[JobRecord]) -> list[Document]:
     """Return the response to `GET /v1/services`. Source: Nomad, "Services HTTP API"."""
     services = [{"ServiceName": job.info.name, "Tags": _tags(job)} for job in jobs]
-    return [{"Namespace": "default", "Services": services}] if services else []
+    if not services:
+        return []
+    return [{"Namespace": "default", "Services": services}]
 
 
 def nomad_service(job: JobRecord, addresses: Iterable[InstanceAddress]) -> list[Document]:
     """Return the response to `GET /v1/service/NAME`."""
     return [
         {
-            "ID": f"_trimast-{each.task_id}",
+            "ID": f"_trimast-{address.task_id}",
             "ServiceName": job.info.name,
             "Namespace": "default",
-            "NodeID": each.agent_id,
+            "NodeID": address.agent_id,
             "Datacenter": "trimast",
             "JobID": job.info.name,
-            "AllocID": each.task_id,
+            "AllocID": address.task_id,
             "Tags": _tags(job),
-            "Address": each.host,
-            "Port": each.ports[0],
+            "Address": address.host,
+            "Port": address.ports[0],
             "CreateIndex": job.index,
             "ModifyIndex": job.index,
         }
-        for each in addresses
+        for address in addresses
     ]
 
 
 def marathon_app(job: JobRecord, addresses: Iterable[InstanceAddress]) -> Document:
     """Return one app of `GET /v2/apps?embed=apps.tasks`, as `marathon_sd_configs` reads it."""
     tasks = [
-        {"id": each.task_id, "host": each.host, "ports": list(each.ports)} for each in addresses
+        {"id": address.task_id, "host": address.host, "ports": list(address.ports)}
+        for address in addresses
     ]
     return {
         "id": f"/{job.info.name}",

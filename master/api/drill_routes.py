@@ -72,7 +72,9 @@ def validate_quorum(errors: Mapping[str, str | None], *, is_changing: bool) -> s
     for name, error in errors.items():
         if error is not None:
             return f"{name} is not ready: {error}; see: trimast status"
-    return "the set of masters is changing; see: trimast master list" if is_changing else None
+    if is_changing:
+        return "the set of masters is changing; see: trimast master list"
+    return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,13 +246,14 @@ class DrillRoutes:
             return f"the fault of the last drill has not ended yet ({drill})"
         directory = self.leader_check.directory
         replicated_log = self.leader_check.replicated_log
-        followers = [each for each in self.health.members() if each.id != directory.own_id]
+        followers = [member for member in self.health.members() if member.id != directory.own_id]
         # Only a follower itself knows whether it has the files of jobs.
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(PROBE_TIMEOUT_S)) as session:
-            peers = [directory.master_at(each.http) for each in followers]
+            peers = [directory.master_at(follower.http) for follower in followers]
             results = await asyncio.gather(*(_probe(session, peer) for peer in peers))
         errors = {
-            each.id: each.error or result for each, result in zip(followers, results, strict=True)
+            follower.id: follower.error or result
+            for follower, result in zip(followers, results, strict=True)
         }
         return validate_quorum(errors, is_changing=bool(replicated_log.membership().learners))
 
@@ -274,8 +277,10 @@ def _refuse(drill: BeginDrill, error: str) -> ApiError:
 
 
 def is_owner(transport: asyncio.BaseTransport | None) -> bool:
-    peer = None if transport is None else transport.get_extra_info("peername")
-    if transport is None or peer is None:
+    if transport is None:
+        return False
+    peer = transport.get_extra_info("peername")
+    if peer is None:
         return False
     uid = ConnectionOwners().uid(peer[:2], transport.get_extra_info("sockname")[:2])
     return uid in allowed_uids(())
@@ -285,6 +290,8 @@ async def _probe(session: aiohttp.ClientSession, master: HttpPeer) -> str | None
     """Return why a master is not ready, or None."""
     try:
         async with session.get(master.url("/ready"), **master.options) as response:
-            return None if response.status == 200 else detail_in(await response.read())
+            if response.status == 200:
+                return None
+            return detail_in(await response.read())
     except (aiohttp.ClientError, TimeoutError):
         return f"it does not respond at {master}"

@@ -44,9 +44,9 @@ class FrameworkRoutes:
         return Listing(
             list((removed | registry.frameworks).values()),
             key=attrgetter("framework_id"),
-            row=lambda each: framework_row(registry, each, connected),
-            matches=lambda each: (
-                name in ("", each.info.name) and owner in ("", each.info.principal)
+            row=lambda framework: framework_row(registry, framework, connected),
+            matches=lambda framework: (
+                name in ("", framework.info.name) and owner in ("", framework.info.principal)
             ),
         )
 
@@ -81,7 +81,7 @@ class FrameworkRoutes:
     @route("GET", "/v1/offers", Verb.VIEW)
     async def list_offers(self, call: Call) -> Listing[OfferRow]:
         """List the offers that have been neither accepted nor declined, ordered by id."""
-        offers = [each.offer for each in call.leader.state.ledger.open_offers.values()]
+        offers = [open_offer.offer for open_offer in call.leader.state.ledger.open_offers.values()]
         return Listing(offers, key=attrgetter("offer_id"), row=offer_row)
 
 

@@ -276,16 +276,20 @@ class JobRoutes:
         Args:
             wait_ms: How long to wait for `until`. An unknown job counts as finished.
         """
-        last = _newest_own(call) if LAST in body.names else LAST
-        names = [JobName(last if name == LAST else name) for name in body.names]
+        names = [JobName(name) for name in body.names]
+        if LAST in body.names:
+            # The search for the newest job is linear, so it runs once for all names.
+            aliases: dict[str, JobName] = {LAST: JobName(_newest_own(call))}
+            names = [aliases.get(name, name) for name in names]
         await self._waiters.wait(names, wait_ms / 1000, for_all=body.until == "all")
         rows = list[JobRow | None]()
         part = Slice()
         for name in names:
             job = call.registry.jobs.find(name)
-            rows.append(
-                None if job is None else redact_job(job, job_row(call.registry, job, call.state))
-            )
+            if job is None:
+                rows.append(None)
+            else:
+                rows.append(redact_job(job, job_row(call.registry, job, call.state)))
             if part.is_over:
                 await rest()
                 part = Slice()
@@ -308,7 +312,9 @@ class JobRoutes:
         name = find_job(call, name).info.name
         addresses = await read_addresses(call.registry, name)
         job = find_job(call, name)
-        number = None if instance is None else parse_number(job, str(instance))
+        number: int | None = None
+        if instance is not None:
+            number = parse_number(job, str(instance))
         shown = job_details(call.leader.state, job, number, addresses, wall_ms())
         return redact_details(job, shown)
 
@@ -327,10 +333,11 @@ class JobRoutes:
 
         def seek(page: PageRequest) -> Iterator[AttemptRow]:
             after = page.after[:7]
+            step = -1 if page.reverse else 1
             if not (after.isascii() and after.isdecimal()):
-                return attempt_rows(call.registry, job, numbers[:: -1 if page.reverse else 1])
+                return attempt_rows(call.registry, job, numbers[::step])
             first = max(0, int(after) - numbers.start)
-            return attempt_rows(call.registry, job, numbers[first :: -1 if page.reverse else 1])
+            return attempt_rows(call.registry, job, numbers[first::step])
 
         return Listing(
             seek,
@@ -540,7 +547,7 @@ async def find_like(call: Call, job: JobRecord, number: int) -> list[int]:
 
 
 def find_job(call: Call, name: str) -> JobRecord:
-    job = call.registry.jobs.find(JobName(_newest_own(call) if name == LAST else name))
+    job = call.registry.jobs.find(_resolve_name(call, name))
     if job is not None:
         return job
     if name == LAST:
@@ -566,7 +573,9 @@ def find_with_attempts(call: Call, name: str) -> JobRecord:
         latest = f"the latest is {runs[-1]}" if runs else "none has started yet"
         raise ApiError(409, f"{name} is a cron job, so name one of its runs; {latest}")
     if name not in jobs.records and name not in jobs.attempts.pages and job.next:
-        stored = f"its files are in {job.info.store}/{job.store_prefix}; or " * bool(job.info.store)
+        stored = ""
+        if job.info.store:
+            stored = f"its files are in {job.info.store}/{job.store_prefix}; or "
         raise ApiError(
             404,
             f"{name} was evicted from the list of jobs, so the masters no longer know where its "
@@ -585,7 +594,7 @@ def _numbers_of(job: JobRecord, instance: int | None) -> range:
 def _suggest_name(call: Call, name: str) -> str | None:
     """Recognize Slurm's JOB_INDEX, and the name of a recent job without its random suffix."""
     stem, _, index = name.rpartition("_")
-    array = call.registry.jobs.find(JobName(_newest_own(call) if stem == LAST else stem))
+    array = call.registry.jobs.find(_resolve_name(call, stem))
     if array is not None and index.isdecimal():
         items = array.info.items
         if not items or index in items:
@@ -593,21 +602,35 @@ def _suggest_name(call: Call, name: str) -> str | None:
             return f"the instance with the index {index:.20} is {array.info.name}.{number}"
     user = current_principal().by
     recent = islice(reversed(call.registry.jobs.records.values()), _SUGGESTED_JOBS_MAX)
-    own = (job.info.name for job in recent if job.owner == user)
-    return next((f"did you mean {each}?" for each in own if each.startswith(f"{name}-")), None)
+    for job in recent:
+        if job.owner == user and job.info.name.startswith(f"{name}-"):
+            return f"did you mean {job.info.name}?"
+    return None
+
+
+def _resolve_name(call: Call, name: str) -> JobName:
+    """Return the name, with `last` replaced by the name of the caller's newest job."""
+    if name == LAST:
+        return JobName(_newest_own(call))
+    return JobName(name)
 
 
 def _newest_own(call: Call) -> str:
     """Return the name of the caller's newest job that is not a run of a cron job, or `last`."""
     user = current_principal().by
-    jobs = call.registry.jobs
-    own = (name for name, job in reversed(jobs.records.items()) if job.owner == user)
-    return next((name for name in own if not jobs.records[name].is_run), LAST)
+    for name, job in reversed(call.registry.jobs.records.items()):
+        if job.owner == user and not job.is_run:
+            return name
+    return LAST
 
 
 def parse_number(job: JobRecord, text: str) -> int:
     count = max(job.info.count, job.next)
-    if not (text.isascii() and text.isdecimal() and len(text) < 20 and int(text) < count):
-        known = "its only instance is 0" if count == 1 else f"its instances are 0 to {count - 1}"
+    is_number = text.isascii() and text.isdecimal() and len(text) < 20
+    if not is_number or int(text) >= count:
+        if count == 1:
+            known = "its only instance is 0"
+        else:
+            known = f"its instances are 0 to {count - 1}"
         raise ApiError(404, f"{job.info.name} has no instance {text:.20}; {known}")
     return int(text)

@@ -1,7 +1,7 @@
 """Wakes the requests that wait for jobs to finish."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
@@ -19,9 +19,16 @@ class JobWaiters:
         """Wait until all or any of the jobs have finished or are gone, or until the timeout."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
-        if not timeout_s or not (for_all or (names and all(map(self._is_open, names)))):
+        if not timeout_s:
             return
-        groups = ({name} for name in filter(self._is_open, names)) if for_all else [set(names)]
+        groups: Iterable[set[JobName]]
+        if for_all:
+            # This must be lazy, to skip the jobs that finish during the wait for an earlier job.
+            groups = ({name} for name in filter(self._is_open, names))
+        elif names and all(map(self._is_open, names)):
+            groups = [set(names)]
+        else:
+            return
         for group in groups:
             finished = loop.create_future()
             self._waiting[finished] = group

@@ -9,7 +9,7 @@ import asyncio
 import math
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Annotated, Final
 
@@ -194,9 +194,15 @@ class JoinRoutes:
             return self._access().names_of_keys[key]  # A retry after a lost response.
         # Do not attribute this to the requested name, which may belong to someone else.
         by = (token and token.name) or f"a token for {kind}s"
-        # Masters that join at the same time must not be given the same id.
-        async with self._enrolling if kind is IdentityKind.MASTER else nullcontext():
-            name = known[1] if known else name or self._new_name(leader, kind)
+        lock: AbstractAsyncContextManager[None] = nullcontext()
+        if kind is IdentityKind.MASTER:
+            # Masters that join at the same time must not be given the same id.
+            lock = self._enrolling
+        async with lock:
+            if known is not None:
+                name = known[1]
+            elif not name:
+                name = self._new_name(leader, kind)
             enroll = EnrollIdentity(digest, replace(identity, name=name))
             with acting_for(ANYBODY):  # The token is the permission.
                 response = await self._operator_requests.execute(
@@ -221,7 +227,12 @@ class JoinRoutes:
             raise ApiError(403, f"the login of {name} has expired: ask for a new token")
         try:
             certificate = self._signer.certify(
-                access.authorities[0], kind, name, signing, grant, ends_at_ms
+                record=access.authorities[0],
+                kind=kind,
+                name=name,
+                request=signing,
+                grant=grant,
+                ends_at_ms=ends_at_ms,
             )
         except NoAuthority as error:
             raise ApiError(409, f"the authority of the cluster cannot sign: {error}") from None
@@ -233,8 +244,8 @@ class JoinRoutes:
             authorities=access.authorities_pem.decode("ascii"),
             level="" if grant is None else grant.level,
             masters={
-                master_id: {"raft": each.raft, "grpc": each.grpc, "http": each.http}
-                for master_id, each in self._leader_check.directory.masters.items()
+                master_id: {"raft": master.raft, "grpc": master.grpc, "http": master.http}
+                for master_id, master in self._leader_check.directory.masters.items()
             },
             registry_key=self._signer.registry_key.hex() if is_master else "",
             authority=stored.decode("ascii") if is_master else "",
@@ -245,7 +256,9 @@ def _check(outcome: Outcome | None) -> None:
     """Raise ApiError for a refused outcome, unless it is a retry with an already enrolled key."""
     if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.NOTHING_TO_DO:
         status = http_status_of(outcome.reason)
-        raise ApiError(403 if status == 400 else status, outcome.detail)
+        if status == 400:
+            status = 403
+        raise ApiError(status, outcome.detail)
 
 
 def _check_addresses(addresses: str) -> None:

@@ -134,11 +134,20 @@ class LogRoutes:
             instance: Only the instance with this number, regardless of `state` and `start`.
             attempt: The number of an attempt of `instance`.
         """
-        streams: tuple[Stream, ...] = (stream,) if stream else ("stdout", "stderr")
+        streams: tuple[Stream, ...] = ("stdout", "stderr")
+        if stream:
+            streams = (stream,)
         if instance is not None:
             found = find_instance(call, name, str(instance), attempt)
-            read = [await self._read(call, found, each, search, is_only=True) for each in streams]
-            return JobLogs(list(filter(None, read)), 1, 0, 0, 0, None)
+            read = [await self._read(call, found, file, search, is_only=True) for file in streams]
+            return JobLogs(
+                outputs=list(filter(None, read)),
+                examined=1,
+                earlier=0,
+                remaining=0,
+                waiting=0,
+                next=None,
+            )
         if attempt is not None:
             raise ApiError(400, "attempt: needs `instance`")
         job = find_with_attempts(call, name)
@@ -146,7 +155,7 @@ class LogRoutes:
         states = InstanceStates(call.registry, job, 0, max(job.info.count, job.next)).letters
         letters = states[: job.next]
         wanted = state[0] if state else "dfcwr"
-        numbers = (each.start() for each in re.compile(f"[{wanted}]").finditer(letters, start))
+        numbers = (match.start() for match in re.compile(f"[{wanted}]").finditer(letters, start))
         outputs = list[InstanceOutput]()
         examined = 0
         end = start
@@ -155,36 +164,50 @@ class LogRoutes:
             job = refresh_job(call, job)
             locations = filter(None, (locate_attempt(call.registry, job, n, None) for n in batch))
             reads = [
-                self._read(call, LocatedAttempt(job, location), each, search, is_only=False)
+                self._read(call, LocatedAttempt(job, location), file, search, is_only=False)
                 for location in locations
                 if location.has_output or location.state == "running"
-                for each in streams
+                for file in streams
             ]
             outputs += filter(None, await asyncio.gather(*reads))
-            examined = examined + len(batch)
+            examined += len(batch)
             end = batch[-1] + 1
             if not search or len(outputs) >= OUTPUTS_MAX or monotonic() >= deadline_s:
                 break
             await asyncio.sleep(0)  # A batch may have nothing to read.
-        earlier = sum(letters.count(each, 0, start) for each in wanted)
-        remaining = sum(letters.count(each, end) for each in wanted)
+        earlier = sum(letters.count(letter, 0, start) for letter in wanted)
+        remaining = sum(letters.count(letter, end) for letter in wanted)
         following = end if remaining else None
-        return JobLogs(outputs, examined, earlier, remaining, states.count("w"), following)
+        return JobLogs(
+            outputs=outputs,
+            examined=examined,
+            earlier=earlier,
+            remaining=remaining,
+            waiting=states.count("w"),
+            next=following,
+        )
 
     async def _read(
         self, call: Call, found: LocatedAttempt, stream: Stream, search: str, *, is_only: bool
     ) -> InstanceOutput | None:
-        searched_bytes = SEARCHED_BYTES_OF_ONE if is_only else SEARCHED_BYTES
-        wanted = FileRange(None, searched_bytes if search else TAIL_BYTES)
+        if is_only:
+            searched_bytes = SEARCHED_BYTES_OF_ONE
+            limit = LINES_OF_ONE_MAX
+            slots = self._large_reads
+        else:
+            searched_bytes = SEARCHED_BYTES
+            limit = LINES_MAX
+            slots = self._reads
+        read_bytes = searched_bytes if search else TAIL_BYTES
+        wanted = FileRange(None, read_bytes)
         lines = list[LogLine]()
         omitted = 0
         unread = 0
         error = ""
-        slots = self._large_reads if is_only else self._reads
         try:
             async with asyncio.timeout(READ_TIMEOUT_S), slots.hold(current_user()):
                 part = await self._sandboxes.read_part(call, found, stream, wanted)
-                limit, unread = LINES_OF_ONE_MAX if is_only else LINES_MAX, part.begin
+                unread = part.begin
                 if part.text:
                     lines, omitted = await asyncio.to_thread(
                         select_lines, part.text, part.begin, search, limit
@@ -195,10 +218,18 @@ class LogRoutes:
             error = f"it could not be read within {READ_TIMEOUT_S:g} s; try again"
         if not (lines or unread or error):
             return None
-        at = found.location
-        host = hostname_of(call.registry, at.agent_id) or at.agent_id
+        location = found.location
+        host = hostname_of(call.registry, location.agent_id) or location.agent_id
         return InstanceOutput(
-            at.numbers[0], at.attempt or 0, at.state, host, stream, lines, omitted, unread, error
+            number=location.numbers[0],
+            attempt=location.attempt or 0,
+            state=location.state,
+            hostname=host,
+            stream=stream,
+            lines=lines,
+            omitted_lines=omitted,
+            unread_bytes=unread,
+            error=error,
         )
 
 
@@ -211,10 +242,14 @@ def select_lines(text: str, begin: int, search: str, limit: int) -> tuple[list[L
     wanted = search.lower()
     lines = list[LogLine]()
     matches = 0
-    offset = begin + len(text.encode()) + (not text.endswith("\n"))
+    offset = begin + len(text.encode())
+    if not text.endswith("\n"):
+        offset += 1  # The loop subtracts a newline for every line, including the last.
     for line in reversed(text.removesuffix("\n").split("\n")):
         offset -= len(line.encode()) + 1
-        plain = _ESCAPE_SEQUENCE.sub("", line) if "\x1b" in line else line
+        plain = line
+        if "\x1b" in line:
+            plain = _ESCAPE_SEQUENCE.sub("", line)
         if (at := plain.lower().find(wanted)) < 0:
             continue
         matches += 1
@@ -227,4 +262,9 @@ def select_lines(text: str, begin: int, search: str, limit: int) -> tuple[list[L
 def _excerpt(line: str, at: int) -> str:
     begin = max(0, at - LINE_CHARS_MAX // 2)
     end = begin + LINE_CHARS_MAX
-    return f"{'…' * (begin > 0)}{line[begin:end]}{'…' * (end < len(line))}"
+    excerpt = line[begin:end]
+    if begin > 0:
+        excerpt = f"…{excerpt}"
+    if end < len(line):
+        excerpt = f"{excerpt}…"
+    return excerpt

@@ -175,15 +175,15 @@ class MasterRoutes:
 
 
 def _parse_change(body: MemberChange) -> MembershipChange:
-    for name in (*body.remove, *(each.id for each in body.add)):
+    for name in (*body.remove, *(member.id for member in body.add)):
         if not ID_PATTERN.fullmatch(name):
             raise ApiError(400, f"{name!r} is not a valid master id")
     added: dict[str, NewMember] = {}
-    for each in body.add:
+    for member in body.add:
         try:
-            raft, _, _ = map(split_host_port, (each.raft, each.grpc, each.http))
+            raft, _, _ = map(split_host_port, (member.raft, member.grpc, member.http))
         except ValueError as error:
             raise ApiError(400, str(error)) from None
-        note = MasterAddress(each.raft, each.grpc, each.http).note
-        added[each.id] = NewMember(PeerAddress(*raft), note)
+        note = MasterAddress(member.raft, member.grpc, member.http).note
+        added[member.id] = NewMember(PeerAddress(*raft), note)
     return MembershipChange(added, frozenset(body.remove))

@@ -57,7 +57,9 @@ class Listing(Generic[RowT]):
 async def encode_page(listing: Listing[Any], page: PageRequest) -> bytes:
     """Return `{"items": [...], "next": KEY}` as JSON. `next` is null on the last page."""
     chosen = await _select(listing, page)
-    following = chosen[page.limit - 1][0] if len(chosen) > page.limit else None
+    following: str | None = None
+    if len(chosen) > page.limit:
+        following = chosen[page.limit - 1][0]
     items = []
     part = Slice()
     for _, record in chosen[: page.limit]:
@@ -76,8 +78,10 @@ async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, A
     last = ""
     part = Slice()
 
-    def precedes(one: str, other: str) -> bool:
-        return one > other if page.reverse else one < other
+    def precedes(key: str, other_key: str) -> bool:
+        if page.reverse:
+            return key > other_key
+        return key < other_key
 
     def trim() -> None:
         chosen.sort(key=itemgetter(0), reverse=page.reverse)
@@ -93,6 +97,7 @@ async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, A
                 if is_sorted and len(chosen) == wanted:
                     break
                 if len(chosen) >= 2 * wanted:
+                    # Trimming bounds each sort. Keys after `last` can no longer reach the page.
                     trim()
                     last = chosen[-1][0]
             if number % _RECORDS_PER_STEP == 0 and part.is_over:
@@ -101,6 +106,8 @@ async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, A
 
     if callable(listing.records):
         await scan(listing.records(page), is_sorted=True)
-    await scan(listing.unsorted if callable(listing.records) else listing.records, is_sorted=False)
+        await scan(listing.unsorted, is_sorted=False)
+    else:
+        await scan(listing.records, is_sorted=False)
     trim()
     return chosen

@@ -107,8 +107,9 @@ class PoolRoutes:
         if not self.can_enroll:
             raise ApiError(409, "pools need a cluster that issues join tokens: see trimast init")
         known = call.registry.pools.get(name)
+        known_info = None if known is None else known.info
         try:
-            info = change_pool(name, None if known is None else known.info, body)
+            info = change_pool(name, known_info, body)
         except ValueError as error:
             raise ApiError(400, str(error)) from None
         await call.commit(SetPool(info))
@@ -142,8 +143,9 @@ def change_pool(name: str, known: PoolInfo | None, settings: PoolSettings) -> Po
     changes: dict[str, Any] = {}
     for key, value in msgspec.structs.asdict(settings).items():
         if value is not None:
+            field_name = f"{key}_ms" if key in _SHORTEST_MS else key
             try:
-                changes[f"{key}_ms" if key in _SHORTEST_MS else key] = _parse(key, value)
+                changes[field_name] = _parse(key, value)
             except ValueError as error:
                 raise ValueError(f"{key}: {error}") from None
     for key, example in (("hook", "local"), ("resources", "cpus:8;mem:16GB"), ("max", "10")):
@@ -167,7 +169,9 @@ def _parse(key: str, value: Any) -> Any:
             resources = resources_from_text(value)
             if not (resources.scalar_milli("cpus") and resources.scalar_milli("mem")):
                 raise ValueError("a machine needs cpus and mem (example: cpus:8;mem:16GB)")
-            return resources if PORTS in dict(resources.ranges) else resources + DEFAULT_PORTS
+            if PORTS in dict(resources.ranges):
+                return resources
+            return resources + DEFAULT_PORTS
         case "attributes":
             return _parse_attributes(value)
         case "env":
@@ -188,7 +192,7 @@ def _parse(key: str, value: Any) -> Any:
 
 def _parse_attributes(text: str) -> tuple[Attribute, ...]:
     attributes = attributes_from_text(text)
-    for each in attributes:
-        if each.name in (POOL_ATTRIBUTE, MACHINE_ATTRIBUTE):
-            raise ValueError(f"the pool sets {each.name} itself (example: zone:a)")
+    for attribute in attributes:
+        if attribute.name in (POOL_ATTRIBUTE, MACHINE_ATTRIBUTE):
+            raise ValueError(f"the pool sets {attribute.name} itself (example: zone:a)")
     return attributes

@@ -26,7 +26,9 @@ def may_read_output(owner: str) -> bool:
 
 def without_output(job: JobRecord, rows: list[_Row]) -> list[_Row]:
     """Return the rows without items, messages and stderr, unless the caller may read those."""
-    return rows if may_read_output(job.owner) else [_redact_row(row) for row in rows]
+    if may_read_output(job.owner):
+        return rows
+    return [_redact_row(row) for row in rows]
 
 
 def _redact_row(row: _Row) -> _Row:
@@ -38,7 +40,9 @@ def _redact_row(row: _Row) -> _Row:
 
 
 def redact_task(row: TaskRow, owner: str) -> TaskRow:
-    return row if may_read_output(owner) else replace(row, message="")
+    if may_read_output(owner):
+        return row
+    return replace(row, message="")
 
 
 def redact_job(job: JobRecord, row: JobRow) -> JobRow:
@@ -69,9 +73,12 @@ def redact_details(job: JobRecord, details: JobDetails) -> JobDetails:
 
 
 def redact_summary(summary: JobSummary) -> JobSummary:
-    failing = [
-        job if may_read_output(job.owner) else job.without_message() for job in summary.failing
-    ]
+    failing = []
+    for job in summary.failing:
+        if may_read_output(job.owner):
+            failing.append(job)
+        else:
+            failing.append(job.without_message())
     return replace(summary, failing=failing)
 
 

@@ -89,7 +89,10 @@ class SummaryCache:
             async with self._turn.hold(current_user()):
                 began_s = perf_counter()
                 result = await run_in_slices(steps())
-                reuse_s = float("inf") if is_final else REUSE_FACTOR * (perf_counter() - began_s)
+                if is_final:
+                    reuse_s = float("inf")
+                else:
+                    reuse_s = REUSE_FACTOR * (perf_counter() - began_s)
                 return result
         finally:
             if key in self._entries:
@@ -114,12 +117,17 @@ class ReportRoutes:
         def steps() -> Generator[None, None, JobReport]:
             current = refresh_job(call, job)
             counted = count_calls(call.state, current)
-            calls = CallCounts(counted.done, counted.failed) if counted else None
+            calls: CallCounts | None = None
+            if counted:
+                calls = CallCounts(counted.done, counted.failed)
             return report_job(call.registry, current, calls, self._now_ms())
 
         is_final = job.ended_at_ms is not None
         report = await self._cache.get(_version_of(job), steps, is_final=is_final)
-        age_ms = 0 if is_final else max(0, self._now_ms() - report.at_ms)
+        age_ms = 0
+        if not is_final:
+            # The report may come from the cache, so its times are advanced to the present.
+            age_ms = max(0, self._now_ms() - report.at_ms)
         timing = report.timing
         left_ms = timing.left_ms and max(0, timing.left_ms - age_ms)
         timing = dataclasses.replace(timing, elapsed_ms=timing.elapsed_ms + age_ms, left_ms=left_ms)
@@ -162,26 +170,42 @@ class ReportRoutes:
         """
         job = find_job(call, name)
         registry = call.registry
-        group = None if like is None else set(await find_like(call, job, like))
-        size = 0 if job.schedule is not None else max(job.info.count, job.next)
+        group: set[int] | None = None
+        if like is not None:
+            group = set(await find_like(call, job, like))
+        size = 0
+        if job.schedule is None:
+            size = max(job.info.count, job.next)
         letters = InstanceStates(registry, job, 0, size).letters
         records = registry.jobs.attempts.of(job.info.name)
-        wanted = re.compile("f" if group is not None and not state else state[0] if state else ".")
+        if state:
+            pattern = state[0]
+        elif group is not None:
+            pattern = "f"  # A failure group has only failed instances.
+        else:
+            pattern = "."
+        wanted = re.compile(pattern)
 
         def seek(page: PageRequest) -> Iterator[int]:
-            after = int(page.after) if re.fullmatch("[0-9]{7}", page.after) else None
+            after: int | None = None
+            if re.fullmatch("[0-9]{7}", page.after):
+                after = int(page.after)
             if page.reverse:
                 end = size if after is None else min(size, after)
                 return (
-                    end - 1 - each.start() for each in wanted.finditer(letters[start:end][::-1])
+                    end - 1 - match.start() for match in wanted.finditer(letters[start:end][::-1])
                 )
-            return (each.start() for each in wanted.finditer(letters, max(start, after or 0)))
+            return (match.start() for match in wanted.finditer(letters, max(start, after or 0)))
 
         def find_agent(number: int) -> str:
             if letters[number] == "r":
                 return instance_row(registry, refresh_job(call, job), number).agent_id
-            latest = records.latest(number) if letters[number] in "df" else None
-            return "" if latest is None else latest.agent_id
+            if letters[number] not in "df":
+                return ""
+            latest = records.latest(number)
+            if latest is None:
+                return ""
+            return latest.agent_id
 
         def build_row(number: int) -> InstanceRow:
             return without_output(job, [instance_row(registry, refresh_job(call, job), number)])[0]
@@ -219,13 +243,20 @@ class ReportRoutes:
             names = job.schedule.runs if job.schedule is not None else [job.info.name]
             jobs = list(filter(None, map(registry.jobs.find, names)))
             tasks = [
-                registry.task_of_instance(each, number)
-                for each in names
-                for number, instance in registry.jobs.instances.get(each, {}).items()
+                registry.task_of_instance(job_name, number)
+                for job_name in names
+                for number, instance in registry.jobs.instances.get(job_name, {}).items()
                 if instance.is_running
             ]
-            begin_ms = from_ms or min(each.submitted_at_ms for each in jobs or [job])
-            return self._build(call, jobs, tasks, begin_ms, to_ms or job.ended_at_ms, agent_id)
+            begin_ms = from_ms or min(shown_job.submitted_at_ms for shown_job in jobs or [job])
+            return self._build(
+                call,
+                jobs,
+                tasks,
+                from_ms=begin_ms,
+                to_ms=to_ms or job.ended_at_ms,
+                agent_id=agent_id,
+            )
 
         key = (_version_of(job), from_ms, to_ms, agent_id)
         return await self._cache.get(key, steps, is_final=job.ended_at_ms is not None)
@@ -249,11 +280,16 @@ class ReportRoutes:
             jobs = list(registry.jobs.records.values())
             end_ms = to_ms or self._now_ms()
             limit_ms = end_ms - CLUSTER_RANGE_MS
-            recent = (e for e in jobs if e.next and (e.ended_at_ms or end_ms) > limit_ms)
-            first_ms = min((each.submitted_at_ms for each in recent), default=limit_ms)
+            recent = (job for job in jobs if job.next and (job.ended_at_ms or end_ms) > limit_ms)
+            first_ms = min((job.submitted_at_ms for job in recent), default=limit_ms)
             begin_ms = from_ms or max(limit_ms, min(first_ms, end_ms - 10_000))
             return self._build(
-                call, jobs, list(registry.tasks.values()), begin_ms, end_ms, agent_id
+                call,
+                jobs,
+                list(registry.tasks.values()),
+                from_ms=begin_ms,
+                to_ms=end_ms,
+                agent_id=agent_id,
             )
 
         return await self._cache.get((from_ms, to_ms, agent_id), steps, is_final=False)

@@ -123,7 +123,11 @@ class Route:
     def query(self) -> Mapping[str, inspect.Parameter]:
         """The handler's own query parameters."""
         parameters = inspect.signature(self.handler).parameters.items()
-        return {name: each for name, each in parameters if each.kind is each.KEYWORD_ONLY}
+        return {
+            name: parameter
+            for name, parameter in parameters
+            if parameter.kind is parameter.KEYWORD_ONLY
+        }
 
     @cached_property
     def options(self) -> tuple[type, ...]:
@@ -164,7 +168,15 @@ def route(
 
     def declare(handler: HandlerT) -> HandlerT:
         reads = is_read or method == "GET"
-        declared = Route(method, path, permission, is_local, reads, content_type, handler)
+        declared = Route(
+            method=method,
+            path=path,
+            permission=permission,
+            is_local=is_local,
+            is_read=reads,
+            content_type=content_type,
+            handler=handler,
+        )
         vars(handler)["route"] = declared
         return handler
 
@@ -173,7 +185,7 @@ def route(
 
 def routes_of(owner: type) -> list[Route]:
     """Return the routes that a class declares."""
-    return [each.route for each in vars(owner).values() if hasattr(each, "route")]
+    return [member.route for member in vars(owner).values() if hasattr(member, "route")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,11 +268,8 @@ class Router:
         self, owner: object, declared: Route, request: web.Request
     ) -> web.StreamResponse:
         arguments = _parse_query(declared, request)
-        reading, page = (
-            # A route without a group may have a parameter of the same name.
-            _pop_options(group, arguments if group in declared.options else {})
-            for group in (ReadOptions, PageRequest)
-        )
+        reading = _pop_options(declared, ReadOptions, arguments)
+        page = _pop_options(declared, PageRequest, arguments)
         arguments |= {name: _convert(name, text, str) for name, text in request.match_info.items()}
         needs_leader = not (declared.is_local or reading.stale)
         if needs_leader and self._leader_check.leadership.leader is None:
@@ -283,7 +292,9 @@ class Router:
                 async with self._listing_turn.hold(current_user()):
                     return await encode_page(await call_handler(), page)
             result = await call_handler()
-            return b"{}" if result is None else msgspec.json.encode(result)
+            if result is None:
+                return b"{}"
+            return msgspec.json.encode(result)
 
         if declared.content_type:
             response: web.StreamResponse = await call_handler()
@@ -329,9 +340,12 @@ def _parse_query(declared: Route, request: web.Request) -> dict[str, Any]:
             raise ApiError(400, f"unknown query parameter {name!r}; this route has: {known}")
         values = request.query.getall(name)
         is_list = get_origin(kind) in (list, tuple)
-        if len(values) > 1 and not is_list:
+        if is_list:
+            arguments[name] = _convert(name, values, kind)
+        elif len(values) > 1:
             raise ApiError(400, f"{name}: may be given only once")
-        arguments[name] = _convert(name, values if is_list else values[0], kind)
+        else:
+            arguments[name] = _convert(name, values[0], kind)
     for name, parameter in declared.query.items():
         if parameter.default is parameter.empty and name not in arguments:
             raise ApiError(400, f"{name}: is required")
@@ -352,14 +366,16 @@ def _convert(name: str, value: str | list[str], kind: Any) -> Any:
 def _list_choices(kind: Any) -> list[str]:
     """Return the values of an enum or a literal type, which may be optional."""
     if get_origin(kind) is Literal:
-        return [str(each) for each in get_args(kind)]
+        return [str(choice) for choice in get_args(kind)]
     if isinstance(kind, EnumMeta):
         return list(map(str, kind))
-    return [choice for each in get_args(kind) for choice in _list_choices(each)]
+    return [choice for variant in get_args(kind) for choice in _list_choices(variant)]
 
 
-def _pop_options(group: Any, arguments: dict[str, Any]) -> Any:
+def _pop_options(declared: Route, group: Any, arguments: dict[str, Any]) -> Any:
     """Remove the router's own parameters from `arguments`, and return them as a `group`."""
+    if group not in declared.options:
+        return group()  # The route may have a parameter of its own with the same name.
     return group(**{name: arguments.pop(name) for name in group.__slots__ if name in arguments})
 
 

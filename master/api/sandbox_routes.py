@@ -260,12 +260,14 @@ class SandboxRoutes:
                 found = await asyncio.to_thread(list_stored, await stored.read_manifest(), path)
             except NotStored as error:
                 raise ApiError(404, str(error)) from None
-            entries = [
-                DirectoryEntry(name, file.size, 0, "l" if file.link else "-")
-                if file
-                else DirectoryEntry(name, 0, 0, "d")
-                for name, file in islice(found.items(), ENTRIES_MAX)
-            ]
+            entries = []
+            for name, file in islice(found.items(), ENTRIES_MAX):
+                if not file:
+                    entries.append(DirectoryEntry(name, 0, 0, "d"))
+                elif file.link:
+                    entries.append(DirectoryEntry(name, file.size, 0, "l"))
+                else:
+                    entries.append(DirectoryEntry(name, file.size, 0, "-"))
             return Directory(entries, len(found) - len(entries))
 
         attempt = find_task(call, agent_id, framework_id, task_id, fence)
@@ -278,12 +280,12 @@ class SandboxRoutes:
             omitted = int(response.headers.get(OMITTED_HEADER, 0))
         entries = [
             DirectoryEntry(
-                each["path"].rpartition("/")[2],
-                each["size"],
-                round(each["mtime"] * 1000),
-                each["mode"][:1],
+                entry["path"].rpartition("/")[2],
+                entry["size"],
+                round(entry["mtime"] * 1000),
+                entry["mode"][:1],
             )
-            for each in found
+            for entry in found
         ]
         return Directory(entries, omitted)
 
@@ -362,7 +364,7 @@ class SandboxRoutes:
         attempt = find_task(call, agent_id, framework_id, task_id, fence)
         with self._count_download():
             return await read_attempt(
-                attempt, from_agent, lambda each: _relay_stored(call, each, path)
+                attempt, from_agent, lambda stored: _relay_stored(call, stored, path)
             )
 
     @route("GET", f"{_INSTANCE}/file", Verb.LOGS, is_local=True)
@@ -402,20 +404,22 @@ class SandboxRoutes:
             # A character that the end of the part splits is left to the next part.
             decoder = getincrementaldecoder("utf-8")(errors="replace")
             text = decoder.decode(data, final=end == size and found.location.state != "running")
+            if wanted.offset is None:
+                text = _trim(text, begin)
             return AttemptFilePart(
-                _trim(text, begin if wanted.offset is None else 0),
-                dropped + begin,
-                dropped + end - len(decoder.getstate()[0]),
-                dropped + size,
-                dropped,
-                found.location.attempt or 0,
-                found.is_deciding,
-                source,
+                text=text,
+                begin=dropped + begin,
+                end=dropped + end - len(decoder.getstate()[0]),
+                bytes=dropped + size,
+                dropped=dropped,
+                attempt=found.location.attempt or 0,
+                is_deciding=found.is_deciding,
+                source=source,
             )
 
         async def from_agent() -> AttemptFilePart:
             async with self._open_file(call, found, path, wanted) as (size, dropped, chunks):
-                return describe(b"".join([each async for each in chunks]), size, dropped, "agent")
+                return describe(b"".join([chunk async for chunk in chunks]), size, dropped, "agent")
 
         async def from_store(stored: StoredAttempt) -> AttemptFilePart:
             file = await stored.find(path)
@@ -463,7 +467,7 @@ class SandboxRoutes:
 
         with self._count_download():
             return await read_attempt(
-                found, from_agent, lambda each: _relay_stored(call, each, path)
+                found, from_agent, lambda stored: _relay_stored(call, stored, path)
             )
 
     @contextmanager
@@ -489,27 +493,30 @@ class SandboxRoutes:
         agent_id = found.location.agent_id
         if not location.has_output and location.state != "running":
             raise ApiError(404, f"{found.task_id} never started; see: trimast job attempts")
-        again = f"; to compute it again: trimast job retry --lost {job.info.name}"
-        again *= location.state == "done" and not (location.is_stored or job.info.is_service)
+        remedy = ""
+        if location.state == "done" and not (location.is_stored or job.info.is_service):
+            remedy = f"; to compute it again: trimast job retry --lost {job.info.name}"
         if location.agent_state == "removed":
-            raise ApiError(404, f"agent {agent_id} was removed{again}")
-        query = {
+            raise ApiError(404, f"agent {agent_id} was removed{remedy}")
+        query: dict[str, object] = {
             "pattern": escape_pattern(path),
             "since": job.index,
             "numbers": location.numbers[0],
             "attempt": location.attempt,
-            **({} if part is None else part._asdict()),
         }
+        limits = DOWNLOAD_TIMEOUT
+        if part is not None:
+            query |= part._asdict()
+            limits = TIMEOUT
         texts = {key: str(value) for key, value in query.items() if value is not None}
         endpoint = f"/jobs/{quote(job.info.name, safe='')}/files"
-        limits = DOWNLOAD_TIMEOUT if part is None else TIMEOUT
         async with self._get(call, agent_id, endpoint, texts, limits) as response:
             line = await response.content.readline()
             if not line and location.state == "running":
                 raise ApiError(404, f"agent {agent_id} has not created the sandbox yet; try again")
             if not line:
                 cause = response.headers.get(DELETED_HEADER) or "see --sandboxes-max"
-                raise ApiError(404, f"agent {agent_id} no longer has the sandbox: {cause}{again}")
+                raise ApiError(404, f"agent {agent_id} no longer has the sandbox: {cause}{remedy}")
             head = json.loads(line)
             if "path" not in head:
                 raise ApiError(404, head["error"] or f"{found.task_id} has no file {path:.300}")
@@ -517,8 +524,11 @@ class SandboxRoutes:
                 raise ApiError(404, f"{path} is a symbolic link; name the file that it points to")
             size = head["size"]
             dropped = head.get("dropped", 0)
-            begin, end = (0, size) if part is None else part.clip(size, dropped)
-            yield size, dropped, _read_exactly(response, end - begin)
+            length = size
+            if part is not None:
+                begin, end = part.clip(size, dropped)
+                length = end - begin
+            yield size, dropped, _read_exactly(response, length)
 
     async def _get_json(self, call: Call, agent_id: str, endpoint: str, **query: str) -> Any:
         async with self._get(call, agent_id, endpoint, query) as response:
@@ -551,13 +561,17 @@ class SandboxRoutes:
                 url, headers=headers, allow_redirects=False, timeout=limits, **peer.options
             ) as response:
                 if response.status != 200:
-                    status = response.status if response.status in {400, 403, 404} else 503
+                    status = response.status
+                    if status not in {400, 403, 404}:
+                        status = 503
                     detail = detail_in(await response.read()) or f"status {response.status}"
                     raise ApiError(status, f"the agent reported: {detail}")
                 yield response
         except (ClientError, TimeoutError) as error:
-            is_refused = getattr(error, "errno", None) == errno.ECONNREFUSED
-            reason = "connection refused" if is_refused else str(error) or "no response in time"
+            if getattr(error, "errno", None) == errno.ECONNREFUSED:
+                reason = "connection refused"
+            else:
+                reason = str(error) or "no response in time"
             raise ApiError(503, f"the agent at {peer} cannot be read: {reason}") from error
 
     def _file_query(
@@ -565,8 +579,10 @@ class SandboxRoutes:
     ) -> dict[str, str]:
         """Check the permission to read a file, and return its query for the agent's files API."""
         self._check_may_read(call, framework_id, task_id)
-        path = f"/frameworks/{framework_id}/executors/{task_id}/latest/{path}"
-        return {"path": path, **({"fence": str(fence)} if fence else {})}
+        query = {"path": f"/frameworks/{framework_id}/executors/{task_id}/latest/{path}"}
+        if fence:
+            query["fence"] = str(fence)
+        return query
 
     def _check_may_read(self, call: Call, framework_id: str, task_id: str) -> None:
         # A slash could reach another task's files.
@@ -593,7 +609,9 @@ def _task_in_url(framework_id: str, task_id: str) -> str:
 
 def _trim(text: str, begin: int) -> str:
     """Remove the remains of a character in whose middle a part begins."""
-    return text.lstrip(REPLACEMENT_CHARACTER) if begin else text
+    if not begin:
+        return text
+    return text.lstrip(REPLACEMENT_CHARACTER)
 
 
 def _check_whole(path: str, dropped: int) -> None:

@@ -81,9 +81,9 @@ class SecretRoutes:
         registry = call.registry
         return Listing(
             list(registry.secrets.values()),
-            key=lambda each: f"{each.key.name} {each.key.role} {each.key.user}",
+            key=lambda secret: f"{secret.key.name} {secret.key.role} {secret.key.user}",
             row=_describe,
-            matches=lambda each: validate_secret_access(registry, user, each.key) is None,
+            matches=lambda secret: validate_secret_access(registry, user, secret.key) is None,
         )
 
     @route("PUT", "/v1/secrets/{name}", Verb.RUN)
@@ -153,8 +153,11 @@ async def _find_jobs(registry: RegistryState, key: SecretKey) -> list[str]:
     for number, job in enumerate(list(registry.jobs.records.values()), 1):
         if number % JOBS_PER_BATCH == 0:
             await asyncio.sleep(0)
-        uses = (*job.info.secrets, *(job.good.info.secrets if job.good else ()))
-        if job.ended_at_ms is None and not job.cancelled and key.name in (x.name for x in uses):
+        uses = list(job.info.secrets)
+        if job.good:
+            uses.extend(job.good.info.secrets)
+        is_unfinished = job.ended_at_ms is None and not job.cancelled
+        if is_unfinished and any(use.name == key.name for use in uses):
             secret = find_secret(registry, job.owner, job.info.role, key.name)
             if secret is not None and secret.key == key:
                 found.append(job.info.name)
@@ -163,4 +166,11 @@ async def _find_jobs(registry: RegistryState, key: SecretKey) -> list[str]:
 
 def _describe(secret: SecretRecord) -> Secret:
     key = secret.key
-    return Secret(key.name, key.user, key.role, secret.version, secret.set_at_ms, secret.set_by)
+    return Secret(
+        name=key.name,
+        user=key.user,
+        role=key.role,
+        version=secret.version,
+        set_at_ms=secret.set_at_ms,
+        set_by=secret.set_by,
+    )

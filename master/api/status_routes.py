@@ -210,7 +210,7 @@ class StatusRoutes:
             role: The kind of process to list.
         """
         if role == "master":
-            targets = [each.http for each in self._leader_check.directory.masters.values()]
+            targets = [master.http for master in self._leader_check.directory.masters.values()]
         else:
             self._require_current()
             targets = [

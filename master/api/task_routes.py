@@ -138,12 +138,22 @@ class TaskRoutes:
             if not completed or framework_id not in ("", JOBS):
                 return
             cursor = re.match(r"([0-9]{20})(?:#([0-9]{7}))?", page.after)
-            index, number = (int(cursor[1]), int(cursor[2] or 0)) if cursor else (None, None)
+            index: int | None = None
+            number: int | None = None
+            if cursor:
+                index = int(cursor[1])
+                number = int(cursor[2] or 0)
             jobs = sorted(registry.jobs.records.values(), key=lambda job: job.index)
-            for job in reversed(jobs) if page.reverse else jobs:
-                is_past = index is not None and (
-                    job.index > index if page.reverse else job.index < index
-                )
+            if page.reverse:
+                jobs.reverse()
+            for job in jobs:
+                if index is None:
+                    is_past = False
+                elif page.reverse:
+                    is_past = job.index > index
+                else:
+                    is_past = job.index < index
+                # The listing yields to the event loop, so the job may be gone or replaced by now.
                 current = registry.jobs.find(job.info.name)
                 if not is_past and current and current.index == job.index and is_wanted(current):
                     first = number if job.index == index else None
@@ -179,14 +189,22 @@ class TaskRoutes:
         key = TaskKey(FrameworkId(framework_id), TaskId(task_id))
         task = _find_launch(registry, key, fence)
         is_of_job = task is None and framework_id == JOBS
-        finished = find_finished_task(registry, task_id, fence) if is_of_job else None
-        since = task.fence if task else fence or (finished.job.index if finished else 0)
+        finished: FinishedTask | None = None
+        if is_of_job:
+            finished = find_finished_task(registry, task_id, fence)
+        since = fence
+        if task is not None:
+            since = task.fence
+        elif finished is not None and not fence:
+            since = finished.job.index
         events = [
             TaskEvent(event.index, event.at_ms, event.state, event.agent_id)
             for event in self.history.ring.after(since - 1)
             if event.id == task_id and event.framework_id == framework_id
         ]
-        events = (_until_next_launch(events, fence) if fence else events)[-EVENTS_MAX:]
+        if fence:
+            events = _until_next_launch(events, fence)
+        events = events[-EVENTS_MAX:]
         principal = current_principal()
         if task is not None:
             row = task_row(registry, task)
@@ -203,25 +221,37 @@ class TaskRoutes:
             owner = job.owner
         elif events:
             # A revoked attempt has no record. Without its job, only the agent knows the owner.
-            listed = registry.jobs.find(InstanceId.parse(key.task_id).job) if is_of_job else None
+            listed: JobRecord | None = None
+            if is_of_job:
+                listed = registry.jobs.find(InstanceId.parse(key.task_id).job)
             if listed is not None and listed.index <= events[-1].index:
                 refusal = principal.validate_permission(Verb.LOGS, listed.owner)
             else:
                 refusal = principal.validate_any_permission(Verb.LOGS)
-            return TaskDetails(None, "", "", events, None, refusal is None, may_control=False)
+            return TaskDetails(
+                task=None,
+                hostname="",
+                command="",
+                events=events,
+                attempt=None,
+                may_read_output=refusal is None,
+                may_control=False,
+            )
         else:
             raise ApiError(404, f"no task {task_id!r} is known; see: trimast tasks --completed")
         agent = registry.agents.get(row.agent_id)
         may_read = may_read_output(owner)
+        command_text = ""
+        if may_read:  # The command may contain secrets, like the output.
+            command_text = " ".join(command.arguments) or command.value
         return TaskDetails(
-            redact_task(row, owner),
-            "" if agent is None else agent.info.hostname,
-            # The command may contain secrets, like the output.
-            " ".join(command.arguments) or command.value if may_read else "",
-            events,
-            attempt,
-            may_read,
-            principal.validate_permission(Verb.CONTROL, owner) is None,
+            task=redact_task(row, owner),
+            hostname="" if agent is None else agent.info.hostname,
+            command=command_text,
+            events=events,
+            attempt=attempt,
+            may_read_output=may_read,
+            may_control=principal.validate_permission(Verb.CONTROL, owner) is None,
         )
 
     @route("POST", "/v1/tasks/{framework_id}/{task_id}/kill", Verb.CONTROL)
@@ -263,14 +293,16 @@ def _find_launch(registry: RegistryState, key: TaskKey, fence: int) -> TaskRecor
     live = registry.tasks.get(key)
     completed = registry.completed_tasks
     if fence:
-        return live if live and live.fence == fence else completed.get((key, fence))
+        if live and live.fence == fence:
+            return live
+        return completed.get((key, fence))
     return live or next((task for task in reversed(completed.values()) if task.key == key), None)
 
 
 def _until_next_launch(events: list[TaskEvent], fence: int) -> list[TaskEvent]:
     """Return the events without those of later tasks that have the same id."""
-    later = (event.index for event in events if event.state == LAUNCHED)
-    end = next((index for index in later if index > fence), None)
+    launches = (event.index for event in events if event.state == LAUNCHED)
+    end = next((index for index in launches if index > fence), None)
     return [event for event in events if end is None or event.index < end]
 
 

@@ -42,7 +42,9 @@ class OpenApiRoutes:
     """Describes the routes of these objects, and its own."""
 
     def __init__(self, owners: Iterable[object]) -> None:
-        self._routes = [each for owner in (*owners, self) for each in routes_of(type(owner))]
+        self._routes = [
+            declared for owner in (*owners, self) for declared in routes_of(type(owner))
+        ]
 
     @route("GET", "/openapi.json", None, is_local=True)
     async def get_openapi(self, _call: Call) -> dict[str, Any]:
@@ -66,18 +68,18 @@ class ApiDescription:
     def __init__(self, routes: Iterable[Route]) -> None:
         self.schemas: dict[str, Schema] = {"Error": _ERROR}
         self.paths: dict[str, dict[str, Schema]] = {}
-        for each in routes:
-            path = _PLACEHOLDER.sub(r"{\1}", each.path)
-            self.paths.setdefault(path, {})[each.method.lower()] = self._operation(each)
+        for declared in routes:
+            path = _PLACEHOLDER.sub(r"{\1}", declared.path)
+            self.paths.setdefault(path, {})[declared.method.lower()] = self._operation(declared)
 
     def _operation(self, declared: Route) -> Schema:
         docstring = cleandoc(declared.handler.__doc__ or "")
         summary, _, details = docstring.partition("\nArgs:")[0].partition("\n\n")
         texts = parse_section(docstring, "Args")
-        defaults = {name: each.default for name, each in declared.query.items()}
+        defaults = {name: parameter.default for name, parameter in declared.query.items()}
         for group in declared.options:
             texts |= parse_section(group.__doc__ or "", "Attributes")
-            defaults |= {each.name: each.default for each in fields(group)}
+            defaults |= {option.name: option.default for option in fields(group)}
         parameters = [
             {"name": name, "in": "path", "required": True, "schema": {"type": "string"}}
             for name in _PLACEHOLDER.findall(declared.path)
@@ -90,22 +92,24 @@ class ApiDescription:
             parameters.append(
                 {"name": name, "in": "query", "required": is_required, "schema": schema}
             )
-        permission = (
-            f"It needs the permission `{declared.permission}`." if declared.permission else ""
-        )
+        permission = ""
+        if declared.permission:
+            permission = f"It needs the permission `{declared.permission}`."
         operation: Schema = {
             "operationId": declared.handler.__name__,
             "summary": " ".join(summary.split()),
             "description": " ".join(f"{details} {permission}".split()),
             "x-permission": declared.permission,
             "parameters": [
-                each | {"description": texts.get(str(each["name"]), "")} for each in parameters
+                parameter | {"description": texts.get(str(parameter["name"]), "")}
+                for parameter in parameters
             ],
             "responses": self._responses(declared),
         }
         if "body" in declared.types:
             kind = declared.types["body"]
-            kind = get_args(kind)[1] if get_origin(kind) is Annotated else kind
+            if get_origin(kind) is Annotated:
+                kind = get_args(kind)[1]
             operation["requestBody"] = {"required": True, "content": _json(self._schema(kind))}
         return operation
 
@@ -115,16 +119,20 @@ class ApiDescription:
             content: Schema = {declared.content_type: {}}
         elif get_origin(kind) is Listing:
             content = _json(_page_of(self._schema(get_args(kind)[0])))
+        elif kind is type(None):
+            content = _json({"type": "object"})
         else:
-            content = _json({"type": "object"} if kind is type(None) else self._schema(kind))
-        headers = {"headers": {INDEX_HEADER: _INDEX}} if ReadOptions in declared.options else {}
+            content = _json(self._schema(kind))
+        success: Schema = {"description": "Success.", "content": content}
+        if ReadOptions in declared.options:
+            success["headers"] = {INDEX_HEADER: _INDEX}
+        responses: Schema = {"200": success}
+        if not declared.is_local:
+            responses["307"] = _REDIRECT
         error = _json({"$ref": _REFERENCE.format(name="Error")})
-        return {
-            "200": {"description": "Success.", "content": content, **headers},
-            **({} if declared.is_local else {"307": _REDIRECT}),
-            "4XX": {"description": "The request is refused.", "content": error},
-            "5XX": {"description": "The request cannot be served now.", "content": error},
-        }
+        responses["4XX"] = {"description": "The request is refused.", "content": error}
+        responses["5XX"] = {"description": "The request cannot be served now.", "content": error}
+        return responses
 
     def _schema(self, kind: Any) -> Schema:
         """Return the schema of a type, and add the classes in it to `schemas`."""
@@ -149,8 +157,10 @@ def parse_section(docstring: str, title: str) -> dict[str, str]:
 
 def _without_null(schema: Schema) -> Schema:
     """Return the schema of an optional query parameter, which is omitted instead of being null."""
-    others = [each for each in schema.get("anyOf", ()) if each != {"type": "null"}]
-    return dict(others[0]) if len(others) == 1 else schema
+    others = [variant for variant in schema.get("anyOf", ()) if variant != {"type": "null"}]
+    if len(others) == 1:
+        return dict(others[0])
+    return schema
 
 
 def _page_of(item: Schema) -> Schema:

@@ -45,7 +45,10 @@ def _add_details(spec: type[Spec], properties: Mapping[str, dict[str, Any]]) -> 
 def _allow_null(schema: dict[str, Any]) -> None:
     """Describe that `load_spec` takes null for an absent field."""
     rules = {key: schema.pop(key) for key in list(schema) if key not in _ANNOTATIONS}
-    schema["anyOf"] = [*(rules["anyOf"] if rules.keys() == {"anyOf"} else [rules]), _NULL]
+    if rules.keys() == {"anyOf"}:
+        schema["anyOf"] = [*rules["anyOf"], _NULL]
+    else:
+        schema["anyOf"] = [rules, _NULL]
 
 
 JOB_SCHEMAS: Final = _build_schemas()

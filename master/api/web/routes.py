@@ -51,7 +51,11 @@ class WebUi:
         nonce = secrets.token_urlsafe(16)
         response = _response(INDEX_FILE, self._files[INDEX_FILE].replace(NONCE, nonce))
         schemes = ("https", "wss") if request.secure else ("http", "ws")
-        masters = (f"{s}://{at}" for at in web_ui_addresses(self._directory) for s in schemes)
+        masters = (
+            f"{scheme}://{address}"
+            for address in web_ui_addresses(self._directory)
+            for scheme in schemes
+        )
         response.headers["Content-Security-Policy"] = POLICY.format(
             nonce=nonce, connects=" ".join(["'self'", *masters])
         )

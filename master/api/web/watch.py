@@ -52,8 +52,9 @@ class WatchApi:
         ring = self._history.ring
         last = _parse_int_param(request, "last") or 0
         limit = _parse_int_param(request, "limit")
-        after = _parse_int_param(request, "after")
-        cursor = ring.before_last(last) if after is None else after
+        cursor = _parse_int_param(request, "after")
+        if cursor is None:
+            cursor = ring.before_last(last)
         if len(self._open) >= usable_limit(current_principal(), WATCHERS_MAX):
             return json_error(503, "too many clients watch this master; use another one")
         socket = web.WebSocketResponse(

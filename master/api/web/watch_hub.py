@@ -59,7 +59,8 @@ class WatchHub:
         self._newest = 0
         self._counts_due_ms = 0
         self._masters = ""
-        self._masters_due_ms = self._log_due_ms = 0
+        self._masters_due_ms = 0
+        self._log_due_ms = 0
         self._masters_known: object = None
         self._counts = ""
         self._events_key: tuple[int, int, int | None] | None = None
@@ -120,13 +121,13 @@ class WatchHub:
             return self._masters
         self._masters_due_ms = now_ms + MASTERS_EVERY_MS
         masters = self._directory_fields()
-        own = self._own_fields()
-        if (masters, own) != self._masters_known or now_ms >= self._log_due_ms:
-            self._masters_known = (masters, own)
+        own_fields = self._own_fields()
+        if (masters, own_fields) != self._masters_known or now_ms >= self._log_due_ms:
+            self._masters_known = (masters, own_fields)
             self._log_due_ms = now_ms + LOG_EVERY_MS
             status = self._leader_check.replicated_log.status()
             log = {"commit_index": status.commit_index, "applied_index": status.applied_index}
-            self._masters = encode("masters", masters=masters, own={**own, **log})
+            self._masters = encode("masters", masters=masters, own={**own_fields, **log})
         return self._masters
 
     def _directory_fields(self) -> list[Mapping[str, str]]:
@@ -139,10 +140,15 @@ class WatchHub:
         check = self._leader_check
         status = check.replicated_log.status()
         membership = check.replicated_log.membership()
-        is_leading = check.leadership.leader is not None
+        if check.leadership.leader is not None:
+            state = "leading"
+        elif status.leader_id:
+            state = "following"
+        else:
+            state = "no leader"
         return {
             "id": check.directory.own_id,
-            "state": "leading" if is_leading else "following" if status.leader_id else "no leader",
+            "state": state,
             "leader": status.leader_id,
             "term": status.term,
             "epoch": self._registry_log.state.epoch,
@@ -157,7 +163,8 @@ class WatchHub:
         if now_ms < self._counts_due_ms:
             return self._counts
         leader = self._leader_check.leadership.leader
-        counts = cluster_counts(self._registry_log.state, leader.state if leader else None)
+        leader_state = leader.state if leader else None
+        counts = cluster_counts(self._registry_log.state, leader_state)
         self._counts = encode("counts", **asdict(counts))
         took_ms = monotonic_ms() - now_ms
         self._counts_due_ms = now_ms + max(COUNTS_EVERY_MS, COUNTS_LOAD_MAX * took_ms)
@@ -174,7 +181,8 @@ class WatchHub:
         key = (after, newest, limit)
         # Watchers usually share a cursor, so caching one message is enough.
         if self._events_key != key:
-            self._events_key, self._events = key, self._encode_events(*key)
+            self._events = self._encode_events(*key)
+            self._events_key = key
         return self._events
 
     def _encode_events(self, after: int, newest: int, limit: int | None) -> tuple[str, int]:
@@ -204,5 +212,7 @@ def encode(kind: str, **fields: Any) -> str:
 def fields_of(value: Any) -> Any:
     """Return a record, and the records in it, as dictionaries. The log stores them as arrays."""
     if isinstance(value, Struct):
-        return {name: fields_of(each) for name, each in structs.asdict(value).items()}
-    return tuple(map(fields_of, value)) if isinstance(value, tuple) else value
+        return {name: fields_of(member) for name, member in structs.asdict(value).items()}
+    if isinstance(value, tuple):
+        return tuple(map(fields_of, value))
+    return value
