@@ -68,8 +68,7 @@ class AuditLog:
         if entry.is_refusal_folded and isinstance(outcome, Refused):
             return
         action = str(entry.command)[:ACTION_MAX]
-        refusal = outcome.detail[:REASON_MAX] if isinstance(outcome, Refused) else None
-        self._write(at, entry.at_ms, entry.by, action, refusal)
+        self._write(at, entry.at_ms, entry.by, action, _refusal_of(outcome))
 
     def record_snapshot(self, index: int, at_ms: int) -> None:
         """Record that another master's snapshot has replaced the entries up to `index`."""
@@ -138,10 +137,18 @@ class _Range:
             self.digest.update(line)
 
 
+def _refusal_of(outcome: Outcome) -> str | None:
+    if isinstance(outcome, Refused):
+        return outcome.detail[:REASON_MAX]
+    return None
+
+
 def _position_of(record: Mapping[str, Any]) -> tuple[int, int]:
     index = record.get("index")
     place = record.get("place")
-    return (index, place) if isinstance(index, int) and isinstance(place, int) else (0, 0)
+    if isinstance(index, int) and isinstance(place, int):
+        return index, place
+    return 0, 0
 
 
 LAUNCHES: Final = "launches.jsonl"
@@ -202,10 +209,11 @@ class LaunchLog(AuditLog):
         if not self._open:
             self._soon(self.flush)
         prefix, detail = _describe(entry.command)
-        refusal = outcome.detail[:REASON_MAX] if isinstance(outcome, Refused) else None
+        refusal = _refusal_of(outcome)
         line = self._open.get((prefix, refusal))
         if line is not None and len(line.action) + len(detail) < TEXT_MAX:
-            line.at, line.action = at, f"{line.action}, {detail}"
+            line.at = at
+            line.action = f"{line.action}, {detail}"
             return
         if line is not None:
             self._full.append(line)

@@ -206,19 +206,22 @@ class Authentication:
                 password is throttled as well, because the response would otherwise reveal it.
         """
         given = _parse_credentials(request.headers.get("Authorization"))
-        wait_s = 0.0 if given is None else self._failed_attempts.wait_s(request.remote)
+        if given is None:
+            self._attempts.labels("missing").inc()
+            return None
+        name, password = given
+        wait_s = self._failed_attempts.wait_s(request.remote)
         if wait_s:
             reason = (
                 f"too many wrong passwords from this address; try again in {math.ceil(wait_s)} s"
             )
             raise web.HTTPTooManyRequests(reason=reason)
-        if given is not None and self._credentials.is_valid(*given):
+        if self._credentials.is_valid(name, password):
             self._attempts.labels("right").inc()
-            return Principal(IdentityKind.USER, given[0], _OPERATOR, has_password=True)
-        self._attempts.labels("missing" if given is None else "wrong").inc()
-        if given is not None:
-            self._failed_attempts.record(request.remote)
-            log.warning("authentication_failed", peer=request.remote, principal=given[0][:80])
+            return Principal(IdentityKind.USER, name, _OPERATOR, has_password=True)
+        self._attempts.labels("wrong").inc()
+        self._failed_attempts.record(request.remote)
+        log.warning("authentication_failed", peer=request.remote, principal=name[:80])
         return None
 
 
@@ -229,7 +232,9 @@ def request_principal() -> str | None:
     are identified this way.
     """
     principal = current_principal()
-    return None if principal.kind is None else principal.name
+    if principal.kind is None:
+        return None
+    return principal.name
 
 
 def _normalize_path(path: str) -> str:
@@ -240,7 +245,9 @@ def _normalize_path(path: str) -> str:
 def _realm(method: str, path: str) -> str:
     if path.startswith("/api/v1/scheduler"):
         return "scheduler"
-    return "readonly" if method in {"GET", "HEAD"} else "readwrite"
+    if method in {"GET", "HEAD"}:
+        return "readonly"
+    return "readwrite"
 
 
 def _parse_credentials(header: str | None) -> tuple[str, str] | None:
@@ -253,4 +260,6 @@ def _parse_credentials(header: str | None) -> tuple[str, str] | None:
     except (binascii.Error, ValueError):
         return None
     principal, colon, secret = text.partition(":")
-    return (principal, secret) if colon and principal else None
+    if not colon or not principal:
+        return None
+    return principal, secret

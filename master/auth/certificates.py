@@ -97,7 +97,9 @@ class Signer:
         """
         identity = Identity(self._cluster, kind, name)
         authority = self._authority(record)
-        not_after = None if ends_at_ms is None else datetime.fromtimestamp(ends_at_ms / 1000, UTC)
+        not_after: datetime | None = None
+        if ends_at_ms is not None:
+            not_after = datetime.fromtimestamp(ends_at_ms / 1000, UTC)
         return authority.certify(
             identity,
             request.key,
@@ -142,7 +144,7 @@ class SigningRequest:
 
 
 def refresh_certificate(
-    own: OwnIdentity,
+    master: OwnIdentity,
     seal: Seal,
     authorities: tuple[AuthorityRecord, ...],
     hosts: Sequence[str] = (),
@@ -154,33 +156,37 @@ def refresh_certificate(
             yet.
         hosts: Names of this master in addition to the address at which its peers know it.
     """
-    own.refresh()
-    known = _read_authority(own.directory)
+    master.refresh()
+    known = _read_authority(master.directory)
     signing = authorities[0] if authorities else known
     if signing is None:
         return  # The authority is kept offline.
-    trusted = b"".join(each.certificate_pem for each in authorities) or own.authorities_pem
-    is_current = signing == known and trusted == own.authorities_pem and not own.is_renewal_due()
-    advertised = masters_in(own.directory).get(own.identity.name, {}).get("http", "")
+    trusted = b"".join(record.certificate_pem for record in authorities) or master.authorities_pem
+    is_current = (
+        signing == known and trusted == master.authorities_pem and not master.is_renewal_due()
+    )
+    advertised = masters_in(master.directory).get(master.identity.name, {}).get("http", "")
     hosts = [advertised.rpartition(":")[0], *hosts]
     try:
         authority = Authority.load(signing.certificate_pem, seal.open(signing.sealed_key))
-        if is_current and own.has_names(authority.select_host_names(hosts)):
+        if is_current and master.has_names(authority.select_host_names(hosts)):
             return
         days = DAYS[IdentityKind.MASTER]
         now = datetime.now(UTC)
         certificate = authority.certify(
-            own.identity, own.public_key, now=now, days=days, hosts=hosts
+            master.identity, master.public_key, now=now, days=days, hosts=hosts
         )
-        write_identity(own.directory, authorities_pem=trusted, certificate_pem=certificate)
+        write_identity(master.directory, authorities_pem=trusted, certificate_pem=certificate)
         stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
-        write_private(own.directory / AUTHORITY_FILE, stored)
+        write_private(master.directory / AUTHORITY_FILE, stored)
     except (TlsFilesRefused, NoAuthority, OSError) as error:
-        log.error("certificate_not_renewed", identity=str(own.identity), error=str(error))
+        log.error("certificate_not_renewed", identity=str(master.identity), error=str(error))
         return
-    own.refresh()
+    master.refresh()
 
 
 def _read_authority(directory: Path) -> AuthorityRecord | None:
     stored = read_authority(directory)
-    return None if stored is None else AuthorityRecord(*stored)
+    if stored is None:
+        return None
+    return AuthorityRecord(*stored)

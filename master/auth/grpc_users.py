@@ -17,7 +17,9 @@ _PEER: Final = re.compile(r"ipv[46]:\[?(?P<host>[^\]]+?)\]?:(?P<port>\d+)")
 def ip_address_of(peer: str) -> str:
     """Return the IP address in a gRPC peer string, or "" if it has none."""
     found = _PEER.fullmatch(unquote(peer))
-    return found["host"] if found is not None else ""
+    if found is None:
+        return ""
+    return found["host"]
 
 
 class GrpcUsers:
@@ -56,7 +58,9 @@ class GrpcUsers:
     def _own_host(self, their_host: str) -> str:
         if self._is_loopback:
             return self._host
-        return "::1" if their_host == "::1" else "127.0.0.1"
+        if their_host == "::1":
+            return "::1"
+        return "127.0.0.1"
 
 
 _STREAMS: Final = {

@@ -97,7 +97,9 @@ class MasterAccess:
         self._config = config
         self.cluster: Final = config.cluster
         self._prometheus = prometheus
-        self._credentials = Credentials.read(config.credentials) if config.credentials else None
+        self._credentials: Credentials | None = None
+        if config.credentials:
+            self._credentials = Credentials.read(config.credentials)
         if self._credentials and self._credentials.granted and config.identity is None:
             raise CredentialsRefused(
                 f"{config.credentials}: `granted` needs a cluster with certificates, since others "
@@ -198,8 +200,8 @@ class MasterAccess:
         self._on_authorities_changed()
         self.revoked()
         self._cancel_outdated_calls()
-        for each in (self.audit_log, self.launch_log):
-            each.record_snapshot(index, at_ms)
+        for audit_log in (self.audit_log, self.launch_log):
+            audit_log.record_snapshot(index, at_ms)
 
     def before_snapshot(self) -> Callable[[], None]:
         """Return a function that syncs the logs, to be called in another thread."""
@@ -265,8 +267,12 @@ class MasterAccess:
         access = self._access()
         key = key_digest(parsed.public_key())
         identity = facts_of(parsed).identity
-        holder = access.identities.get((identity.kind, identity.name)) if identity else None
-        return key in access.revoked_masters or (holder is not None and key not in holder.keys)
+        if key in access.revoked_masters:
+            return True
+        if not identity:
+            return False
+        holder = access.identities.get((identity.kind, identity.name))
+        return holder is not None and key not in holder.keys
 
     async def start_grpc(self, server: grpc.aio.Server) -> int:
         """Start the server with this master's certificate, and return its port.

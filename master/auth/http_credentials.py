@@ -48,7 +48,9 @@ class HttpCredentials:
         """Return the request's session or valid password, or raise web.HTTPTooManyRequests."""
         if secret := _session_secret_in(request):
             return partial(self._identify_session, digest_of_secret(secret))
-        principal = None if self._basic is None else self._basic.principal(request)
+        if self._basic is None:
+            return None
+        principal = self._basic.principal(request)
         if principal is None:
             return None
         if principal.name in self._granted:
@@ -77,4 +79,6 @@ def _session_secret_in(request: web.Request) -> str:
     if scheme.lower() == "bearer":
         return secret
     protocol, _, secret = request.headers.get("Sec-WebSocket-Protocol", "").partition(",")
-    return secret.strip() if protocol == SESSION_PROTOCOL else ""
+    if protocol == SESSION_PROTOCOL:
+        return secret.strip()
+    return ""

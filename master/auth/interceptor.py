@@ -185,7 +185,9 @@ class CallLimits(grpc.aio.ServerInterceptor):
                 async with self._admit(method, context, request):
                     return await behavior(request, context)
 
-        return stream if inspect.isasyncgenfunction(behavior) else unary
+        if inspect.isasyncgenfunction(behavior):
+            return stream
+        return unary
 
     def count_open(self, caller: Caller) -> int:
         return self._open[caller]
@@ -358,8 +360,10 @@ class CallCounts:
         except BaseException:
             # `abort` sets the status and raises. gRPC reports other exceptions as UNKNOWN.
             status: Any = context.code()  # 0 if nothing has set it.
-            is_set = isinstance(status, grpc.StatusCode)
-            code = (status if is_set else grpc.StatusCode.UNKNOWN).name
+            if isinstance(status, grpc.StatusCode):
+                code = status.name
+            else:
+                code = grpc.StatusCode.UNKNOWN.name
             raise
         finally:
             self._completed.labels(name, code).inc()

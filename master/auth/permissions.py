@@ -69,7 +69,9 @@ def validate_event_access(
             if error is None and grant is not None and isinstance(event.command, SubmitJob):
                 return grant.validate_priority(event.command.info.priority)
             job = _job_killed_in(event.command, registry)
-            return error if error is not None or job is None else validate_start(name, grant, job)
+            if error is None and job is not None:
+                return validate_start(name, grant, job)
+            return error
         case ev.PauseRequested():
             owner = owner_of_task(registry, event.framework_id, event.task_id)
             return principal.validate_permission(Verb.CONTROL, owner)
@@ -131,11 +133,9 @@ def validate_method_access(method: str, principal: Principal) -> str | None:
             return None
         return f"{principal.name} is not an agent or master"
     verb = VERBS.get(method)
-    return (
-        "no permission allows this method"
-        if verb is None
-        else principal.validate_any_permission(verb)
-    )
+    if verb is None:
+        return "no permission allows this method"
+    return principal.validate_any_permission(verb)
 
 
 MASTER_ROUTES: Final = Routes(
@@ -176,7 +176,7 @@ def check_framework(principal: Principal, call: scheduler_pb2.Call) -> None:
     users = list(_unix_users(call))
     if call.type in {_Call.SUBSCRIBE, _Call.UPDATE_FRAMEWORK}:
         info = _info(call)
-        may_have_none = any(each.type == _MULTI_ROLE for each in info.capabilities)
+        may_have_none = any(capability.type == _MULTI_ROLE for capability in info.capabilities)
         if info.roles or not may_have_none:
             roles = list(info.roles) or [info.role or DEFAULT_ROLE]
         users.append(info.user)
@@ -226,7 +226,9 @@ def _unix_users(call: scheduler_pb2.Call) -> Iterator[str]:
 
     Tasks that name none run as the framework's Unix user.
     """
-    for operation in call.accept.operations if call.type == _Call.ACCEPT else ():
+    if call.type != _Call.ACCEPT:
+        return
+    for operation in call.accept.operations:
         if operation.launch_group.executor.command.user:
             yield operation.launch_group.executor.command.user
         for task in (*operation.launch.task_infos, *operation.launch_group.task_group.tasks):
