@@ -276,12 +276,16 @@ class MasterConfig:
     def default_store(self) -> str:
         """The normalized URL of `results`, or "". Raises ValueError if it is invalid."""
         with field_errors("results"):
-            return "" if self.results in ("", NO_STORE) else normalize_store(self.results)
+            if self.results in ("", NO_STORE):
+                return ""
+            return normalize_store(self.results)
 
     @property
     def dns_server(self) -> tuple[str, int] | None:
         """The address and port of `dns_forward`. Raises ValueError if it is invalid."""
-        return parse_ip_and_port("dns_forward", self.dns_forward, 53) if self.dns_forward else None
+        if not self.dns_forward:
+            return None
+        return parse_ip_and_port("dns_forward", self.dns_forward, 53)
 
     @property
     def leader_settings(self) -> LeaderSettings:

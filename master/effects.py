@@ -48,23 +48,9 @@ class EffectPerformer:
             case fx.SendOrder():
                 self._send(effect)
             case fx.LogOperation():
-                write_log = log.warning if effect.error else log.info
-                write_log(
-                    "operation_refused" if effect.error else "operation_done",
-                    framework_id=effect.framework_id,
-                    agent_id=effect.agent_id,
-                    kind=effect.kind,
-                    resources=effect.resources,
-                    reason=effect.error,
-                )
+                _log_operation(effect)
             case fx.LogAgentLoss():
-                log.warning(
-                    "agent_unreachable" if effect.is_unreachable else "agent_disconnected",
-                    agent_id=effect.agent_id,
-                    hostname=effect.hostname,
-                    tasks=effect.tasks,
-                    reason=effect.reason,
-                )
+                _log_agent_loss(effect)
             case fx.LogAgentStall():
                 _log_stall(effect)
             case fx.RunHook():
@@ -117,6 +103,31 @@ class EffectPerformer:
         self.operator_requests.fail_all()
         self.watch.close_all()
         self.hooks.stop_all()
+
+
+def _log_operation(effect: fx.LogOperation) -> None:
+    fields = {
+        "framework_id": effect.framework_id,
+        "agent_id": effect.agent_id,
+        "kind": effect.kind,
+        "resources": effect.resources,
+        "reason": effect.error,
+    }
+    if effect.error:
+        log.warning("operation_refused", **fields)
+    else:
+        log.info("operation_done", **fields)
+
+
+def _log_agent_loss(effect: fx.LogAgentLoss) -> None:
+    event_name = "agent_unreachable" if effect.is_unreachable else "agent_disconnected"
+    log.warning(
+        event_name,
+        agent_id=effect.agent_id,
+        hostname=effect.hostname,
+        tasks=effect.tasks,
+        reason=effect.reason,
+    )
 
 
 def _log_stall(effect: fx.LogAgentStall) -> None:

@@ -147,7 +147,10 @@ class ContentReplicator:
             log.error("content_lost", job=job, remedy="submit the job again")
         except (ContentUnavailable, NoSpace, OSError) as error:
             # The path in an OSError has the file's hash, which would confirm a guess of its bytes.
-            reason = str(error.strerror if isinstance(error, OSError) else error)
+            if isinstance(error, OSError):
+                reason = str(error.strerror)
+            else:
+                reason = str(error)
             if self._missing[name] != reason:
                 log.warning("content_copy_failed", job=job, error=reason)
             self._missing[name] = reason

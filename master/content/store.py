@@ -392,7 +392,9 @@ class ContentStore:
         user, sent_s = self._uploads.get(name, ("", 0.0))
         is_new = time.time() < sent_s + SUBMITTED_WITHIN_S
         is_submitted = references.submitted_ms.get(name, 0) >= sent_s * 1000
-        return {user} if is_new and not is_submitted else set()
+        if is_new and not is_submitted:
+            return {user}
+        return set()
 
     def _remove(self, oldest_first: Iterable[tuple[float, str, int]], excess: int) -> int:
         """Remove files until `excess` bytes are freed, and return the number of bytes removed."""

@@ -41,12 +41,12 @@ class ServiceAddresses(tuple[InstanceAddress, ...]):
     @cached_property
     def version(self) -> str:
         """A hash of the addresses, which is the same on all masters."""
-        text = repr([tuple(each) for each in self])
+        text = repr([tuple(address) for address in self])
         return sha256(text.encode()).hexdigest()[:16]
 
     @cached_property
     def one_per_host(self) -> tuple[InstanceAddress, ...]:
-        return tuple({each.host: each for each in self}.values())
+        return tuple({address.host: address for address in self}.values())
 
 
 class _CacheEntry(NamedTuple):

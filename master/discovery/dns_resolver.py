@@ -95,7 +95,9 @@ class HostAddresses:
         if address_in(host) is not None:
             return (_packed(host),)
         cached = self._cache.get(host)
-        return () if cached is None else cached.addresses
+        if cached is None:
+            return ()
+        return cached.addresses
 
     async def find(self, hosts: Iterable[str]) -> None:
         """Resolve the hosts, waiting at most a second for those that are not cached."""
@@ -241,7 +243,7 @@ def addresses(
         packed: IPv4 and IPv6 addresses. Those that do not match `kind` are skipped.
         owner: The name in wire format.
     """
-    return [_record(owner, kind, each) for each in packed if _KINDS[len(each)] is kind]
+    return [_record(owner, kind, address) for address in packed if _KINDS[len(address)] is kind]
 
 
 def service(port: int, target: bytes) -> bytes:
@@ -339,8 +341,12 @@ class QueryHandler:
             return FORMERR
         [question] = request.question
         if question.name.is_subdomain(ZONE):
-            return REFUSED if question.rdclass != IN or is_metatype(question.rdtype) else NOERROR
-        return NOERROR if self._forwarder is not None and request.flags & RD else REFUSED
+            if question.rdclass != IN or is_metatype(question.rdtype):
+                return REFUSED
+            return NOERROR
+        if self._forwarder is not None and request.flags & RD:
+            return NOERROR
+        return REFUSED
 
     async def _add_records(self, response: Message, *, is_tcp: bool) -> None:
         """Add the records for a name in the zone. Raise StaleRegistry if this master is behind."""
@@ -359,18 +365,26 @@ class QueryHandler:
 
     def _service_at(self, request: Name) -> ServiceName | None:
         below = request.relativize(ZONE).labels
-        name = parse_service_name([each.decode("ascii", "replace").lower() for each in below])
-        job = None if name is None else self._reader.registry.jobs.records.get(name.job)
-        return name if name is not None and job is not None and name.matches(job) else None
+        name = parse_service_name([label.decode("ascii", "replace").lower() for label in below])
+        if name is None:
+            return None
+        job = self._reader.registry.jobs.records.get(name.job)
+        if job is None or not name.matches(job):
+            return None
+        return name
 
     async def _add_instances(self, response: Message, name: ServiceName, *, is_tcp: bool) -> None:
         """Add the records of the service's instances in random order."""
         [question] = response.question
-        chosen = Selection(BYTES_MAX if is_tcp else UDP_RECORDS_MAX)
+        room = BYTES_MAX if is_tcp else UDP_RECORDS_MAX
+        chosen = Selection(room)
         order = self._shuffled(list(await self._instances(name)))
         while batch := list(islice(order, _HOSTS_PER_BATCH)):
-            await self._hosts.find(each.host for each in batch)
-            if not all(chosen.take(*self._records(name, question.rdtype, each)) for each in batch):
+            await self._hosts.find(instance.host for instance in batch)
+            all_fit = all(
+                chosen.take(*self._records(name, question.rdtype, instance)) for instance in batch
+            )
+            if not all_fit:
                 if not is_tcp:
                     response.flags |= TC
                 break
@@ -383,9 +397,13 @@ class QueryHandler:
     async def _instances(self, name: ServiceName) -> Iterable[InstanceAddress]:
         if name.number is not None:
             found = address_of(self._reader.registry, name.job, name.number)
-            return [] if found is None else [found]
+            if found is None:
+                return []
+            return [found]
         instances = await self._reader.addresses_of(name.job)
-        return instances if name.port is not None else instances.one_per_host
+        if name.port is None:
+            return instances.one_per_host
+        return instances
 
     def _records(
         self, name: ServiceName, kind: RdataType, instance: InstanceAddress

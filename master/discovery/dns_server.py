@@ -154,7 +154,8 @@ class DnsServer:
             return None
         if response is not None:
             code = Rcode(response[3] & 0xF).name
-            self._responses.labels(code if code in _CODES else "other").inc()
+            label = code if code in _CODES else "other"
+            self._responses.labels(label).inc()
         return response
 
 

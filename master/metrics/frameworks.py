@@ -93,7 +93,8 @@ class FrameworkCounts:
 
     def ended(self, report: StatusUpdate) -> None:
         if report.reason is not None:
-            source, reason = (_legacy_name(each.value) for each in (report.source, report.reason))
+            source = _legacy_name(report.source.value)
+            reason = _legacy_name(report.reason.value)
             self.ends[f"task_{report.state.value}/source_{source}/reason_{reason}"] += 1
         counts = self._counts.get(report.framework_id)
         if counts is not None:
@@ -101,7 +102,9 @@ class FrameworkCounts:
 
     def _of(self, stream_id: StreamId) -> Counter[str] | None:
         framework_id = self._of_stream.get(stream_id)
-        return None if framework_id is None else self._counts.get(framework_id)
+        if framework_id is None:
+            return None
+        return self._counts.get(framework_id)
 
     def _begin(self, framework_id: FrameworkId) -> Counter[str]:
         counts = self._counts.pop(framework_id, None) or Counter()
@@ -120,4 +123,6 @@ def _name_of(step: object) -> str:
     """Return the Mesos name for the type of an operation."""
     if isinstance(step, Operation):
         return str(step.kind)
-    return "launch_group" if isinstance(step, TaskGroup) else "launch"
+    if isinstance(step, TaskGroup):
+        return "launch_group"
+    return "launch"

@@ -82,15 +82,17 @@ class StateCollector:
         yield _gauge("trimast_master_allocation_runs", "Allocation runs of this leader.", runs)
         connected = len(leader.agents.link_of) if leader else 0
         yield _gauge("trimast_master_agents_connected", "Connected agents.", connected)
+        stalled = len(leader.agents.stalled) if leader else 0
         yield _gauge(
             "trimast_master_agents_stalled",
             "Connected agents that cannot start tasks: see trimast agents.",
-            len(leader.agents.stalled) if leader else 0,
+            stalled,
         )
+        unresponsive = brake.count_unresponsive(leader) if leader else 0
         yield _gauge(
             "trimast_master_agents_unresponsive",
             "Agents that are stalled or not connected, and whose tasks may still be running.",
-            brake.count_unresponsive(leader) if leader else 0,
+            unresponsive,
         )
         yield _gauge(
             "trimast_master_brake_engaged",
@@ -100,10 +102,11 @@ class StateCollector:
         )
         streams = len(leader.frameworks.stream_of) if leader else 0
         yield _gauge("trimast_master_frameworks_connected", "Subscribed frameworks.", streams)
+        waiting = _count_waiting_frameworks(leader) if leader else 0
         yield _gauge(
             "trimast_master_frameworks_waiting",
             "Frameworks that want offers, and hold neither offers nor tasks.",
-            _count_waiting_frameworks(leader) if leader else 0,
+            waiting,
         )
 
     def _link_metrics(self) -> Iterator[Metric]:
@@ -187,7 +190,7 @@ class QuorumCollector:
         yield InfoMetricFamily(
             "trimast_master", "The id of this master.", value={"master": self._own_id}
         )
-        members = [each for each in self._members() if each.error is not None]
+        members = [member for member in self._members() if member.error is not None]
         healthy = GaugeMetricFamily(
             "trimast_master_member_healthy",
             "1 while a master votes, responds and keeps up. Only the leader reports this.",
@@ -207,7 +210,7 @@ class QuorumCollector:
             for reason in Impairment:
                 impaired.add_metric([member.id, reason], member.impairment == reason)
         if members:
-            count = sum(not each.error for each in members)
+            count = sum(1 for member in members if not member.error)
             tolerance.add_metric([], failure_tolerance(count, len(members)))
         yield from (healthy, impaired, tolerance)
 
@@ -254,11 +257,14 @@ def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
         "new jobs are refused.",
         max(jobs.open_of.values(), default=0),
     )
+    longest_wait_s = 0.0
+    if summary.longest_waiting is not None:
+        longest_wait_s = summary.longest_waiting.waited_ms / 1000
     yield _gauge(
         "trimast_master_job_wait_seconds",
         "Longest time that a job has been waiting for its first instance to start. Held "
         "jobs and jobs with dependencies are excluded.",
-        0 if summary.longest_waiting is None else summary.longest_waiting.waited_ms / 1000,
+        longest_wait_s,
     )
     for state, number, description in (
         ("running", summary.instances_running, "Running instances of jobs."),
@@ -279,8 +285,8 @@ def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
         f"1 for each failing job. At most {FAILING_JOBS_MAX} of each kind are named.",
         labels=["name", "owner", "kind"],
     )
-    for each in summary.failing:
-        named.add_metric([each.name, each.owner, each.kind], 1)
+    for job in summary.failing:
+        named.add_metric([job.name, job.owner, job.kind], 1)
     yield from (counts, named)
 
 
@@ -320,8 +326,8 @@ def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterat
 
 def _count_waiting_frameworks(leader: LeaderState) -> int:
     held_by = leader.ledger.held_by_framework
-    wanting = {each.framework_id for each in leader.allocator.order.wanting}
-    return sum(held_by(framework_id) == NOTHING for framework_id in wanting - {JOBS})
+    wanting = {candidate.framework_id for candidate in leader.allocator.order.wanting}
+    return sum(1 for framework_id in wanting - {JOBS} if held_by(framework_id) == NOTHING)
 
 
 _StateT = TypeVar("_StateT", bound=StrEnum)
@@ -331,11 +337,17 @@ def _gauge(name: str, description: str, value: float) -> Metric:
     return GaugeMetricFamily(name, description, value=float(value))
 
 
+def _state_label(agent: AgentRecord) -> str:
+    if agent.is_retired:
+        return "retired"
+    return agent.state
+
+
 def _agents(agents: Iterable[AgentRecord]) -> Metric:
     description = (
         "Agents in the registry. Drained ones that are not connected are retired, not unreachable."
     )
-    tally = Tally("retired" if agent.is_retired else agent.state for agent in agents)
+    tally = Tally(map(_state_label, agents))
     family = GaugeMetricFamily("trimast_master_agents", description, labels=["state"])
     for state in (*AgentState, "retired"):
         family.add_metric([state], tally[state])
@@ -366,8 +378,10 @@ def _pool_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterat
         labels=["pool"],
     )
     records = registry.pool_machines.values()
-    stages = Tally((each.pool, each.stage) for each in records)
-    keeping = Tally(each.pool for each in records if leader and find_kept_results(leader, each))
+    stages = Tally((machine.pool, machine.stage) for machine in records)
+    keeping = Tally(
+        machine.pool for machine in records if leader and find_kept_results(leader, machine)
+    )
     for name, pool in registry.pools.items():
         for stage in Stage:
             if stage is not Stage.FORGOTTEN:

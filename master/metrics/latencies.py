@@ -137,11 +137,11 @@ class TaskStartMetrics:
 
     def _observe_queue(self, task: TaskRecord) -> None:
         instance_id = task.instance_id
-        job = instance_id.job
-        number = instance_id.number
-        attempt = instance_id.attempt
         # Instances are started in the order of their numbers.
-        record = self._state.jobs.records.get(job) if number == attempt == 0 else None
+        is_first_launch = instance_id.number == 0 and instance_id.attempt == 0
+        if not is_first_launch:
+            return
+        record = self._state.jobs.records.get(instance_id.job)
         if record is not None and not record.info.after:
             self._queue.observe(max(0, task.launched_at_ms - record.submitted_at_ms) / 1000)
 

@@ -62,7 +62,9 @@ class Admission:
     @property
     def backlog(self) -> int:
         """The number of agents that this master keeps waiting although it leads."""
-        return len(self._waiting) if self._is_leading() else 0
+        if not self._is_leading():
+            return 0
+        return len(self._waiting)
 
     def enqueue(self) -> Ticket:
         """Return a ticket, which must be passed to `release`. It may be invited already."""

@@ -112,8 +112,9 @@ class FailoverRecorder:
         is_complete = report.agents.is_complete and report.frameworks.is_complete
         if step and (is_complete or step == len(REPORT_AFTER_S)):
             self._stop()
+            event_name = "failover_completed" if is_complete else "failover_incomplete"
             log.info(
-                "failover_completed" if is_complete else "failover_incomplete",
+                event_name,
                 old_leader=report.old_leader,
                 leader_after_ms=report.committed_ms,
                 agents=f"{report.agents.returned}/{report.agents.expected}",

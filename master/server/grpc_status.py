@@ -55,7 +55,9 @@ def http_status_of(reason: RefusalReason) -> int:
 def mesos_status_of(reason: RefusalReason) -> int:
     """Return the HTTP status for the Mesos API, where an unknown object is a bad request."""
     status = http_status_of(reason)
-    return 400 if status == 404 else status
+    if status == 404:
+        return 400
+    return status
 
 
 TEXT_CHARS_MAX: Final = 1_000

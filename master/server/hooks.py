@@ -46,7 +46,9 @@ class HookRunner:
         prometheus: CollectorRegistry,
         local_dir: Path | None,
     ) -> None:
-        self._defaults = {} if local_dir is None else {"POOL_DIR": str(local_dir / "pools")}
+        self._defaults: dict[str, str] = {}
+        if local_dir is not None:
+            self._defaults["POOL_DIR"] = str(local_dir / "pools")
         self._registry = registry
         self._directory = directory
         self._submit = submit
@@ -72,10 +74,12 @@ class HookRunner:
         machine = call.machine
         pool = call.pool
         masters = self._directory.masters.values()
-        inherited = {k: v for k, v in os.environ.items() if not k.startswith(_OWN_VARIABLES)}
+        inherited = {
+            name: value for name, value in os.environ.items() if not name.startswith(_OWN_VARIABLES)
+        }
         environment = inherited | self._defaults | dict(pool.env)
         environment |= {
-            "TRIMAST_MASTERS": ",".join(each.grpc for each in masters),
+            "TRIMAST_MASTERS": ",".join(master.grpc for master in masters),
             "TRIMAST_RESOURCES": str(machine.shape.resources),
             "TRIMAST_ATTRIBUTES": format_attributes(machine.shape.attributes),
             "POOL_NAME": pool.name,
@@ -90,7 +94,8 @@ class HookRunner:
         log.info("hook_started", action=call.action, machine=machine.id, reason=machine.reason)
         command = [*program, call.action, machine.id]
         error = await run_hook(command, environment, self._make_token(call), pool.hook_timeout_ms)
-        self._calls.labels(pool.name, call.action, "failed" if error else "succeeded").inc()
+        result = "failed" if error else "succeeded"
+        self._calls.labels(pool.name, call.action, result).inc()
         if error:
             error = f"hook {call.action} {error}"
             log.warning("hook_failed", machine=machine.id, error=error)
@@ -102,7 +107,7 @@ class HookRunner:
             return ""
         from trimast.auth.bootstrap import authority_digest  # See `master/auth/guard.py`.
 
-        addresses = tuple(each.http for each in self._directory.masters.values())
+        addresses = tuple(master.http for master in self._directory.masters.values())
         digest = authority_digest(authorities[0].certificate_pem)
         return str(JoinToken(IdentityKind.AGENT, digest, call.secret, addresses))
 
@@ -113,10 +118,11 @@ async def run_hook(
     """Run a hook with the token on its stdin. Return why it failed, or "" if it succeeded."""
     opened: list[int] = []
     try:
-        # These are no pipes, so that a background process of the hook cannot block anything.
+        # Unlike pipes, files in memory let no background process of the hook block anything.
         opened.extend(memfd_create(name) for name in ("hook-input", "hook-output"))
         source, output = opened
-        os.pwrite(source, f"{token}\n".encode() if token else b"", 0)
+        if token:
+            os.pwrite(source, f"{token}\n".encode(), 0)
         pid = spawn_session(
             command[0],
             command,
@@ -129,8 +135,8 @@ async def run_hook(
     except OSError as error:
         return f"could not be started: {error}"
     finally:
-        for each in opened:
-            os.close(each)
+        for descriptor in opened:
+            os.close(descriptor)
     if code == 0:
         return ""
     text = tail.decode(errors="replace").strip()
@@ -139,9 +145,13 @@ async def run_hook(
     line = printable(text.rpartition("\n")[2])[:ERROR_CHARS]
     if code is None:
         ending = f"timed out after {duration_text(timeout_ms)}"
+    elif code > 0:
+        ending = f"exited with {code}"
     else:
-        ending = f"exited with {code}" if code > 0 else f"was killed by signal {-code}"
-    return f"{ending}: {line}" if line else ending
+        ending = f"was killed by signal {-code}"
+    if not line:
+        return ending
+    return f"{ending}: {line}"
 
 
 async def _wait(pid: int, timeout_ms: int) -> int | None:

@@ -42,7 +42,9 @@ class LeaderChanges:
     def on_applied(self, entry: Entry) -> None:
         command = entry.command
         if isinstance(command, BeginDrill):
-            self.drill, self.drill_at_ms, self._drill_epoch = command, entry.at_ms, entry.epoch
+            self.drill = command
+            self.drill_at_ms = entry.at_ms
+            self._drill_epoch = entry.epoch
         elif isinstance(command, RecordFailover):
             is_new = self.failover is None or self.failover.epoch != command.epoch
             self.failover = command
@@ -62,4 +64,6 @@ class LeaderChanges:
         is_soon = failover.began_at_ms - self.drill_at_ms < DRILL_BEGINS_WITHIN_MS
         if is_next and is_soon:
             return "drill"
-        return "impairment" if failover.was_impaired else "failure"
+        if failover.was_impaired:
+            return "impairment"
+        return "failure"

@@ -465,7 +465,9 @@ class Leadership:
             return None
         assert self._log is not None
         reason = validate_supported(command, self._log.membership().command_versions)
-        return None if reason is None else refused(RefusalReason.MASTER_OUTDATED, reason)
+        if reason is None:
+            return None
+        return refused(RefusalReason.MASTER_OUTDATED, reason)
 
     def _decided(self, leader: ActiveLeader, effect: Propose, index: int, verdict: Outcome) -> None:
         command = effect.entry.command

@@ -150,7 +150,8 @@ def _action_of(event: LeaderEvent) -> str:
     """Return the action for the audit log, or "" if the event's command records its user."""
     match event:
         case PauseRequested():
-            return f"{'pause' if event.paused else 'resume'} task {event.task_id}"
+            verb = "pause" if event.paused else "resume"
+            return f"{verb} task {event.task_id}"
         case ConversionRequested():
             operation = event.operation
             return f"{operation.kind} {operation.resources} on agent {event.agent_id}"

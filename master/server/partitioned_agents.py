@@ -81,7 +81,9 @@ def partitioned_agent(principal: Principal, named: str) -> str:
     """
     if principal.kind is None or not named:
         return named
-    return principal.name if principal.kind is IdentityKind.AGENT else ""
+    if principal.kind is IdentityKind.AGENT:
+        return principal.name
+    return ""
 
 
 async def transfer_when_partitioned(leader_check: LeaderCheck, admission: Admission) -> None:
@@ -102,7 +104,11 @@ async def transfer_when_partitioned(leader_check: LeaderCheck, admission: Admiss
         reached = len(leader.state.agents.link_of)
         found = await _find_better_connected(leader_check, reached)
         # While agents are reconnecting, for example after a failover, nothing is wrong.
-        checks = checks + 1 if found and found == better and reached <= before else 0
+        are_agents_returning = reached > before
+        if found and found == better and not are_agents_returning:
+            checks += 1
+        else:
+            checks = 0
         better = found
         if checks >= CHECKS_MIN:
             outcome = await transfer_leadership(
@@ -125,13 +131,17 @@ async def _find_better_connected(leader_check: LeaderCheck, reached: int) -> str
     """Return the master that most agents reach if their number exceeds `reached`, or else ""."""
     own_id = leader_check.directory.own_id
     others = [
-        m.grpc for id_, m in leader_check.directory.masters.items() if id_ != own_id and m.grpc
+        master.grpc
+        for master_id, master in leader_check.directory.masters.items()
+        if master_id != own_id and master.grpc
     ]
     identity = leader_check.directory.identity
     replies = await asyncio.gather(*(_query_master(address, identity) for address in others))
     counts = [(reply.partitioned_agents, reply.master_id) for reply in replies if reply is not None]
     most, master_id = max(counts, default=(0, ""))
-    return master_id if most > reached else ""
+    if most > reached:
+        return master_id
+    return ""
 
 
 async def _query_master(

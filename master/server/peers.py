@@ -64,7 +64,9 @@ class PeerDirectory:
         return self._named[self.own_id]
 
     def find(self, master_id: str | None) -> MasterAddress | None:
-        return self.masters.get(MasterId(master_id)) if master_id is not None else None
+        if master_id is None:
+            return None
+        return self.masters.get(MasterId(master_id))
 
     def master_at(self, http: str) -> HttpPeer:
         """Return the peer for HTTP connections to another master."""

@@ -69,7 +69,10 @@ class RegistryLog:
 
     def apply(self, index: int, data: bytes) -> Outcome:
         newest, position = self._newest
-        self._newest = (index, position + 1 if index == newest else 0)
+        if index == newest:  # One log entry can hold several commands.
+            self._newest = (index, position + 1)
+        else:
+            self._newest = (index, 0)
         try:
             entry = command_from_bytes(data)
         except BadMessage as error:

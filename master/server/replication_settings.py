@@ -43,7 +43,7 @@ def follow_address(config: MasterConfig) -> MasterConfig:
     if not config.follow_address or not is_foreign_address(config.host):
         return config
     others = [
-        host_in(each.raft) for name, each in named_masters(config).items() if name != config.id
+        host_in(master.raft) for name, master in named_masters(config).items() if name != config.id
     ]
     host = find_address_towards([*others, config.host])
     if host is None:
@@ -68,8 +68,10 @@ def named_masters(config: MasterConfig) -> dict[MasterId, MasterAddress]:
     if is_wildcard(host) and own_id in last:
         host = host_in(last[own_id].raft)
     ports = (config.raft_port, config.grpc_port, config.http_port)
-    own = MasterAddress(*(join_host_port(host, port) for port in ports))
-    return {**last, **peers, own_id: own if config.advertise else peers.get(own_id, own)}
+    own_address = MasterAddress(*(join_host_port(host, port) for port in ports))
+    if not config.advertise:
+        own_address = peers.get(own_id, own_address)
+    return {**last, **peers, own_id: own_address}
 
 
 def check_members_known(config: MasterConfig) -> None:
@@ -91,7 +93,7 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         ValueError: A setting is invalid. The message names the setting and its valid format.
     """
     masters = named_masters(config)
-    own = masters[MasterId(config.id)]
+    own_address = masters[MasterId(config.id)]
     return ReplicationConfig(
         cluster_id=config.cluster,
         replica_id=config.id,
@@ -104,8 +106,8 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
             if master_id != config.id
         },
         notes={master_id: address.note for master_id, address in masters.items()},
-        advertised=_advertised(own),
-        announces=config.identity is not None and all(map(_is_reachable, astuple(own))),
+        advertised=_advertised(own_address),
+        announces=config.identity is not None and all(map(_is_reachable, astuple(own_address))),
         tls=_tls_files(config.identity),
         insecure=config.raft_insecure,
         allow_users=config.allow_users,
@@ -121,11 +123,11 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
     )
 
 
-def _advertised(own: MasterAddress) -> PeerAddress | None:
+def _advertised(own_address: MasterAddress) -> PeerAddress | None:
     """Return the advertised address, or None for an ephemeral port, which peers cannot know."""
-    if own.raft.endswith(":0"):
+    if own_address.raft.endswith(":0"):
         return None
-    return PeerAddress(*split_host_port(own.raft))
+    return PeerAddress(*split_host_port(own_address.raft))
 
 
 def _is_reachable(address: str) -> bool:

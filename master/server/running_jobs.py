@@ -27,5 +27,7 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
         if not await self._leader_check.is_confirmed():  # A deposed leader may not know the job.
             await self._leader_check.redirect(context)
         jobs = leader.state.registry.jobs
-        states = [jobs.is_producing(JobName(each.job), each.fence) for each in request.launches]
+        states = [
+            jobs.is_producing(JobName(launch.job), launch.fence) for launch in request.launches
+        ]
         return pb.FindRunningReply(is_running=states)

@@ -89,7 +89,8 @@ def _show_own_unit() -> str:
         ]
         if not units:
             return ""
-        scope = "--user" if any(name.startswith("user@") for name in units) else "--system"
+        is_user_unit = any(name.startswith("user@") for name in units)
+        scope = "--user" if is_user_unit else "--system"
         command = [systemctl, scope, "show", "--property=Restart,MainPID", units[-1]]
         # Without `close_fds`, Python uses posix_spawn, which is safe with the threads of gRPC.
         return subprocess.run(
