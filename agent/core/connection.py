@@ -27,12 +27,12 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
     is_short = bool(state.launch_obstacle)
     return [
         agent_link.Hello(
-            event.link_id,
-            state.agent_id,
-            state.info,
-            digest,
-            state.epoch_seen,
-            is_short,
+            link_id=event.link_id,
+            agent_id=state.agent_id,
+            info=state.info,
+            digest=digest,
+            epoch_seen=state.epoch_seen,
+            is_short_of_space=is_short,
             can_bridge=state.rules.can_bridge,
             volume_roots=state.rules.volume_roots,
             broken_gpus=state.broken_gpus,
@@ -57,10 +57,13 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
     is_new = state.agent_id is None
     if is_new:
         state.agent_id = order.agent_id
-        then = [IdWritten(link.link_id)] if order.send_inventory else []
+        then = []
+        if order.send_inventory:
+            then.append(IdWritten(link.link_id))
         effects.append(write(state, [AgentRegistered(order.agent_id)], then))
     link.master_id = order.master_id
-    link.link_timeout_ms, link.next_ping_ms = order.link_timeout_ms, order.ping_ms
+    link.link_timeout_ms = order.link_timeout_ms
+    link.next_ping_ms = order.ping_ms
     state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), now_ms + order.link_timeout_ms)
     effects.append(LogRegistered(order.agent_id, order.master_id, epoch, order.distrusted))
     if order.send_inventory and not is_new:
@@ -117,7 +120,10 @@ GIVE_UP_AFTER_MS = 5_000
 def on_stop_requested(
     state: AgentState, event: StopRequested, stamps: Stamps, now_ms: int
 ) -> list[AgentEffect]:
-    reason = "asked to stop and to terminate its tasks" if event.end_tasks else "asked to stop"
+    if event.end_tasks:
+        reason = "asked to stop and to terminate its tasks"
+    else:
+        reason = "asked to stop"
     return begin_stopping(
         state, stamps, now_ms, exit_code=0, reason=reason, end_tasks=event.end_tasks
     )

@@ -18,4 +18,6 @@ def fence_of(name: str, key: TaskKey) -> int | None:
     if not (digits.isascii() and digits.isdecimal() and len(digits) <= _DIGITS_MAX):
         return None
     fence = int(digits)
-    return fence if name in {digits, container_id(key, fence)} else None
+    if name not in {digits, container_id(key, fence)}:
+        return None
+    return fence

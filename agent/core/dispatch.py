@@ -120,7 +120,9 @@ def executor_at(
     """Return the executor that owns this process, or None if it belongs to a task."""
     key = ExecutorKey(event.key.framework_id, ExecutorId(event.key.task_id))
     executor = state.executors.get(key)
-    return executor if executor is not None and executor.fence == event.fence else None
+    if executor is None or executor.fence != event.fence:
+        return None
+    return executor
 
 
 @dataclass(slots=True)
@@ -254,10 +256,12 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
             case TimerKind.COMPLETION:
                 assert isinstance(timer.key, TaskKey)
                 effects += on_time_up(state, state.tasks[timer.key], stamps, now_ms)
-            case TimerKind.HEALTH_CHECK | TimerKind.CHECK:
+            case TimerKind.HEALTH_CHECK:
                 assert isinstance(timer.key, TaskKey)
-                of = ProbePurpose.CHECK if timer.kind is TimerKind.CHECK else ProbePurpose.HEALTH
-                effects += on_probe_due(state, state.tasks[timer.key], of, now_ms)
+                effects += on_probe_due(state, state.tasks[timer.key], ProbePurpose.HEALTH, now_ms)
+            case TimerKind.CHECK:
+                assert isinstance(timer.key, TaskKey)
+                effects += on_probe_due(state, state.tasks[timer.key], ProbePurpose.CHECK, now_ms)
             case TimerKind.EXECUTOR_SUBSCRIPTION:
                 assert isinstance(timer.key, ExecutorKey)
                 effects += on_subscription_timeout(state.executors[timer.key], now_ms)

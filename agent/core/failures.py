@@ -86,8 +86,14 @@ def give_up(
         task = state.tasks[key]
         if task.fence == fence and task.is_live and task.metadata.executor_id is None:
             given_up.add((key, fence))
-            reason = StatusReason.TASK_INVALID
-            ends += finish_task(state, stamps, task, TaskState.ERROR, reason, CRASH_MESSAGE)
+            ends += finish_task(
+                state,
+                stamps,
+                task,
+                TaskState.ERROR,
+                reason=StatusReason.TASK_INVALID,
+                message=CRASH_MESSAGE,
+            )
     others = [
         effect
         for effect in first_effects

@@ -49,11 +49,13 @@ def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
     number = -(-needed.amounts.scalar_milli("gpus") // 1_000)
     if not number or not state.rules.gpus:
         return ()
-    unavailable = gpus_in_use(state).union(each.gpu for each in state.broken_gpus)
+    unavailable = gpus_in_use(state).union(broken.gpu for broken in state.broken_gpus)
     free = [gpu for gpu in state.rules.gpus if gpu not in unavailable]
     if len(free) < number:
         reason = f"the task needs {number} GPUs, but only {len(free)} are free"
-        raise TooFewGpus(f"{reason} and healthy" if state.broken_gpus else reason)
+        if state.broken_gpus:
+            reason += " and healthy"
+        raise TooFewGpus(reason)
     return nearest(free, number, state.gpu_topology)
 
 
@@ -89,7 +91,9 @@ def hiding_variables(state: AgentState, info: TaskInfo) -> tuple[tuple[str, str]
 
 def gpu_labels(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
     """Return the labels that list a task's GPUs in its reports and for its executor."""
-    return ((GPUS_LABEL, ",".join(gpus)),) if gpus else ()
+    if not gpus:
+        return ()
+    return ((GPUS_LABEL, ",".join(gpus)),)
 
 
 # GPUs that are close in the machine's topology exchange data fastest. A GPU's topology path is its

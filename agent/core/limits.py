@@ -47,7 +47,8 @@ def bounds_of(resources: Resources, limits: Limits, rules: BoundsRules) -> Bound
 
 
 def _quota_us(cpus_milli: int, named: Mapping[str, int | None], rules: BoundsRules) -> int | None:
-    limit_milli = named.get("cpus", cpus_milli if rules.enforce_cpu else None)
+    default_milli = cpus_milli if rules.enforce_cpu else None
+    limit_milli = named.get("cpus", default_milli)
     if limit_milli is None:
         return None
     return max(QUOTA_US_MIN, limit_milli * PERIOD_US // 1000)
@@ -57,7 +58,9 @@ def _hard_bytes(requested_bytes: int, named: Mapping[str, int | None]) -> int | 
     if "mem" not in named:
         return requested_bytes
     limit_milli = named["mem"]
-    return None if limit_milli is None else max(requested_bytes, _mib_milli_to_bytes(limit_milli))
+    if limit_milli is None:
+        return None
+    return max(requested_bytes, _mib_milli_to_bytes(limit_milli))
 
 
 def _mib_milli_to_bytes(milli: int) -> int:

@@ -65,7 +65,9 @@ def _find(state: AgentState, task: Task, process: rec.ProcessSpawned | None) -> 
     task.phase = Phase.RECOVERING
     if process is None:
         return FindProcess(state.agent_id, task.key, task.fence)
-    task.pid, task.start_ticks, task.boot_id = process.pid, process.start_ticks, process.boot_id
+    task.pid = process.pid
+    task.start_ticks = process.start_ticks
+    task.boot_id = process.boot_id
     # Its process was recorded together with the report that it runs.
     task.state = TaskState.RUNNING
     identity = (process.pid, process.start_ticks, process.boot_id)
@@ -157,7 +159,9 @@ def _replay_report(state: AgentState, update: StatusUpdate) -> None:
     if task is None or task.fence != update.fence or update.sequence <= task.stream.made:
         return
     task.stream.restore(update)
-    task.state, task.healthy, task.check = update.state, update.healthy, update.check
+    task.state = update.state
+    task.healthy = update.healthy
+    task.check = update.check
     state.by_uuid[update.uuid] = task.key
     if update.state.is_terminal:
         task.phase = Phase.ENDED

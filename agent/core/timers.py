@@ -53,7 +53,9 @@ class Timers:
 
     def next_ms(self) -> int | None:
         self._drop_stale()
-        return self._heap[0][0] if self._heap else None
+        if not self._heap:
+            return None
+        return self._heap[0][0]
 
     def pop_due(self, now_ms: int) -> list[Timer]:
         """Remove and return the timers that are due, earliest first."""

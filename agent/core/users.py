@@ -40,7 +40,9 @@ class TaskUsers(Value):
 
     def with_default(self, run: RunTask) -> RunTask:
         user = run.user or self._default_of(run)
-        return run if user == run.user else replace(run, user=user)
+        if user == run.user:
+            return run
+        return replace(run, user=user)
 
     def validate_task(self, run: RunTask) -> str | None:
         """Return an error if a task's command, executor or checks name a forbidden user."""
@@ -50,7 +52,9 @@ class TaskUsers(Value):
         return next(filter(None, map(self.validate_user, named)), None)
 
     def _default_of(self, run: RunTask) -> str:
-        return f"{CLIENT}{run.owner}" if self.per_client and run.owner else self.default
+        if self.per_client and run.owner:
+            return f"{CLIENT}{run.owner}"
+        return self.default
 
 
 EVERY_USER: Final = TaskUsers()
@@ -62,7 +66,9 @@ def _users_in(run: RunTask) -> Iterator[str]:
     if info.executor is not None and info.executor.kind is ExecutorKind.CUSTOM:
         command = info.executor.command or command
     yield command.user or run.user
-    health_check = None if info.health_check is None else info.health_check.check
-    for check in (info.check, health_check):
+    checks = [info.check]
+    if info.health_check is not None:
+        checks.append(info.health_check.check)
+    for check in checks:
         if check is not None and check.probe.command is not None:
             yield check.probe.command.user

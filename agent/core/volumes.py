@@ -28,9 +28,15 @@ def plan(record: VolumeRecord, made_fence: int | None, has_files: bool | None) -
     """
     is_same_volume = made_fence == record.volume.fence
     if record.is_doomed:
-        return Step.REMOVE if is_same_volume else Step.FORGET
+        if is_same_volume:
+            return Step.REMOVE
+        return Step.FORGET
     if is_same_volume:
-        return Step.MISS if has_files is None else Step.KEEP
+        if has_files is None:
+            return Step.MISS
+        return Step.KEEP
     # Tasks start only after the creation of their volume is recorded. So without that record, files
     # in the directory do not belong to this volume.
-    return Step.MAKE_ANEW if has_files or made_fence is not None else Step.MAKE
+    if has_files or made_fence is not None:
+        return Step.MAKE_ANEW
+    return Step.MAKE

@@ -97,15 +97,16 @@ def _reconcile_recovered_tasks(
             continue
         task.phase = Phase.RUNNING
         if task.stream.made or key.task_id in event.tasks:
-            continue
+            continue  # The executor has reported on the task or lists it, so it has received it.
         was_killed = task.kill is not None and task.kill.by_order
+        task_state = TaskState.KILLED if was_killed else TaskState.DROPPED
         effects += finish_task(
             state,
             stamps,
             task,
-            TaskState.KILLED if was_killed else TaskState.DROPPED,
-            StatusReason.AGENT_RESTARTED,
-            "The agent was restarted before it had sent the task to the executor",
+            task_state,
+            reason=StatusReason.AGENT_RESTARTED,
+            message="The agent was restarted before it had sent the task to the executor",
         )
     return effects
 
@@ -125,7 +126,9 @@ def _repeat_kills(state: AgentState, executor: Executor) -> list[AgentEffect]:
 
 def on_executor_reported(state: AgentState, event: ExecutorReported) -> list[AgentEffect]:
     executor = state.executors.get(event.key)
-    return [] if executor is None else accept_status(state, executor, event.status)
+    if executor is None:
+        return []
+    return accept_status(state, executor, event.status)
 
 
 def accept_status(
@@ -195,7 +198,9 @@ def on_shut_down_executor(
     state: AgentState, order: ShutDownExecutor, now_ms: int
 ) -> list[AgentEffect]:
     executor = state.executors.get(order.key)
-    return [] if executor is None else shut_down(state, executor, now_ms, by_order=True)
+    if executor is None:
+        return []
+    return shut_down(state, executor, now_ms, by_order=True)
 
 
 def on_executor_message(state: AgentState, event: ExecutorMessageReceived) -> list[AgentEffect]:

@@ -62,7 +62,13 @@ def assign_executor(
             return [], f"Its executor cannot start: {error}"
         framework = run.framework or FrameworkInfo(name="")
         metadata = ExecutorMetadata(
-            info, framework, run.user, stamps.token(), state.info.boot_id, run.ends_with_agent, gpus
+            info=info,
+            framework=framework,
+            user=run.user,
+            token=stamps.token(),
+            boot_id=state.info.boot_id,
+            ends_with_agent=run.ends_with_agent,
+            gpus=gpus,
         )
         executor = Executor(key, run.fence, Phase.ACCEPTED, metadata)
         state.executors[key] = executor
@@ -187,21 +193,21 @@ def on_executor_started(
     is_recovered = executor.phase is Phase.RECOVERING
     is_new = executor.pid == 0
     executor.phase = Phase.RUNNING
-    executor.pid, executor.start_ticks = event.pid, event.start_ticks
+    executor.pid = event.pid
+    executor.start_ticks = event.start_ticks
     executor.boot_id = state.info.boot_id
-    effects: list[AgentEffect] = [
-        LogExecutorEvent(executor.key, executor.fence, "found" if is_recovered else "started")
-    ]
+    transition = "found" if is_recovered else "started"
+    effects: list[AgentEffect] = [LogExecutorEvent(executor.key, executor.fence, transition)]
     if is_new:
         process = (event.pid, event.start_ticks, executor.boot_id)
         effects.append(
             write(state, [ProcessSpawned(executor.key.process_key, executor.fence, *process)])
         )
     if executor.stream_id is None:
-        rules = state.rules
-        timeout_ms = (
-            rules.executor_reregistration_ms if is_recovered else rules.executor_registration_ms
-        )
+        if is_recovered:
+            timeout_ms = state.rules.executor_reregistration_ms
+        else:
+            timeout_ms = state.rules.executor_registration_ms
         state.timers.set(Timer(TimerKind.EXECUTOR_SUBSCRIPTION, executor.key), now_ms + timeout_ms)
     if event.asked is not None and executor.ending is None:
         due_ms = now_ms + shutdown_grace_ms(state, executor)
@@ -223,7 +229,12 @@ def on_volumes_linked(state: AgentState, event: VolumesLinked, stamps: Stamps) -
         task.has_volumes = True
         return deliver_waiting(state, executor_of(state, task))
     return finish_task(
-        state, stamps, task, TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED, event.error
+        state,
+        stamps,
+        task,
+        TaskState.FAILED,
+        reason=StatusReason.CONTAINER_LAUNCH_FAILED,
+        message=event.error,
     )
 
 
@@ -262,12 +273,17 @@ def limits_of(state: AgentState, executor: Executor) -> Limits:
     ]
     limits: list[tuple[str, int | None]] = []
     for name in LIMITED_RESOURCES:
-        if not any(name in own for _, own in tasks):
+        if not any(name in task_limits for _, task_limits in tasks):
             continue
-        parts = [own.get(name, resources.scalar_milli(name)) for resources, own in tasks]
+        parts = [
+            task_limits.get(name, resources.scalar_milli(name)) for resources, task_limits in tasks
+        ]
         known = [part for part in parts if part is not None]
         total = executor.metadata.info.resources.scalar_milli(name) + sum(known)
-        limits.append((name, total if len(known) == len(parts) else None))
+        if len(known) == len(parts):
+            limits.append((name, total))
+        else:
+            limits.append((name, None))  # One unlimited task makes the executor unlimited.
     return tuple(limits)
 
 
@@ -279,4 +295,6 @@ def _resources_of(task: Task) -> Resources:
     if task.info is not None:
         return task.info.resources
     text = task.metadata.resources
-    return resources_from_text(text) if ":" in text else NOTHING
+    if ":" not in text:
+        return NOTHING
+    return resources_from_text(text)

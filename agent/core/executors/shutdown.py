@@ -78,12 +78,10 @@ def on_executor_kill_due(executor: Executor) -> list[AgentEffect]:
 
 def on_subscription_timeout(executor: Executor, now_ms: int) -> list[AgentEffect]:
     """Kill an executor that did not subscribe in time."""
-    is_recovered = executor.is_recovered
-    executor.failure_reason = (
-        StatusReason.EXECUTOR_REREGISTRATION_TIMEOUT
-        if is_recovered
-        else StatusReason.EXECUTOR_REGISTRATION_TIMEOUT
-    )
+    if executor.is_recovered:
+        executor.failure_reason = StatusReason.EXECUTOR_REREGISTRATION_TIMEOUT
+    else:
+        executor.failure_reason = StatusReason.EXECUTOR_REGISTRATION_TIMEOUT
     executor.ending = executor.ending or Kill(now_ms, by_order=True)
     return [
         LogExecutorEvent(executor.key, executor.fence, "asked_to_end", executor.failure_reason),
@@ -121,7 +119,13 @@ def on_executor_ended(
         task = state.tasks[key]
         task_state, reason = _terminal_state(executor, task, event, state.info.boot_id)
         effects += finish_task(
-            state, stamps, task, task_state, reason, message, limitation=_limitation(event, reason)
+            state,
+            stamps,
+            task,
+            task_state,
+            reason=reason,
+            message=message,
+            limitation=_limitation(event, reason),
         )
     effects.append(LogExecutorEvent(executor.key, executor.fence, "ended", message))
     if state.link is not None and state.is_registered:
@@ -140,12 +144,13 @@ def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
     effects: list[AgentEffect] = []
     if executor.stream_id is not None:
         effects.append(CloseExecutorStream(key, executor.stream_id))
-    return [
-        *effects,
+    if state.held_reports:
         # Write the tasks' terminal reports first, because a restart could not reconstruct them.
-        *(write_everything(state) if state.held_reports else ()),
-        write(state, [ExecutorEnded(key, fence)], [ExecutorEndWritten(key.process_key, fence)]),
-    ]
+        effects += write_everything(state)
+    effects.append(
+        write(state, [ExecutorEnded(key, fence)], [ExecutorEndWritten(key.process_key, fence)])
+    )
+    return effects
 
 
 def _terminal_state(
@@ -174,7 +179,9 @@ def _limitation(event: ProcessOutcome, reason: StatusReason | None) -> Resources
     if reason is not StatusReason.CONTAINER_LIMITATION_MEMORY:
         return None
     assert isinstance(event, ev.ProcessExited)
-    return None if event.memory is None else memory_limitation(event.memory)
+    if event.memory is None:
+        return None
+    return memory_limitation(event.memory)
 
 
 def _describe_exit(event: ProcessOutcome) -> str:
@@ -194,9 +201,12 @@ def _describe_exit(event: ProcessOutcome) -> str:
 
 
 def _status(event: ProcessOutcome) -> int:
+    """Return the exit status in the encoding of wait(2), or -1 if it is unknown."""
     if not isinstance(event, ev.ProcessExited):
         return -1
-    return event.signal if event.signal is not None else (event.exit_code or 0) << 8
+    if event.signal is not None:
+        return event.signal
+    return (event.exit_code or 0) << 8
 
 
 RECOVERY_TIMEOUT = "15mins"
@@ -207,12 +217,13 @@ SUBSCRIPTION_BACKOFF_MAX = "2secs"
 def executor_environment(state: AgentState, executor: Executor) -> tuple[tuple[str, str], ...]:
     """Return the variables that an executor gets in addition to those of every task."""
     metadata = executor.metadata
+    checkpoint = "1" if metadata.framework.checkpoint else "0"
     variables = [
         ("MESOS_AGENT_ENDPOINT", state.endpoint),
         ("MESOS_SLAVE_PID", f"slave(1)@{state.endpoint}"),
         ("MESOS_FRAMEWORK_ID", executor.key.framework_id),
         ("MESOS_EXECUTOR_ID", executor.executor_id),
-        ("MESOS_CHECKPOINT", "1" if metadata.framework.checkpoint else "0"),
+        ("MESOS_CHECKPOINT", checkpoint),
         ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", duration_text(shutdown_grace_ms(state, executor))),
         ("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", metadata.token),
         ("MESOS_HTTP_COMMAND_EXECUTOR", "0"),
@@ -228,8 +239,10 @@ def executor_environment(state: AgentState, executor: Executor) -> tuple[tuple[s
 
 
 def shutdown_grace_ms(state: AgentState, executor: Executor) -> int:
-    own_ms = executor.metadata.info.shutdown_grace_ms
-    return state.rules.executor_shutdown_grace_ms if own_ms is None else own_ms
+    requested_ms = executor.metadata.info.shutdown_grace_ms
+    if requested_ms is None:
+        return state.rules.executor_shutdown_grace_ms
+    return requested_ms
 
 
 def duration_text(milliseconds: int) -> str:

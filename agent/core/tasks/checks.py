@@ -28,7 +28,10 @@ def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: 
         return
     if watch.check is not None and task.check is None:
         task.check = CheckResult(watch.check.probe.kind)
-    started_ms = min(now_ms, task.start_ticks * TICK_MS) if is_recovered else now_ms
+    if is_recovered:
+        started_ms = min(now_ms, task.start_ticks * TICK_MS)
+    else:
+        started_ms = now_ms
     if watch.max_completion_ms is not None:
         due_ms = started_ms + watch.max_completion_ms
         state.timers.set(Timer(TimerKind.COMPLETION, task.key), due_ms)
@@ -72,17 +75,17 @@ def on_probe_due(
         return []
     probe_state.tries += 1
     probe = RunProbe(
-        state.agent_id,
-        task.key,
-        task.fence,
-        purpose,
-        probe_state.tries,
-        check.probe,
-        check.timeout_ms,
-        watch.environment,
-        watch.user,
-        task.metadata.group,
-        task.address,
+        agent_id=state.agent_id,
+        key=task.key,
+        fence=task.fence,
+        purpose=purpose,
+        number=probe_state.tries,
+        probe=check.probe,
+        timeout_ms=check.timeout_ms,
+        environment=watch.environment,
+        user=watch.user,
+        group=task.metadata.group,
+        address=task.address,
     )
     return [probe]
 
@@ -112,7 +115,9 @@ def on_probe_completed(
         probe_state.failures = 0
         probe_state.was_healthy = True
         return _record_health(state, task, True, "", stamps)
-    return _record_failure(state, task, watch.health_check, event.detail, stamps, now_ms)
+    return _record_failure(
+        state, task, watch.health_check, detail=event.detail, stamps=stamps, now_ms=now_ms
+    )
 
 
 def _record_failure(
@@ -171,4 +176,6 @@ def _report(
 def _check_of(watch: TaskMonitoring, purpose: ProbePurpose) -> Check | None:
     if purpose is ProbePurpose.CHECK:
         return watch.check
-    return None if watch.health_check is None else watch.health_check.check
+    if watch.health_check is None:
+        return None
+    return watch.health_check.check

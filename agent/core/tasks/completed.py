@@ -81,13 +81,20 @@ class Completed:
 
 
 def _without_large_parts(task: Task, last: StatusUpdate | None) -> Task:
-    reports = [] if last is None else [replace(last, data=b"") if last.data else last]
+    reports: list[StatusUpdate] = []
+    if last is not None:
+        if last.data:
+            last = replace(last, data=b"")
+        reports.append(last)
+    metadata = task.metadata
+    if metadata.watch:
+        metadata = replace(metadata, watch=None)
     return Task(
         task.key,
         task.fence,
         Phase.ENDED,
         task.state,
-        replace(task.metadata, watch=None) if task.metadata.watch else task.metadata,
+        metadata,
         info=None if task.info is None else _summarize(task.info),
         user=task.user,
         role=task.role,
@@ -103,18 +110,20 @@ def _summarize(info: TaskInfo) -> TaskInfo:
         labels = ()
     if discovery is not None and len(str(discovery)) > CHARS_MAX:
         discovery = None
-    of_executor = None if info.executor is None else info.executor.command
+    command = info.command
+    if info.executor is not None:
+        command = info.executor.command or command
     container = info.container
     if container is not None:
         image = container.image
         container = ContainerInfo(image=image and ImageInfo(image.name, is_docker=image.is_docker))
     return TaskInfo(
-        info.task_id,
-        info.name,
-        info.agent_id,
-        info.resources,
-        CommandInfo("", user=(of_executor or info.command).user),
-        info.kill_grace_ms,
+        task_id=info.task_id,
+        name=info.name,
+        agent_id=info.agent_id,
+        resources=info.resources,
+        command=CommandInfo("", user=command.user),
+        kill_grace_ms=info.kill_grace_ms,
         labels=labels,
         limits=info.limits,
         container=container,

@@ -48,17 +48,26 @@ def memory_message(memory: MemoryExceeded) -> str:
 
 def job_memory_message(memory: MemoryExceeded, limits: Limits) -> str:
     """Describe a kill for memory, at the task's own limit or because the machine was full."""
-    peak = f"its peak was {_whole_mib(memory.peak)} MiB" if memory.peak else "its peak is unknown"
+    if memory.peak:
+        peak = f"its peak was {_whole_mib(memory.peak)} MiB"
+    else:
+        peak = "its peak is unknown"
     more = _suggest_mib(memory.peak)
     if memory.limit is None or memory.peak < memory.limit * 0.9:
-        limit = "no limit" if memory.limit is None else f"a limit of {_whole_mib(memory.limit)} MiB"
+        if memory.limit is None:
+            limit = "no limit"
+        else:
+            limit = f"a limit of {_whole_mib(memory.limit)} MiB"
         return (
             f"Out of memory: the machine had none left and killed the task; {peak}, with {limit};"
             f" reserve what it needs, as in --memory {more}"
         )
     named = dict(limits)
     option = "--memory-limit" if named.get("mem") else "--memory"
-    whose = "the agent's default limit" if named.get("mem", 0) is None else "its limit"
+    if "mem" in named and named["mem"] is None:
+        whose = "the agent's default limit"
+    else:
+        whose = "its limit"
     return (
         f"Memory limit exceeded: the task needs more than {whose} of {_whole_mib(memory.limit)} MiB"
         f" ({peak}); allow more, as in {option} {more}"
@@ -70,7 +79,9 @@ def disk_remedy(over: OverDisk) -> str:
 
 
 def time_remedy(watch: TaskMonitoring | None) -> str:
-    limit_ms = 0 if watch is None else watch.max_completion_ms or 0
+    limit_ms = 0
+    if watch is not None:
+        limit_ms = watch.max_completion_ms or 0
     more = duration_text(max(1_000, 2 * limit_ms))
     return f" of {duration_text(limit_ms)}; raise its time limit, as in --time-limit {more}"
 

@@ -42,17 +42,28 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     if task.kill is None and task.over_disk is not None:
         task_state = TaskState.FAILED
         reason = StatusReason.CONTAINER_LIMITATION_DISK
-        message = disk_message(task.over_disk) + (disk_remedy(task.over_disk) if is_job else "")
+        message = disk_message(task.over_disk)
+        if is_job:
+            message += disk_remedy(task.over_disk)
         limitation = disk_limitation(task.over_disk)
     if task.kill is not None and task.kill.failure_reason is not None:
         message += ", killed because it exceeded its maximum run time"
-        message += time_remedy(task.metadata.watch) if is_job else ""
+        if is_job:
+            message += time_remedy(task.metadata.watch)
     elif task.kill is not None and not task.kill.by_order:
         message += " because the agent was stopped"
     summary = event.summary
     if task.metadata.merges_stderr and event.last_output_line:
         summary = replace(summary, last_error_line=event.last_output_line)
-    end = Exit(task_state, reason, message, event.exit_code, event.signal, limitation, summary)
+    end = Exit(
+        state=task_state,
+        reason=reason,
+        message=message,
+        exit_code=event.exit_code,
+        signal=event.signal,
+        limitation=limitation,
+        summary=summary,
+    )
     return conclude(state, stamps, task, end)
 
 
@@ -75,7 +86,9 @@ def on_process_vanished(
     else:
         task_state = TaskState.FAILED
         reason = StatusReason.EXECUTOR_TERMINATED
-    return finish_task(state, stamps, task, task_state, reason, _VANISH_MESSAGES[event.reason])
+    return finish_task(
+        state, stamps, task, task_state, reason=reason, message=_VANISH_MESSAGES[event.reason]
+    )
 
 
 def on_process_missing(
@@ -89,15 +102,14 @@ def on_process_missing(
         # It may have run: the launcher's records of starts do not survive a restart of the machine.
         vanished = ProcessVanished(event.key, event.fence, VanishReason.MACHINE_RESTARTED)
         return on_process_vanished(state, vanished, stamps)
-    was_killed = task.kill is not None and task.kill.by_order
-    return finish_task(
-        state,
-        stamps,
-        task,
-        TaskState.KILLED if was_killed else TaskState.DROPPED,
-        StatusReason.TASK_KILLED_DURING_LAUNCH if was_killed else StatusReason.AGENT_RESTARTED,
-        "The agent restarted before it started the task, so the task never ran",
-    )
+    if task.kill is not None and task.kill.by_order:
+        task_state = TaskState.KILLED
+        reason = StatusReason.TASK_KILLED_DURING_LAUNCH
+    else:
+        task_state = TaskState.DROPPED
+        reason = StatusReason.AGENT_RESTARTED
+    message = "The agent restarted before it started the task, so the task never ran"
+    return finish_task(state, stamps, task, task_state, reason=reason, message=message)
 
 
 _VANISH_MESSAGES: Final = {

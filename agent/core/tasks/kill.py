@@ -35,7 +35,9 @@ def on_kill_tasks(
             if task.metadata.executor_id is not None and task.phase in _DELIVERED:
                 effects += _ask_executor(state, task, kill.grace_ms, now_ms)
                 continue
-            grace_ms = grace_of(state, task) if kill.grace_ms is None else kill.grace_ms
+            grace_ms = kill.grace_ms
+            if grace_ms is None:
+                grace_ms = grace_of(state, task)
             effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=True)
     return effects
 
@@ -55,13 +57,17 @@ def kill_task(
         task.kill.due_ms = min(task.kill.due_ms, due_ms)
         task.kill.by_order = task.kill.by_order or by_order
     if task.phase is Phase.STARTING:
+        if not is_first:
+            return []
         # If its process starts anyway, `terminate_started` terminates it.
-        return [fx.CancelStart(task.key, task.fence)] if is_first else []
+        return [fx.CancelStart(task.key, task.fence)]
     if task.phase is Phase.UPLOADING:
         return [fx.LimitUpload(task.key, task.fence, grace_ms)]
     if task.phase is Phase.RECOVERING:
         return []  # `terminate_started` handles the process once it is found.
-    effects = [_terminate(task, task.kill)] if is_first else []
+    effects: list[fx.AgentEffect] = []
+    if is_first:
+        effects.append(_terminate(task, task.kill))
     return effects + force_when_due(state, task, now_ms)
 
 
@@ -72,7 +78,7 @@ def revoke(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect
         return [fx.CancelStart(task.key, task.fence)]
     reason = StatusReason.TASK_KILLED_DURING_LAUNCH
     message = "Revoked before it was started"
-    return finish_task(state, stamps, task, TaskState.DROPPED, reason, message)
+    return finish_task(state, stamps, task, TaskState.DROPPED, reason=reason, message=message)
 
 
 def terminate_started(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentEffect]:
@@ -102,19 +108,22 @@ def _terminate(task: Task, kill: Kill) -> fx.AgentEffect:
 def _kill_unstarted(
     state: AgentState, task: Task, stamps: Stamps, by_order: bool
 ) -> list[fx.AgentEffect]:
-    return finish_task(
-        state,
-        stamps,
-        task,
-        TaskState.KILLED if by_order else TaskState.DROPPED,
-        StatusReason.TASK_KILLED_DURING_LAUNCH if by_order else StatusReason.AGENT_RESTARTED,
-        "Killed before it was started" if by_order else "The agent was stopped",
-    )
+    if by_order:
+        task_state = TaskState.KILLED
+        reason = StatusReason.TASK_KILLED_DURING_LAUNCH
+        message = "Killed before it was started"
+    else:
+        task_state = TaskState.DROPPED
+        reason = StatusReason.AGENT_RESTARTED
+        message = "The agent was stopped"
+    return finish_task(state, stamps, task, task_state, reason=reason, message=message)
 
 
 def grace_of(state: AgentState, task: Task) -> int:
-    own_ms = task.metadata.kill_grace_ms
-    return state.rules.kill_grace_ms if own_ms is None else own_ms
+    requested_ms = task.metadata.kill_grace_ms
+    if requested_ms is None:
+        return state.rules.kill_grace_ms
+    return requested_ms
 
 
 def _ask_executor(

@@ -148,7 +148,9 @@ def send_ready(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[fx
         ready += task.stream.next_to_send()
         state.timers.cancel(Timer(TimerKind.STARTING, task.key))
         _schedule_resend(state, task, now_ms)
-    return [agent_link.StatusReports(link.link_id, tuple(ready))] if ready else []
+    if not ready:
+        return []
+    return [agent_link.StatusReports(link.link_id, tuple(ready))]
 
 
 def resend_all(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
@@ -170,9 +172,11 @@ def on_reports_acknowledged(state: AgentState, order: ReportsTaken) -> list[fx.A
     acknowledged: list[bytes] = []
     for uuid in order.uuids:
         key = state.by_uuid.get(uuid)
-        update = state.tasks[key].stream.take(uuid) if key is not None else None
-        if update is None or key is None:
+        if key is None:
             continue  # Acknowledged before.
+        update = state.tasks[key].stream.take(uuid)
+        if update is None:
+            continue
         acknowledged.append(uuid)
         del state.by_uuid[uuid]
         if update.source is StatusSource.EXECUTOR:
@@ -239,7 +243,9 @@ def _send_again(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[f
         task.stream.rewind()
         ready += task.stream.next_to_send()
         _schedule_resend(state, task, now_ms)
-    return [agent_link.StatusReports(link.link_id, tuple(ready), again=True)] if ready else []
+    if not ready:
+        return []
+    return [agent_link.StatusReports(link.link_id, tuple(ready), again=True)]
 
 
 def _schedule_resend(state: AgentState, task: Task, now_ms: int) -> None:
@@ -334,12 +340,16 @@ def write_complete(state: AgentState, now_ms: int) -> list[AgentEffect]:
     due = [key for key, held in state.held_reports.items() if held.rounds >= ROUNDS_MAX]
     for held in state.held_reports.values():
         held.rounds += 1
-    return _write_held(state, due) if due else []
+    if not due:
+        return []
+    return _write_held(state, due)
 
 
 def write_deferred(state: AgentState) -> list[AgentEffect]:
     """Write the deferred records, unless a later batch has already included them."""
-    return [write(state, [])] if state.deferred else []
+    if not state.deferred:
+        return []
+    return [write(state, [])]
 
 
 def write_everything(state: AgentState) -> list[AgentEffect]:

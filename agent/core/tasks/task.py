@@ -42,7 +42,9 @@ class UpdateStream:
     @property
     def settled(self) -> int:
         """All reports up to this sequence number are acknowledged."""
-        return self.unacknowledged[0].sequence - 1 if self.unacknowledged else self.made
+        if self.unacknowledged:
+            return self.unacknowledged[0].sequence - 1
+        return self.made
 
     def add(self, update: StatusUpdate) -> None:
         assert update.sequence == self.made + 1
@@ -90,8 +92,9 @@ class UpdateStream:
         before = self.statuses
         if before and before[-1].state is update.state:
             before = before[:-1]
-        bare = replace(update, data=b"") if update.data else update
-        self.statuses = (*before, bare)[-STATES_MAX:]
+        if update.data:
+            update = replace(update, data=b"")
+        self.statuses = (*before, update)[-STATES_MAX:]
 
 
 GroupName = tuple[FrameworkId, ExecutorId, int]

@@ -57,16 +57,24 @@ def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> li
     if event.error:
         failure = f"be uploaded to {plan.store}" if plan.store else "be checked"
         problems.append(f"its results could not {failure}: {event.error}")
-    upload = (Upload.FAILED if event.error else Upload.STORED) if plan.store else Upload.NONE
-    message = (", but " if has_succeeded else "; ").join([end.message, *problems[-1:]])
+    if not plan.store:
+        upload = Upload.NONE
+    elif event.error:
+        upload = Upload.FAILED
+    else:
+        upload = Upload.STORED
+    message = end.message
+    if problems:
+        separator = ", but " if has_succeeded else "; "
+        message += separator + problems[-1]
     end = replace(end, message=message, summary=replace(end.summary, upload=upload))
     if has_succeeded and problems:
         end = replace(end, state=TaskState.FAILED, reason=StatusReason.COMMAND_EXECUTOR_FAILED)
         if task.kill is not None and not event.missing:
-            killed = (TaskState.KILLED, None)
-            lost = (TaskState.LOST, StatusReason.AGENT_RESTARTED)
-            task_state, reason = killed if task.kill.by_order else lost
-            end = replace(end, state=task_state, reason=reason)
+            if task.kill.by_order:
+                end = replace(end, state=TaskState.KILLED, reason=None)
+            else:
+                end = replace(end, state=TaskState.LOST, reason=StatusReason.AGENT_RESTARTED)
     task.exit = None
     return _report(state, stamps, task, end)
 
