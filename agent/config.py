@@ -2,9 +2,11 @@
 
 import re
 import shlex
+from collections.abc import Callable
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from pathlib import Path
+from typing import Annotated
 
 from trimast.agent.core.limits import ImagePull, Isolation
 from trimast.agent.core.reconfiguration import Reconfiguration
@@ -14,6 +16,7 @@ from trimast.model.jobs.results import normalize_store
 from trimast.model.listen_policy import check_may_listen
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.specs import field_errors
+from trimast.process.settings import AtLeast, Between, OneOf, check_bounds
 
 RECONNECT = "reconnect"
 CLEANUP = "cleanup"
@@ -37,7 +40,7 @@ class AgentConfig:
     work_dir: Path
     """Directory for the agent's checkpoints and the sandboxes of its tasks. Each agent needs its
     own."""
-    disk_reserve_bytes: int = 64 * MIB
+    disk_reserve_bytes: Annotated[int, AtLeast(0)] = 64 * MIB
     """Free space in work_dir, in bytes, below which the agent rejects new tasks.
 
     It accepts them again once twice as much is free. 0 disables the check.
@@ -62,7 +65,7 @@ class AgentConfig:
     Every host that reaches the HTTP server can then read all sandboxes. Use this only in a trusted
     network.
     """
-    http_port: int = 5051
+    http_port: Annotated[int, Between(0, 65_535)] = 5051
     """Port of the HTTP server; 0 picks a free one."""
     hostname: str = ""
     """Name or address at which other machines reach this one. Empty: the machine's own host
@@ -77,7 +80,7 @@ class AgentConfig:
     resources: str = ""
     """Resources for tasks, like cpus:4;mem:8192;disk:10240;ports:[31000-32000], with memory and
     disk in MiB. Empty: those of the machine, less 1 GiB of memory and 5 GiB of disk."""
-    agents_on_machine: int = 1
+    agents_on_machine: Annotated[int, AtLeast(1)] = 1
     """Number of agents that share this machine, used if `resources` is empty.
 
     Each offers its share of the memory, disk and cores, with at least one core. At least 1.
@@ -96,85 +99,85 @@ class AgentConfig:
     """Let tasks open GPUs that are assigned to other tasks, for monitoring or peer-to-peer
     transfers. By default the kernel denies this if the agent runs as root.
     """
-    gpu_check_ms: int = 10_000
+    gpu_check_ms: Annotated[int, AtLeast(0)] = 10_000
     """Interval between GPU health checks, in milliseconds.
 
     GPUs that are missing or report errors get no new tasks. 0 disables the checks.
     """
     attributes: str = ""
     """Attributes of the machine that frameworks can select it by, like rack:r1;generation:3."""
-    recover: str = RECONNECT
+    recover: Annotated[str, OneOf(RECONNECT, CLEANUP)] = RECONNECT
     """What to do with tasks that are still running after an agent restart. reconnect: manage
     them again. cleanup: terminate them, report that to the master, and exit.
     """
-    reconfiguration: str = Reconfiguration.ADDITIVE.value
+    reconfiguration: Annotated[str, OneOf(*Reconfiguration)] = Reconfiguration.ADDITIVE.value
     """Which changes of resources and attributes are allowed while tasks run. equal: none. additive:
     more resources and new attributes. any: all."""
-    kill_grace_ms: int = 3_000
+    kill_grace_ms: Annotated[int, AtLeast(0)] = 3_000
     """Time between SIGTERM and SIGKILL when a task is killed, in milliseconds.
 
     Tasks and kill requests can override it. Jobs have their own `kill_grace`.
     """
-    link_timeout_ms: int = 10_000
+    link_timeout_ms: Annotated[int, AtLeast(100)] = 10_000
     """How long the agent waits for a new master to register it before it tries again, in
     milliseconds. At least 100."""
-    resend_first_ms: int = 10_000
+    resend_first_ms: Annotated[int, AtLeast(1)] = 10_000
     """Time after which an unacknowledged status report is resent, in milliseconds.
 
     It doubles with each attempt.
     """
     resend_max_ms: int = 600_000
     """Longest time between two attempts to send a report, in milliseconds."""
-    stop_flush_ms: int = 2_000
+    stop_flush_ms: Annotated[int, AtLeast(0)] = 2_000
     """How long a stopping agent waits for a master to acknowledge its last reports, in
     milliseconds."""
-    executor_registration_ms: int = 300_000
+    executor_registration_ms: Annotated[int, AtLeast(1)] = 300_000
     """Time within which a new executor must subscribe before it is killed, in milliseconds.
 
     On a busy machine, a Python program may need minutes to start.
     """
-    executor_reregistration_ms: int = 60_000
+    executor_reregistration_ms: Annotated[int, AtLeast(1)] = 60_000
     """Time within which executors must subscribe again after a restart of the agent, in
     milliseconds."""
-    executor_shutdown_grace_ms: int = 5_000
+    executor_shutdown_grace_ms: Annotated[int, AtLeast(0)] = 5_000
     """Time between asking an executor to shut down and killing it, in milliseconds. Executors can
     set their own."""
-    executor_idle_ms: int = 60_000
+    executor_idle_ms: Annotated[int, AtLeast(0)] = 60_000
     """Time without tasks after which an executor is shut down, in milliseconds."""
     executor_token: bool = True
     """Require executors to send the token from their environment, unless they connect as the
     Unix user they run as. Without this, every client of the HTTP port can act as any executor.
     """
-    ended_max: int = 10_000
+    ended_max: Annotated[int, AtLeast(1)] = 10_000
     """Number of finished tasks that the agent remembers, so that a delayed order cannot start
     them again.
     """
-    sandboxes_max: int = 10_000
+    sandboxes_max: Annotated[int, AtLeast(0)] = 10_000
     """Number of sandboxes of finished tasks to keep, besides those of unfinished jobs.
 
     The user with the most sandboxes loses the oldest.
     """
-    sandbox_age_max_ms: int = 7 * 24 * 60 * 60 * 1000
+    sandbox_age_max_ms: Annotated[int, AtLeast(0)] = 7 * 24 * 60 * 60 * 1000
     """Maximum time to keep the sandbox of a finished task, in milliseconds. The default is a
     week.
     """
-    gc_disk_headroom: float = 0.1
+    gc_disk_headroom: Annotated[float, Between(0, 1)] = 0.1
     """Fraction of the disk to keep free by deleting from sandboxes of finished tasks, from 0 to 1.
 
     It applies to the space that is free or held by those sandboxes, not to what others use.
     """
     enforce_container_disk_quota: bool = False
     """Kill tasks whose sandbox exceeds the disk space that they requested."""
-    sandbox_bytes_max: int = 0
+    sandbox_bytes_max: Annotated[int, AtLeast(0)] = 0
     """Sandbox size limit for tasks that request less disk than this, in bytes.
 
     Tasks that exceed it are killed. 0: no limit. `trimast join` sets 10 GiB.
     """
-    container_disk_watch_interval_ms: int = 15_000
+    container_disk_watch_interval_ms: Annotated[int, AtLeast(100)] = 15_000
     """Interval between sandbox size measurements for enforce_container_disk_quota and
     sandbox_bytes_max, in milliseconds.
     """
-    allow_exec: str = ONLY_ON_LOOPBACK
+    allow_exec: Annotated[str, OneOf(ONLY_ON_LOOPBACK, ALWAYS, NEVER)] = ONLY_ON_LOOPBACK
     """When `trimast task exec` may run commands in tasks: always, never, or loopback, which
     means only if http_host is a loopback address or users authenticate with certificates.
     """
@@ -182,14 +185,14 @@ class AgentConfig:
     """Local users, by name or uid, that may connect to the agent over loopback in addition to
     root and the agent's own user. The agent also trusts masters that these users run.
     """
-    log_bytes_max: int = 10 * MIB
+    log_bytes_max: Annotated[int, AtLeast(65_536)] = 10 * MIB
     """Size in bytes beyond which the stdout and stderr files of a task are rotated. At least
     65536."""
-    log_files_max: int = 5
+    log_files_max: Annotated[int, AtLeast(0)] = 5
     """Number of rotated files to keep per stream, of which stdout.rotated.1 is the newest."""
-    journal_bytes_max: int = 4 * 1024 * 1024
+    journal_bytes_max: Annotated[int, AtLeast(65_536)] = 4 * 1024 * 1024
     """Size in bytes beyond which the checkpoint journal is compacted. At least 65536."""
-    isolation: str = Isolation.AUTO.value
+    isolation: Annotated[str, OneOf(*Isolation)] = Isolation.AUTO.value
     """How tasks are limited to their resources. cgroup: by cgroup v2 or v1. process: not at all.
     auto: by cgroups if the agent may use them."""
     cgroups_root: str = "trimast"
@@ -199,12 +202,12 @@ class AgentConfig:
 
     Tasks that set their own limit keep it.
     """
-    job_memory_limit_mib: int = 0
+    job_memory_limit_mib: Annotated[int, AtLeast(0)] = 0
     """Memory limit for the tasks of jobs that name neither `memory` nor `memory_limit`, in MiB.
 
     0: they may use what the machine has left, and are killed first when it has none.
     """
-    pids_max: int = 4_096
+    pids_max: Annotated[int, AtLeast(0)] = 4_096
     """Number of processes and threads that a task may have; 0: unlimited."""
     share_dev_shm: bool = False
     """Let tasks use the machine's /dev/shm, which they need to share memory with other tasks or
@@ -238,25 +241,25 @@ class AgentConfig:
     unprivileged on the host. Requires --task-uids; no other account may use this range. Empty:
     containers run with their owner's uid.
     """
-    task_capabilities: str = USUAL
+    task_capabilities: Annotated[str, OneOf(USUAL, ALL)] = USUAL
     """Linux capabilities of tasks that run as root. usual: podman's default set for containers.
     all: the agent's capabilities. A task can choose its own.
     """
     allow_new_privileges: bool = False
     """Let setuid programs like sudo work in tasks."""
-    fetcher_bytes_max: int = 4096 * MIB
+    fetcher_bytes_max: Annotated[int, AtLeast(1)] = 4096 * MIB
     """Largest file that a task may fetch, in bytes."""
-    fetcher_unpacked_bytes_max: int = 16_384 * MIB
+    fetcher_unpacked_bytes_max: Annotated[int, AtLeast(1)] = 16_384 * MIB
     """Largest total size of the files in a fetched archive, in bytes."""
-    fetcher_entries_max: int = 100_000
+    fetcher_entries_max: Annotated[int, AtLeast(1)] = 100_000
     """Largest number of files, directories and links in a fetched archive."""
-    fetcher_stall_ms: int = 60_000
+    fetcher_stall_ms: Annotated[int, AtLeast(1)] = 60_000
     """Time without data from a server after which a download and its task fail, in milliseconds."""
-    fetcher_timeout_ms: int = 900_000
+    fetcher_timeout_ms: Annotated[int, AtLeast(1)] = 900_000
     """Time limit for fetching all URIs of a task, in milliseconds."""
-    fetcher_parallel_max: int = 32
+    fetcher_parallel_max: Annotated[int, AtLeast(1)] = 32
     """Maximum number of tasks whose URIs are fetched concurrently. One user gets half."""
-    fetcher_cache_bytes_max: int = 2048 * MIB
+    fetcher_cache_bytes_max: Annotated[int, AtLeast(0)] = 2048 * MIB
     """Size of the cache for fetched files, in bytes. The least recently used files are removed
     first."""
     fetcher_file_roots: tuple[str, ...] = ()
@@ -271,7 +274,7 @@ class AgentConfig:
     Empty: all buckets that the agent has credentials for. Only tasks that run as the agent's own
     user, and without an image, can then name a directory.
     """
-    upload_timeout_ms: int = 60_000
+    upload_timeout_ms: Annotated[int, AtLeast(1)] = 60_000
     """Time without progress after which an upload of results and its attempt fail."""
     podman: str = "podman"
     """The podman program, which runs tasks with an image: a path, or a name to search for in PATH.
@@ -287,20 +290,20 @@ class AgentConfig:
     optionally restricted to one value, like group-add=audio. For volumes, the value is the
     volume name: volume=models. Empty: none.
     """
-    podman_start_timeout_ms: int = 60_000
+    podman_start_timeout_ms: Annotated[int, AtLeast(1)] = 60_000
     """Time limit for starting a container after its image was pulled, in milliseconds."""
-    image_pull: str = ImagePull.IF_NOT_PRESENT.value
+    image_pull: Annotated[str, OneOf(*ImagePull)] = ImagePull.IF_NOT_PRESENT.value
     """When images are pulled: if-not-present, always or never. With if-not-present, a task can
     still ask for a new pull."""
     image_auth_dir: Path | None = None
     """Directory with the registry credentials of single users, in files named USER.json as
     `podman login --authfile` writes them. Other users pull with the agent's own credentials."""
-    image_pull_timeout_ms: int = 900_000
+    image_pull_timeout_ms: Annotated[int, AtLeast(1)] = 900_000
     """Time limit for pulling an image, in milliseconds."""
     volume_host_roots: tuple[str, ...] = ()
     """Directories of this machine that containers may mount, with everything below them. Every task
     can mount them. Empty: none."""
-    user_calls_max: int = 100
+    user_calls_max: Annotated[int, AtLeast(1)] = 100
     """Maximum number of concurrent HTTP requests per user, except for operators.
 
     Applies only with certificates.
@@ -308,7 +311,7 @@ class AgentConfig:
     ready_file: Path | None = None
     """File that the agent writes when it is ready, and again when a master has registered it: JSON
     with its id (null until then), HTTP address and pid."""
-    log_level: str = "info"
+    log_level: Annotated[str, OneOf(*LOG_LEVELS)] = "info"
     """Lowest level of log messages to write: debug, info, warning or error."""
     log_json: bool = False
     """Write the log as one JSON object per line."""
@@ -322,7 +325,9 @@ class AgentConfig:
     @property
     def gpus_offered(self) -> int:
         """The number of GPUs in `resources`, rounded up. Raises ValueError."""
-        milli = resources_from_text(self.resources).scalar_milli("gpus") if self.resources else 0
+        if not self.resources:
+            return 0
+        milli = resources_from_text(self.resources).scalar_milli("gpus")
         return -(-milli // 1_000)
 
     @property
@@ -339,115 +344,57 @@ class AgentConfig:
 
     def __post_init__(self) -> None:
         """Raise ValueError, naming the setting and its valid values, if a setting is invalid."""
+        check_bounds(self)
+        AtLeast(self.resend_first_ms).check("resend_max_ms", self.resend_max_ms)
+        self._check_network()
+        self._check_resources()
+        self._check_task_settings()
+
+    def _check_network(self) -> None:
         if not self.masters:
             raise ValueError("masters must contain at least one address, like 127.0.0.1:5052")
         for address in self.masters:
-            try:
-                split_host_port(address)
-            except ValueError as error:
-                raise ValueError(f"masters: {error}") from None
+            _check_syntax("masters", address, split_host_port)
         if self.identity is not None and self.open:
             raise ValueError("identity and open cannot be combined: remove one of them")
         check_may_listen(
             "http_host", self.http_host, is_open=self.open or self.identity is not None
         )
-        if not 0 <= self.http_port < 65_536:
-            raise ValueError(f"http_port must be between 0 and 65535, not {self.http_port}")
-        resources_from_text(f"ports:[{self.ports}]")
-        _ = self.client_uids, self.client_image_uids
+        check_origins("jsonp_origins", self.jsonp_origins)
         try:
             bridge = IPv4Network(self.bridge_subnet)
         except ValueError as error:
             raise ValueError(f"bridge_subnet must be like {BRIDGE_SUBNET}: {error}") from None
         if bridge.prefixlen > BRIDGE_PREFIX_MAX:
             raise ValueError(f"bridge_subnet must have at least 6 free addresses, not {bridge}")
-        if self.reconfiguration not in set(Reconfiguration):
-            names = ", ".join(Reconfiguration)
-            raise ValueError(
-                f"reconfiguration must be one of {names}, not {self.reconfiguration!r}"
-            )
-        if self.recover not in {RECONNECT, CLEANUP}:
-            raise ValueError(f"recover must be {RECONNECT} or {CLEANUP}, not {self.recover!r}")
-        if self.isolation not in set(Isolation):
-            names = ", ".join(Isolation)
-            raise ValueError(f"isolation must be one of {names}, not {self.isolation!r}")
-        if not re.fullmatch(r"\w[\w.-]*(/\w[\w.-]*)*", self.cgroups_root, re.ASCII):
-            raise ValueError(
-                f"cgroups_root must be names like trimast or a/b, not {self.cgroups_root!r}"
-            )
-        if self.log_level not in LOG_LEVELS:
-            raise ValueError(f"log_level must be one of {', '.join(LOG_LEVELS)}")
-        if self.allow_exec not in {ONLY_ON_LOOPBACK, ALWAYS, NEVER}:
-            raise ValueError(
-                f"allow_exec must be {ONLY_ON_LOOPBACK}, {ALWAYS} or {NEVER},"
-                f" not {self.allow_exec!r}"
-            )
-        if self.task_capabilities not in {USUAL, ALL}:
-            raise ValueError(
-                f"task_capabilities must be {USUAL} or {ALL}, not {self.task_capabilities!r}"
-            )
-        if not 0 <= self.gc_disk_headroom <= 1:
-            raise ValueError(f"gc_disk_headroom must be from 0 to 1, not {self.gc_disk_headroom}")
-        _ = self.store_urls  # Raises if one is invalid.
-        for name in ("fetcher_file_roots", "volume_host_roots"):
-            for root in getattr(self, name):
-                if not root.startswith("/"):
-                    raise ValueError(f"{name} must be absolute paths, not {root!r}")
-        if self.image_pull not in set(ImagePull):
-            names = ", ".join(ImagePull)
-            raise ValueError(f"image_pull must be one of {names}, not {self.image_pull!r}")
-        _check_syntax("podman_args", self.podman_args, shlex.split)
-        _check_syntax("podman_run_args", self.podman_run_args, shlex.split)
+
+    def _check_resources(self) -> None:
+        resources_from_text(f"ports:[{self.ports}]")
         _check_syntax("resources", self.resources, resources_from_text)
         _check_syntax("attributes", self.attributes, attributes_from_text)
         if not re.fullmatch(r"auto|none|\d+(,\d+)*", self.gpus, re.ASCII):
             raise ValueError(f"gpus must be auto, none, or numbers like 0,2, not {self.gpus!r}")
         if self.gpus[0].isdigit() and self.gpus_offered > len(set(self.gpus.split(","))):
             raise ValueError(f"gpus lists fewer devices ({self.gpus}) than resources declares")
-        check_origins("jsonp_origins", self.jsonp_origins)
-        for name, minimum in (
-            ("agents_on_machine", 1),
-            ("gpu_check_ms", 0),
-            ("user_calls_max", 1),
-            ("disk_reserve_bytes", 0),
-            ("kill_grace_ms", 0),
-            ("link_timeout_ms", 100),
-            ("resend_first_ms", 1),
-            ("resend_max_ms", self.resend_first_ms),
-            ("stop_flush_ms", 0),
-            ("executor_registration_ms", 1),
-            ("executor_reregistration_ms", 1),
-            ("executor_shutdown_grace_ms", 0),
-            ("executor_idle_ms", 0),
-            ("ended_max", 1),
-            ("job_memory_limit_mib", 0),
-            ("pids_max", 0),
-            ("sandboxes_max", 0),
-            ("sandbox_age_max_ms", 0),
-            ("sandbox_bytes_max", 0),
-            ("container_disk_watch_interval_ms", 100),
-            ("log_bytes_max", 65_536),
-            ("log_files_max", 0),
-            ("journal_bytes_max", 65_536),
-            ("fetcher_bytes_max", 1),
-            ("fetcher_unpacked_bytes_max", 1),
-            ("fetcher_entries_max", 1),
-            ("fetcher_stall_ms", 1),
-            ("upload_timeout_ms", 1),
-            ("fetcher_timeout_ms", 1),
-            ("fetcher_parallel_max", 1),
-            ("fetcher_cache_bytes_max", 0),
-            ("podman_start_timeout_ms", 1),
-            ("image_pull_timeout_ms", 1),
-        ):
-            if getattr(self, name) < minimum:
-                raise ValueError(f"{name} must be at least {minimum}, not {getattr(self, name)}")
+
+    def _check_task_settings(self) -> None:
+        # These properties raise if their setting is invalid.
+        _ = self.client_uids, self.client_image_uids, self.store_urls
+        if not re.fullmatch(r"\w[\w.-]*(/\w[\w.-]*)*", self.cgroups_root, re.ASCII):
+            raise ValueError(
+                f"cgroups_root must be names like trimast or a/b, not {self.cgroups_root!r}"
+            )
+        for name in ("fetcher_file_roots", "volume_host_roots"):
+            for root in getattr(self, name):
+                if not root.startswith("/"):
+                    raise ValueError(f"{name} must be absolute paths, not {root!r}")
+        _check_syntax("podman_args", self.podman_args, shlex.split)
+        _check_syntax("podman_run_args", self.podman_run_args, shlex.split)
 
 
-def _check_syntax(name: str, text: str, read: object) -> None:
-    assert callable(read)
+def _check_syntax(name: str, text: str, parse: Callable[[str], object]) -> None:
     try:
-        read(text)
+        parse(text)
     except ValueError as error:
         raise ValueError(f"{name}: {error}") from error
 

@@ -23,6 +23,56 @@ TABLES: Final = ("master", "agent")
 ConfigT = TypeVar("ConfigT")
 
 
+@dataclasses.dataclass(frozen=True, slots=True)
+class AtLeast:
+    """The lowest valid value of a setting, as in `retries: Annotated[int, AtLeast(0)]`."""
+
+    minimum: int
+
+    def check(self, name: str, value: float) -> None:
+        if value < self.minimum:
+            raise ValueError(f"{name} must be at least {self.minimum}, not {value}")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Between:
+    """The lowest and the highest valid value of a setting."""
+
+    minimum: int
+    maximum: int
+
+    def check(self, name: str, value: float) -> None:
+        if not self.minimum <= value <= self.maximum:
+            raise ValueError(
+                f"{name} must be between {self.minimum} and {self.maximum}, not {value}"
+            )
+
+
+class OneOf:
+    """The valid values of a setting."""
+
+    def __init__(self, *choices: str) -> None:
+        self._choices = choices
+
+    def check(self, name: str, value: str) -> None:
+        if value in self._choices:
+            return
+        if len(self._choices) == 2:
+            expected = " or ".join(self._choices)
+        else:
+            expected = "one of " + ", ".join(self._choices)
+        raise ValueError(f"{name} must be {expected}, not {value!r}")
+
+
+def check_bounds(config: object) -> None:
+    """Raise ValueError if a field violates the `AtLeast`, `Between` or `OneOf` in its type."""
+    for name, hint in typing.get_type_hints(type(config), include_extras=True).items():
+        if typing.get_origin(hint) is typing.Annotated:
+            _, *bounds = typing.get_args(hint)
+            for bound in bounds:
+                bound.check(name, getattr(config, name))
+
+
 class StringList(click.ParamType[tuple[str, ...]]):
     """`a,b,c` on the command line, or a list of strings in a file."""
 
@@ -89,9 +139,13 @@ def _option(field: "dataclasses.Field[Any]", hint: Any, about: str) -> click.Opt
         default = field.default_factory()
     is_required = default is dataclasses.MISSING
     # click treats None as a default, too.
-    given: dict[str, Any] = {} if is_required else {"default": default}
+    given: dict[str, Any] = {}
+    if not is_required:
+        given["default"] = default
+    if hint is bool:
+        flag = f"{flag}/--no-{flag[2:]}"
     return click.Option(
-        [f"{flag}/--no-{flag[2:]}" if hint is bool else flag, field.name],
+        [flag, field.name],
         type=_click_type(hint),
         required=is_required,
         show_default=not is_required and default not in (None, "", ()),
@@ -106,7 +160,9 @@ def _click_type(hint: Any) -> Any:
     hint = _without_none(hint)
     if typing.get_origin(hint) is tuple:
         return StringList()
-    return click.Path(path_type=Path) if hint is Path else hint
+    if hint is Path:
+        return click.Path(path_type=Path)
+    return hint
 
 
 def _without_none(hint: Any) -> Any:
@@ -128,21 +184,24 @@ def _read_file(ctx: click.Context, path: Path | None, name: str, hints: Mapping[
         document = tomllib.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError) as error:
         raise click.UsageError(f"{path} cannot be read: {error}") from error
-    own = document.get(name, {})
-    if not isinstance(own, dict):
+    table = document.get(name, {})
+    if not isinstance(table, dict):
         raise click.UsageError(f"{path}: {name} must be a table, [{name}]")
     shared = {key: value for key, value in document.items() if key not in TABLES}
-    for where, values in ((f"{path}", shared), (f"{path}: [{name}]", own)):
+    for where, values in ((f"{path}", shared), (f"{path}: [{name}]", table)):
         for key, value in values.items():
             if key not in hints:
                 _refuse_unknown(where, key, hints)
             _check_type(where, key, value, _without_none(hints[key]))
-    ctx.default_map = {**shared, **own}
+    ctx.default_map = {**shared, **table}
 
 
 def _refuse_unknown(where: str, key: str, hints: Mapping[str, Any]) -> NoReturn:
     close = get_close_matches(key.replace("-", "_"), hints, n=1)
-    hint = f"did you mean {close[0]}?" if close else f"valid settings: {', '.join(sorted(hints))}"
+    if close:
+        hint = f"did you mean {close[0]}?"
+    else:
+        hint = f"valid settings: {', '.join(sorted(hints))}"
     raise click.UsageError(f"{where}: unknown setting {key!r}; {hint}")
 
 
@@ -153,10 +212,12 @@ def _check_type(where: str, key: str, value: Any, kind: Any) -> None:
     elif kind is bool:
         is_valid = isinstance(value, bool)
         what = "true or false"
-    elif kind in {int, float}:
-        numbers = int if kind is int else (int, float)
-        is_valid = isinstance(value, numbers) and not isinstance(value, bool)
-        what = "an integer" if kind is int else "a number"
+    elif kind is int:
+        is_valid = isinstance(value, int) and not isinstance(value, bool)
+        what = "an integer"
+    elif kind is float:
+        is_valid = isinstance(value, int | float) and not isinstance(value, bool)
+        what = "a number"
     else:
         is_valid = isinstance(value, str)
         what = "a quoted string"
