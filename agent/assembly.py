@@ -8,6 +8,7 @@ from typing import Final
 
 import structlog
 from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
 
 from trimast.agent.auth.guard import AgentAccess
 from trimast.agent.config import CLEANUP, AgentConfig
@@ -151,13 +152,29 @@ class RunningAgent:
         self._link = MasterLink(
             finder, random=random, submit=self._on_link_event, sample=lambda: self._sampler.sample()
         )
+        self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
+        disk_limits = DiskLimits(config.enforce_container_disk_quota, config.sandbox_bytes_max)
+
+        # Each step uses components that the steps before it have created.
+        self._assemble_sandboxes(registry, finder, disk_limits)
+        self._assemble_runtime(registry)
+        self._assemble_core(stamps, disk_limits)
+        self._assemble_http_servers(registry, finder)
+        self._loop_watch = LoopWatch(registry, period_s=LOOP_WATCH_S)
+        self._systemd = SystemdNotify()
+
+    def _assemble_sandboxes(
+        self, registry: CollectorRegistry, finder: LeaderFinder, disk_limits: DiskLimits
+    ) -> None:
+        """Create the components that fill, measure and delete sandboxes."""
+        config = self._config
+        work_dir = self._work_dir
         self._disk_space = DiskSpaceMonitor(
             work_dir.path,
             reserve_bytes=config.disk_reserve_bytes,
             on_change=self._on_disk_space_changed,
             registry=registry,
         )
-        self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
         self._sandboxes = Sandboxes(
             work_dir.sandboxes,
             needs_recovery=True,
@@ -171,7 +188,6 @@ class RunningAgent:
             files_max=config.log_files_max,
             registry=registry,
         )
-        disk_limits = DiskLimits(config.enforce_container_disk_quota, config.sandbox_bytes_max)
         self._disk = DiskWatch(
             self._state,
             self._sandboxes,
@@ -185,10 +201,11 @@ class RunningAgent:
             fetch_rules(config),
             FetchMetrics(registry),
             lambda sha256: read_content(
-                lambda: {a: finder.channel(a) for a in finder.addresses}, sha256
+                lambda: {address: finder.channel(address) for address in finder.addresses}, sha256
             ),
         )
-        reserve = Size(config.disk_reserve_bytes, FREE_INODES_MIN * bool(config.disk_reserve_bytes))
+        reserve_inodes = FREE_INODES_MIN if config.disk_reserve_bytes else 0
+        reserve = Size(config.disk_reserve_bytes, reserve_inodes)
         self._collector = Collector(
             self._sandboxes,
             Limits(
@@ -199,6 +216,11 @@ class RunningAgent:
             is_full=self._disk_space.is_short,
             shrink_cache=self._fetcher.shrink_cache,
         )
+
+    def _assemble_runtime(self, registry: CollectorRegistry) -> None:
+        """Create the components that run tasks, probe them and upload their results."""
+        config = self._config
+        work_dir = self._work_dir
         accounts = ClusterAccounts(work_dir.path / "meta", self._access.accounts)
         self._volumes = Volumes(work_dir.volumes, self.submit, accounts.find_former_uids)
         self._containerizer = LauncherContainerizer(
@@ -211,14 +233,13 @@ class RunningAgent:
             podman=podman_rules(config),
         )
         registry.register(LauncherMetrics(self._containerizer.link))
-        self._loop_watch = LoopWatch(registry, period_s=LOOP_WATCH_S)
-        self._systemd = SystemdNotify()
         self._usage = UsageMetrics(self._has_cgroups)
         registry.register(self._usage)
         self._executors = ExecutorStreams()
         exec_processes = self._containerizer.exec_processes
-        metrics = self._metrics
-        self._prober = Prober(self._sandboxes, exec_processes, self.submit, metrics.count_probe)
+        self._prober = Prober(
+            self._sandboxes, exec_processes, self.submit, self._metrics.count_probe
+        )
         self._uploader = Uploader(
             self.submit,
             stores=config.store_urls,
@@ -226,20 +247,23 @@ class RunningAgent:
             rotation=self._logs.lock,
             registry=registry,
         )
-        self._checkpoints = JournalWriter(
-            work_dir.journal,
-            bytes_max=config.journal_bytes_max,
+
+    def _assemble_core(self, stamps: RealStamps, disk_limits: DiskLimits) -> None:
+        """Create the journal, and connect the core to the components that perform its effects."""
+        self._journal = JournalWriter(
+            self._work_dir.journal,
+            bytes_max=self._config.journal_bytes_max,
             all_records=lambda: records_of(self._state),
             on_written=self._on_written,
         )
         components = list_components(
-            work_dir, self._checkpoints, self._containerizer, self._disk_space.is_short
+            self._work_dir, self._journal, self._containerizer, self._disk_space.is_short
         )
         self._stall_monitor = StallMonitor(components, self.submit)
         self._performer = EffectPerformer(
             self._state,
             link=self._link,
-            checkpoints=self._checkpoints,
+            checkpoints=self._journal,
             containerizer=self._containerizer,
             sandboxes=self._sandboxes,
             metrics=self._metrics,
@@ -260,9 +284,14 @@ class RunningAgent:
             failed=self._on_core_failed,
         )
 
+    def _assemble_http_servers(self, registry: CollectorRegistry, finder: LeaderFinder) -> None:
+        config = self._config
         app = new_application()
         identity = self._access.identity
-        add_metrics_route(app, registry, dict if identity is None else identity.expiry_times)
+        if identity is None:
+            add_metrics_route(app, registry)
+        else:
+            add_metrics_route(app, registry, identity.expiry_times)
         add_recent_log_route(app)
         wait_for_recovery(app, self._sandboxes)
         executor_api = add_routes(
@@ -270,19 +299,18 @@ class RunningAgent:
             self._state,
             config,
             access=self._access,
-            work_dir=work_dir.path,
+            work_dir=self._work_dir.path,
             masters=lambda: finder.addresses,
             leader_host=lambda: self._link.leader_host,
             containerizer=self._containerizer,
             sandboxes=self._sandboxes,
             logs=self._logs,
             explain_deletion=self._collector.deletions.explain,
-            metrics=metrics,
+            metrics=self._metrics,
             registry=registry,
             executors=self._executors,
             submit=self.submit,
         )
-        identity = self._access.identity
         connections_max = http_connections_max()
         self._http = HttpServer(
             app,
@@ -385,7 +413,7 @@ class RunningAgent:
         self._uploader.close()
         await self._fetcher.close()
         self._volumes.close()
-        await self._checkpoints.close()
+        await self._journal.close()
         self._collector.close()
         self._logs.close()
         await self._prober.close()
@@ -401,24 +429,24 @@ class RunningAgent:
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:
         may_start_again = self._failures.add(tasks_of(event, self._state))
         is_stopping = isinstance(event, ev.StopRequested) or self._state.stopping is not None
-        handle_failure = (
-            self._after_failure if may_start_again and not is_stopping else abort_after_failure
-        )
-        handle_failure(event, error)
+        if may_start_again and not is_stopping:
+            self._after_failure(event, error)
+        else:
+            abort_after_failure(event, error)
 
     def _on_link_event(self, event: LinkEvent) -> None:
-        order = event.order if isinstance(event, ev.OrderReceived) else None
+        if not isinstance(event, ev.OrderReceived):
+            self.submit(event)
+            return
+        order: ev.Order | None = event.order
         if isinstance(order, ev.UnreadableOrder):
             order = order.rest
         if isinstance(order, ev.RunTasks):
             self._access.record_owners(order.tasks)
             # The disk may have filled up since the last check.
             self._disk_space.check()
-        if isinstance(event, ev.OrderReceived):
-            for part in split_suspect_order(event.order, self._failures.suspects):
-                self.submit(replace(event, order=part))
-        else:
-            self.submit(event)
+        for part in split_suspect_order(event.order, self._failures.suspects):
+            self.submit(replace(event, order=part))
 
     def _on_disk_space_changed(self, event: ev.DiskSpaceChanged) -> None:
         self._collector.wake()

@@ -44,6 +44,17 @@ _EXPECTED_REFUSALS = {
 }
 """A new leader repeats orders after a failover, so these refusals are normal."""
 
+_ProcessEffect = (
+    fx.StartProcess
+    | fx.CancelStart
+    | fx.FindProcess
+    | fx.TerminateProcess
+    | fx.KillProcess
+    | fx.PauseProcess
+    | fx.ResizeProcess
+)
+_LogEffect = LogExecutorEvent | LogTaskRecovered | LogTaskFinished | LogReportsAcknowledged
+
 
 class EffectPerformer:
     """Executes the effects of the agent's core.
@@ -73,7 +84,7 @@ class EffectPerformer:
     ) -> None:
         self._state = state
         self._link = link
-        self._checkpoints = checkpoints
+        self._journal = checkpoints
         self._containerizer = containerizer
         self._sandboxes = sandboxes
         self._metrics = metrics
@@ -89,7 +100,11 @@ class EffectPerformer:
     def perform(self, effect: fx.AgentEffect) -> None:
         match effect:
             case fx.WriteRecords():
-                self._checkpoints.append(effect.batch_id, effect.records)
+                self._journal.append(effect.batch_id, effect.records)
+            case fx.OpenLink():
+                self._link.open(effect.epoch_min)
+            case fx.CloseLink():
+                self._link.close(effect.link_id, effect.reason)
             case agent_link.StatusReports():
                 counter = self._metrics.resent if effect.again else self._metrics.sent
                 counter.inc(len(effect.reports))
@@ -98,10 +113,6 @@ class EffectPerformer:
                 if effect.link_id > 1:
                     self._metrics.reconnects.inc()
                 self._link.send(effect)
-            case fx.SaveAccessRules():
-                self._access.keep(effect.rules)
-            case fx.ReconcileVolumes():
-                self._volumes.reconcile(effect.volumes)
             case (
                 agent_link.Inventory()
                 | agent_link.DiskSpace()
@@ -114,6 +125,57 @@ class EffectPerformer:
                 | agent_link.VolumesDestroyed()
             ):
                 self._link.send(effect)
+            case fx.SaveAccessRules():
+                self._access.keep(effect.rules)
+            case fx.ReconcileVolumes():
+                self._volumes.reconcile(effect.volumes)
+            case (
+                fx.StartProcess()
+                | fx.CancelStart()
+                | fx.FindProcess()
+                | fx.TerminateProcess()
+                | fx.KillProcess()
+                | fx.PauseProcess()
+                | fx.ResizeProcess()
+            ):
+                self._control_process(effect)
+            case fx.UploadResults():
+                self._upload(effect)
+            case fx.LimitUpload():
+                self._uploader.limit(LaunchId(effect.key, effect.fence), effect.left_ms)
+            case RunProbe():
+                self._prober.start(effect)
+            case LinkVolumes():
+                sandbox_key = (effect.agent_id, effect.executor.process_key, effect.executor_fence)
+                self._volumes.link_soon(self._sandboxes.path(*sandbox_key), effect)
+            case SendToExecutor() | CloseExecutorStream():
+                self._executors.perform(effect)
+            case fx.ReleaseSandbox():
+                assert self._state.agent_id is not None
+                self._prober.cancel(LaunchId(effect.key, effect.fence))
+                self._containerizer.forget(effect.key, effect.fence)
+                self._sandboxes.release(
+                    self._state.agent_id, effect.key, effect.fence, is_stored=effect.is_stored
+                )
+            case RefuseOrder():
+                self._refuse(effect)
+            case (
+                LogExecutorEvent()
+                | LogTaskRecovered()
+                | LogTaskFinished()
+                | LogReportsAcknowledged()
+            ):
+                self._log_and_count(effect)
+            case LogRegistered():
+                self._announce_registration(effect)
+            case fx.ExitAgent():
+                log.info("agent_exiting", reason=effect.reason, exit_code=effect.exit_code)
+                self._on_end(effect.exit_code)
+            case _:
+                assert_never(effect)
+
+    def _control_process(self, effect: _ProcessEffect) -> None:
+        match effect:
             case fx.StartProcess():
                 if _is_logged(effect):
                     log.info("task_launched", **_log_fields(effect), user=effect.user)
@@ -136,17 +198,11 @@ class EffectPerformer:
                 self._containerizer.pause(effect.key, effect.fence, paused=effect.paused)
             case fx.ResizeProcess():
                 self._containerizer.resize(effect)
-            case fx.UploadResults():
-                self._upload(effect)
-            case fx.LimitUpload():
-                self._uploader.limit(LaunchId(effect.key, effect.fence), effect.left_ms)
-            case RunProbe():
-                self._prober.start(effect)
-            case LinkVolumes():
-                sandbox_key = (effect.agent_id, effect.executor.process_key, effect.executor_fence)
-                self._volumes.link_soon(self._sandboxes.path(*sandbox_key), effect)
-            case SendToExecutor() | CloseExecutorStream():
-                self._executors.perform(effect)
+            case _:
+                assert_never(effect)
+
+    def _log_and_count(self, effect: _LogEffect) -> None:
+        match effect:
             case LogExecutorEvent():
                 self._metrics.executors.labels(effect.what).inc()
                 log.info(f"executor_{effect.what}", **_log_fields(effect), reason=effect.reason)
@@ -167,35 +223,20 @@ class EffectPerformer:
                     self._metrics.memory_exceeded.inc()
             case LogReportsAcknowledged():
                 self._metrics.taken.inc(effect.reports)
-            case fx.ReleaseSandbox():
-                assert self._state.agent_id is not None
-                self._prober.cancel(LaunchId(effect.key, effect.fence))
-                self._containerizer.forget(effect.key, effect.fence)
-                self._sandboxes.release(
-                    self._state.agent_id, effect.key, effect.fence, is_stored=effect.is_stored
-                )
-            case RefuseOrder():
-                self._refuse(effect)
-            case fx.OpenLink():
-                self._link.open(effect.epoch_min)
-            case fx.CloseLink():
-                self._link.close(effect.link_id, effect.reason)
-            case LogRegistered():
-                log.info(
-                    "agent_registered",
-                    agent_id=effect.agent_id,
-                    master_id=effect.master_id,
-                    epoch=effect.epoch,
-                )
-                if effect.distrusted:
-                    remedy = f"an operator can allow it: trimast agent trust {effect.agent_id}"
-                    log.warning("claims_not_trusted", claims=effect.distrusted, remedy=remedy)
-                self._on_admitted(effect.distrusted)
-            case fx.ExitAgent():
-                log.info("agent_exiting", reason=effect.reason, exit_code=effect.exit_code)
-                self._on_end(effect.exit_code)
             case _:
                 assert_never(effect)
+
+    def _announce_registration(self, effect: LogRegistered) -> None:
+        log.info(
+            "agent_registered",
+            agent_id=effect.agent_id,
+            master_id=effect.master_id,
+            epoch=effect.epoch,
+        )
+        if effect.distrusted:
+            remedy = f"an operator can allow it: trimast agent trust {effect.agent_id}"
+            log.warning("claims_not_trusted", claims=effect.distrusted, remedy=remedy)
+        self._on_admitted(effect.distrusted)
 
     def _upload(self, order: fx.UploadResults) -> None:
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
@@ -206,8 +247,9 @@ class EffectPerformer:
 
     def _refuse(self, effect: RefuseOrder) -> None:
         self._metrics.refused.labels(effect.reason).inc()
-        key = effect.key
-        names = {} if key is None else {**key._asdict(), "fence": effect.fence}
+        names: dict[str, Any] = {}
+        if effect.key is not None:
+            names = {**effect.key._asdict(), "fence": effect.fence}
         if effect.detail:
             names["detail"] = effect.detail
         log_at_level = log.debug if effect.reason in _EXPECTED_REFUSALS else log.warning
