@@ -55,7 +55,8 @@ class FailureHistory:
         self._times_ms: list[int] = []
         try:
             stored = _DECODER.decode(path.read_bytes())
-            self.tasks, self.suspects = stored.tasks, stored.suspects
+            self.tasks = stored.tasks
+            self.suspects = stored.suspects
             self._times_ms = stored.times_ms
         except FileNotFoundError:
             return

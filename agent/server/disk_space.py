@@ -61,12 +61,14 @@ class DiskSpaceMonitor:
             return
         free_bytes = disk.f_bavail * disk.f_frsize
         self._free.set(free_bytes)
+        # A shortage ends only at twice the reserve, so that the state does not flap.
         factor = 2 if self._is_short else 1
         lacks_files = disk.f_files > 0 and disk.f_favail < factor * FREE_INODES_MIN
         is_short = lacks_files or free_bytes < factor * self._reserve_bytes
         if is_short != self._is_short:
             self._is_short = is_short
-            self._notify(free_bytes, disk.f_favail if lacks_files else None)
+            free_inodes = disk.f_favail if lacks_files else None
+            self._notify(free_bytes, free_inodes)
 
     async def run_checks(self) -> None:
         while True:

@@ -193,7 +193,9 @@ async def _read_command(request: web.Request) -> list[str]:
 
 def parse_command(document: Any) -> list[str]:
     """Return the command in a JSON request. Raises BadCommand."""
-    parts: Any = document.get("command") if isinstance(document, dict) else None
+    parts: Any = None
+    if isinstance(document, dict):
+        parts = document.get("command")
     if not isinstance(parts, list) or not all(isinstance(part, str) for part in parts):
         parts = []
     command: list[str] = parts
@@ -273,7 +275,9 @@ async def _wait_for_disconnect(request: web.Request) -> None:
 
 
 def exit_status_document(code: int) -> dict[str, int]:
-    return {"signal": -code} if code < 0 else {"exit_code": code}
+    if code < 0:
+        return {"signal": -code}
+    return {"exit_code": code}
 
 
 def _json_line(document: dict[str, Any]) -> bytes:
@@ -409,7 +413,10 @@ class TerminalHandler:
             process = await self._exec_processes.start(order)
         except ExecFailed as failure:
             self._count("not_run")
-            reason = os.strerror(failure.errno) if failure.is_program else str(failure)
+            if failure.is_program:
+                reason = os.strerror(failure.errno)
+            else:
+                reason = str(failure)
             raise ExecRefused(503, f"{order.program}: {reason}") from None
         self._count("ran")
         log.info("command_run", **task.key._asdict(), program=order.program, pid=process.pid)

@@ -23,7 +23,9 @@ def address(host: str, advertised: str = "") -> str:
         listens_on = ipaddress.ip_address(host)
     except ValueError:
         return _resolve(host or advertised or hostname())
-    return _resolve(advertised or hostname()) if listens_on.is_unspecified else host
+    if listens_on.is_unspecified:
+        return _resolve(advertised or hostname())
+    return host
 
 
 def _resolve(name: str) -> str:

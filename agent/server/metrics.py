@@ -87,7 +87,7 @@ def milli_in_use(state: AgentState) -> Tally[str]:
     )
     # Equal requests are parsed once.
     shares = [(resources_in(text), count) for text, count in requests.items()]
-    shares += [(each.metadata.info.resources, 1) for each in state.executors.values()]
+    shares += [(executor.metadata.info.resources, 1) for executor in state.executors.values()]
     used: Tally[str] = Tally()
     for share, count in shares:
         for name, milli in share.amounts.scalars:
@@ -151,7 +151,7 @@ class _Gauges(Collector):
             "1 while this GPU is missing or reports errors, and is unavailable for new tasks.",
             labels=["gpu"],
         )
-        broken = {each.gpu for each in self._state.broken_gpus}
+        broken = {report.gpu for report in self._state.broken_gpus}
         for gpu in self._state.rules.gpus:
             family.add_metric([gpu], float(gpu in broken))
         yield family
@@ -229,8 +229,12 @@ class UsageMetrics(Collector):
         if self._previous is not None:
             for key, now in usage.items():
                 before = self._previous.get(key)
-                self._cpu_s += _cpu_s(now) - (_cpu_s(before) if before else 0.0)
-                self._throttled_s += now.throttled_s - (before.throttled_s if before else 0.0)
+                if before is None:
+                    self._cpu_s += _cpu_s(now)
+                    self._throttled_s += now.throttled_s
+                else:
+                    self._cpu_s += _cpu_s(now) - _cpu_s(before)
+                    self._throttled_s += now.throttled_s - before.throttled_s
         self._sample = tuple(usage.values())
         if usage or self._previous is None:  # The usage is also empty if the launcher timed out.
             self._previous = usage
@@ -266,4 +270,4 @@ def _cpu_s(usage: TaskUsage) -> float:
 
 
 def _sum(used: Iterable[TaskUsage], name: str) -> float:
-    return float(sum(getattr(each, name) for each in used))
+    return float(sum(getattr(usage, name) for usage in used))

@@ -212,9 +212,10 @@ def own_state(
         masters: The addresses of the currently known masters.
         isolation: How tasks are isolated.
     """
+    leader = None if state.link is None else state.link.master_id
     return {
         "boot_id": state.info.boot_id,
-        "leader": state.link.master_id if state.link is not None else None,
+        "leader": leader,
         "epoch": state.epoch_seen,
         "masters": masters,
         "isolation": isolation,
@@ -238,8 +239,13 @@ def _executor_document(executor: Executor) -> dict[str, Any]:
 
 
 def _task_document(task: Task) -> dict[str, Any]:
-    last = task.stream.unacknowledged[-1] if task.stream.unacknowledged else None
     may_read = current_principal().validate_permission(Verb.LOGS, task.owner) is None
+    message = ""
+    if may_read and task.stream.unacknowledged:
+        message = task.stream.unacknowledged[-1].message
+    pid: int | None = None
+    if task.is_live and task.pid:
+        pid = task.pid
     return {
         "id": task.key.task_id,
         "framework_id": task.key.framework_id,
@@ -248,9 +254,9 @@ def _task_document(task: Task) -> dict[str, Any]:
         "resources": task.metadata.resources,
         "phase": task.phase,
         "state": task.state,
-        "pid": task.pid if task.is_live and task.pid else None,
+        "pid": pid,
         "reports_unacknowledged": len(task.stream.unacknowledged),
         "healthy": task.healthy,
         "executor_id": task.metadata.executor_id,
-        "message": last.message if last is not None and may_read else "",
+        "message": message,
     }

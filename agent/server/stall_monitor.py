@@ -65,7 +65,10 @@ class StallMonitor:
 
     async def _keep_testing(self, component: Component, group: asyncio.TaskGroup) -> None:
         while True:
-            await asyncio.sleep(RETRY_S if self._stalls[component] else component.interval_s)
+            if self._stalls[component]:
+                await asyncio.sleep(RETRY_S)
+            else:
+                await asyncio.sleep(component.interval_s)
             self_test = group.create_task(self._test_until_passed(component))
             waited_s = await self._wait_for(component, self_test)
             # The stricter limit keeps a component that is barely too slow from flapping.

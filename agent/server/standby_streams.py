@@ -117,7 +117,8 @@ class StandbyStreams:
         channel = None
         try:
             while address in self._finder.addresses:
-                master_id, was_registered = "", False
+                master_id = ""
+                was_registered = False
                 if self._finder.validate_port_owner(address, is_connected=False) is None:
                     channel = channel or self._finder.open_agent_channel(address)
                     master_id, was_registered = await self._stand_by(address, channel)
@@ -131,7 +132,10 @@ class StandbyStreams:
                     channel = None
                 while master_id in self._waiting_at:  # This is a second address of that master.
                     await self._changed.wait()
-                failures = 0 if was_registered else failures + 1
+                if was_registered:
+                    failures = 0
+                else:
+                    failures += 1
                 await self._pause(failures, is_refused=bool(master_id) or address in self._refusals)
         finally:
             if channel is not None:
@@ -157,11 +161,19 @@ class StandbyStreams:
                     master_id = greeting.master.master_id
                     if master_id in self._waiting_at:
                         break
-                    self._waiting_at[master_id], is_waiting = address, True
+                    self._waiting_at[master_id] = address
+                    is_waiting = True
                 await self._on_greeting(address, greeting)
                 if greeting.is_invitation:
                     link = self._accept(
-                        Invitation(master_id, address, message.epoch, channel, call, messages)
+                        Invitation(
+                            master_id=master_id,
+                            address=address,
+                            epoch=message.epoch,
+                            channel=channel,
+                            call=call,
+                            messages=messages,
+                        )
                     )
                     if link is None:
                         break
@@ -188,9 +200,11 @@ class StandbyStreams:
 
     async def _pause(self, failures: int, *, is_refused: bool) -> None:
         max_ms = REFUSED_BACKOFF_MAX_MS if is_refused else BACKOFF_MAX_MS
-        wait_ms = failures and retry_delay_ms(
-            failures - 1, self._random, first_ms=BACKOFF_INITIAL_MS, max_ms=max_ms
-        )
+        wait_ms: float = 0
+        if failures:
+            wait_ms = retry_delay_ms(
+                failures - 1, self._random, first_ms=BACKOFF_INITIAL_MS, max_ms=max_ms
+            )
         await asyncio.sleep(wait_ms / 1000 + self._spread_s(SPREAD_PER_AGENT_S))
         if self.is_linked:
             await self._pause_while_linked()

@@ -55,8 +55,11 @@ def restore(
     """
     records = read_journal(work_dir.journal)
     state, found = recover(records, rules_of(config), build_agent_info(config, work_dir))
-    allowed = Reconfiguration.ANY if config.recover == CLEANUP else config.reconfiguration
-    changes = forbidden_changes(state, Reconfiguration(allowed))
+    if config.recover == CLEANUP:
+        allowed = Reconfiguration.ANY  # All tasks are about to be terminated.
+    else:
+        allowed = Reconfiguration(config.reconfiguration)
+    changes = forbidden_changes(state, allowed)
     if changes:
         raise ReconfigurationRefused(changes)
     return state, [*describe(state), *give_up(state, failed, found, stamps)]
@@ -68,7 +71,9 @@ def build_agent_info(config: AgentConfig, work_dir: WorkDir) -> AgentInfo:
         resources = resources_from_text(config.resources)
     else:
         found = machine.detect_resources(work_dir.path, config.agents_on_machine)
-        more = f"ports:[{config.ports}]" + (f";gpus:{gpus}" if gpus else "")
+        more = f"ports:[{config.ports}]"
+        if gpus:
+            more += f";gpus:{gpus}"
         resources = found + resources_from_text(more)
     return AgentInfo(
         hostname=config.hostname or machine.hostname(),
@@ -110,10 +115,14 @@ def gpus_of(config: AgentConfig) -> tuple[str, ...]:
     Agents that share a machine need an explicit list. If `resources` declares fewer GPUs, only the
     first ones are returned, because the masters subtract each broken GPU from that count.
     """
+    if config.gpus == "none":
+        return ()
     if config.gpus == "auto":
-        gpus = detect_gpus() if config.agents_on_machine == 1 else ()
+        if config.agents_on_machine != 1:
+            return ()
+        gpus = detect_gpus()
     else:
-        gpus = () if config.gpus == "none" else tuple(dict.fromkeys(config.gpus.split(",")))
+        gpus = tuple(dict.fromkeys(config.gpus.split(",")))
     return gpus[: config.gpus_offered or None]
 
 

@@ -30,11 +30,14 @@ class TaskSampler:
 
     def sample(self) -> tuple[TaskSample, ...]:
         tasks = (task for task in self._state.tasks.values() if task.is_live)
-        wanted = (t for t in tasks if t.metadata.counts_calls or t.metadata.is_service)
+        wanted = (task for task in tasks if task.metadata.counts_calls or task.metadata.is_service)
         samples: list[TaskSample] = []
         for task in islice(wanted, SAMPLES_MAX):
-            sandbox = task.metadata.counts_calls and self._sandboxes.find(task.key, task.fence)
-            calls = read_call_counts(sandbox) if sandbox else NO_CALLS
+            calls = NO_CALLS
+            if task.metadata.counts_calls:
+                sandbox = self._sandboxes.find(task.key, task.fence)
+                if sandbox is not None:
+                    calls = read_call_counts(sandbox)
             cpu_milli = self._cpu_milli.get(LaunchId(task.key, task.fence))
             samples.append(TaskSample(task.key.task_id, calls, cpu_milli))
         return tuple(samples)
@@ -46,13 +49,23 @@ class TaskSampler:
     ) -> None:
         while True:
             await asyncio.sleep(INTERVAL_S)
-            tasks = (t for t in self._state.tasks.values() if t.metadata.is_service and t.is_live)
+            tasks = (
+                task
+                for task in self._state.tasks.values()
+                if task.metadata.is_service and task.is_live
+            )
             pids = {LaunchId(task.key, task.fence): task.pid for task in tasks if task.pid}
             if pids and has_cgroups():
                 used = await usage()
-                cpu_s = {k: e.cpu_user_s + e.cpu_system_s for k, e in used.items() if k in pids}
+                cpu_s = {
+                    launch: sample.cpu_user_s + sample.cpu_system_s
+                    for launch, sample in used.items()
+                    if launch in pids
+                }
+            elif pids:
+                cpu_s = await asyncio.to_thread(_read_process_trees, pids)
             else:
-                cpu_s = await asyncio.to_thread(_read_process_trees, pids) if pids else {}
+                cpu_s = {}
             self.record(cpu_s, time.monotonic())
 
     def record(self, cpu_s: Mapping[LaunchId, float], now_s: float) -> None:
@@ -62,9 +75,13 @@ class TaskSampler:
             for key, total_s in cpu_s.items()
             if (before := self._totals.get(key))
         }
-        self._totals = {
-            key: (total_s, now_s) if key in self._totals else None for key, total_s in cpu_s.items()
-        }
+        known = self._totals
+        self._totals = {}
+        for key, total_s in cpu_s.items():
+            if key in known:
+                self._totals[key] = (total_s, now_s)
+            else:
+                self._totals[key] = None  # The first sample of a task is not used as a baseline.
 
 
 def _read_process_trees(pids: Mapping[LaunchId, int]) -> dict[LaunchId, float]:
@@ -76,7 +93,8 @@ def _read_process_trees(pids: Mapping[LaunchId, int]) -> dict[LaunchId, float]:
         with suppress(psutil.Error):
             main = psutil.Process(pid)
             found[key] = 0.0
-            for each in (main, *main.children(recursive=True)):
+            for process in (main, *main.children(recursive=True)):
                 with suppress(psutil.Error):
-                    found[key] += sum(each.cpu_times()[:4])  # Including children that have exited.
+                    # The four times include those of children that have exited.
+                    found[key] += sum(process.cpu_times()[:4])
     return found

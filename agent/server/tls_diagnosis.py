@@ -35,7 +35,8 @@ async def diagnose_tls(
 async def _probe(address: str, identity: "OwnIdentity | None") -> TlsFailure | None:
     if identity is None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
     else:
         context = identity.client_context()
     host, _, port = address.rpartition(":")
@@ -48,7 +49,9 @@ async def _probe(address: str, identity: "OwnIdentity | None") -> TlsFailure | N
                 writer.transport.abort()
     except (OSError, TimeoutError):
         return None
-    return None if found is None else TlsFailure(address, *found)
+    if found is None:
+        return None
+    return TlsFailure(address, *found)
 
 
 async def _shake_hands(

@@ -45,7 +45,7 @@ def add_usage_routes(
         )
 
     def containers(usage: Usage) -> Iterator[dict[str, Any]]:
-        return (_container(state, *each) for each in _live(state, usage))
+        return (_container(state, entry, used) for entry, used in _live(state, usage))
 
     add_endpoint(app, AGENT, "/monitor/statistics", make_handler(statistics))
     add_endpoint(app, AGENT, "/containers", make_handler(containers))
@@ -70,31 +70,31 @@ def _executor_fields(entry: ExecutorEntry) -> dict[str, Any]:
 
 
 def _container(state: AgentState, entry: ExecutorEntry, used: TaskUsage | None) -> dict[str, Any]:
-    is_own = entry.executor is None
-    container = (
-        status_of_task(state, entry.tasks[0])
-        if entry.executor is None
-        else status_of_executor(state, entry.executor)
-    )
-    is_paused = is_own and entry.tasks[0].is_paused
+    if entry.executor is None:
+        container = status_of_task(state, entry.tasks[0])
+        is_paused = entry.tasks[0].is_paused
+    else:
+        container = status_of_executor(state, entry.executor)
+        is_paused = False
     status = {
         **container_status_document(container),
         "executor_pid": container.pid,
         "paused": is_paused,
     }
-    figures = {} if used is None else {"statistics": _statistics(entry, used)}
-    return {
+    document: dict[str, Any] = {
         **_executor_fields(entry),
         "container_id": container.container_id,
         "status": status,
-        **figures,
     }
+    if used is not None:
+        document["statistics"] = _statistics(entry, used)
+    return document
 
 
 def _statistics(entry: ExecutorEntry, used: TaskUsage) -> dict[str, Any]:
     requested = entry.resources.amounts
     cpus_milli = requested.scalar_milli("cpus")
-    return {
+    statistics: dict[str, Any] = {
         "timestamp": used.at_s,
         "cpus_limit": cpus_milli / 1000,
         "cpus_soft_limit": cpus_milli / 1000,
@@ -106,8 +106,10 @@ def _statistics(entry: ExecutorEntry, used: TaskUsage) -> dict[str, Any]:
         "mem_total_bytes": used.mem_bytes,
         "mem_max_bytes": used.mem_peak_bytes,
         "processes": used.pids,
-        **({} if used.mem_limit_bytes is None else {"mem_limit_bytes": used.mem_limit_bytes}),
     }
+    if used.mem_limit_bytes is not None:
+        statistics["mem_limit_bytes"] = used.mem_limit_bytes
+    return statistics
 
 
 def add_task_usage_route(
@@ -126,11 +128,15 @@ def add_task_usage_route(
         names = request.match_info
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
         entry = _find_entry(state, key)
-        used = None if entry is None else (await usage()).get(LaunchId(entry.key, entry.fence))
+        used: TaskUsage | None = None
+        if entry is not None:
+            used = (await usage()).get(LaunchId(entry.key, entry.fence))
         if entry is None or used is None:
             return json_error(404, "this agent runs no such task")
         sandbox = sandboxes.live().get(LaunchId(entry.key, entry.fence))
-        disk_bytes = None if sandbox is None else await sizes.of(sandbox)
+        disk_bytes: int | None = None
+        if sandbox is not None:
+            disk_bytes = await sizes.of(sandbox)
         return web.json_response({**_usage_document(entry, used), "disk_bytes": disk_bytes})
 
     app.router.add_get("/usage/{framework_id}/{task_id}", show)
