@@ -104,7 +104,9 @@ def choose_name(user: str, uid: int) -> str:
     if not is_name(user):  # The principal of a framework may be any string.
         return f"trimast-{uid}"
     is_taken = f"\n{user}:".encode() in b"\n" + _PASSWD.read_bytes()
-    return f"trimast-{user}" if is_taken else user
+    if is_taken:
+        return f"trimast-{user}"
+    return user
 
 
 def format_passwd_entry(user: User, home: str) -> str:

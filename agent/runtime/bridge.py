@@ -94,7 +94,10 @@ class Bridges:
         if isinstance(event, ProcessStarted):
             address = self._address_file(name)
             # After a launcher crash, a task may be recovered before it has an address.
-            known = address.read_text(encoding="ascii") if address.exists() else ""
+            if address.exists():
+                known = address.read_text(encoding="ascii")
+            else:
+                known = ""
             self._on_event(replace(event, address=known))
         elif isinstance(event, ProcessPaused):
             self._on_event(event)
@@ -113,9 +116,9 @@ class Bridges:
         Args:
             live: Unknown launches that are still running, whose attachments must be kept for now.
         """
-        running = (
-            {container_name(launch, self._owner) for launch in live} if self._unknown else set()
-        )
+        if not self._unknown:
+            return
+        running = {container_name(launch, self._owner) for launch in live}
         for name in self._unknown - running:
             self._spawn(self._release(name))
         self._unknown &= running
@@ -223,11 +226,11 @@ class BridgeNetwork:
         }
         mappings = [
             {
-                "hostPort": each.host_port,
-                "containerPort": each.container_port,
-                "protocol": each.protocol,
+                "hostPort": port.host_port,
+                "containerPort": port.container_port,
+                "protocol": port.protocol,
             }
-            for each in ports
+            for port in ports
         ]
         portmap = {
             "type": "portmap",
@@ -236,7 +239,7 @@ class BridgeNetwork:
             "runtimeConfig": {"portMappings": mappings},
         }
         chain = [bridge, portmap] if mappings else [bridge]
-        return tuple(json.dumps({**_COMMON, **each}) for each in chain)
+        return tuple(json.dumps({**_COMMON, **plugin}) for plugin in chain)
 
     def set_rules(self) -> None:
         """Add the firewall rules that let tasks reach other machines. Raises OSError.
@@ -276,4 +279,6 @@ def _iptables(table: str, action: str, rule_spec: str) -> str | None:
     """Run iptables, and return its error message, or None on success."""
     command = ["iptables", "--wait", LOCK_MAX_S, "-t", table, action, *shlex.split(rule_spec)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return None if done.returncode == 0 else done.stderr.strip() or f"status {done.returncode}"
+    if done.returncode == 0:
+        return None
+    return done.stderr.strip() or f"status {done.returncode}"

@@ -44,11 +44,11 @@ def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[s
     """Return a task's environment. Nothing is inherited, and its own variables take precedence."""
     sandbox_path = str(sandbox)
     container = order.task.container
-    has_terminal = container is not None and container.terminal is not None
-    return {
-        "PATH": PATH,
-        "HOME": sandbox_path,
-        **({"USER": user.name, "LOGNAME": user.name} if user is not None else {}),
+    variables = {"PATH": PATH, "HOME": sandbox_path}
+    if user is not None:
+        variables["USER"] = user.name
+        variables["LOGNAME"] = user.name
+    variables |= {
         "MESOS_SANDBOX": sandbox_path,
         "MESOS_DIRECTORY": sandbox_path,
         "MESOS_AGENT_ID": order.agent_id,
@@ -58,9 +58,11 @@ def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[s
         "MESOS_TASK_ID": order.key.task_id,
         "TRIMAST_TASK_ID": order.key.task_id,
         "TRIMAST_FENCE": str(order.fence),
-        **({"TERM": "xterm"} if has_terminal else {}),
-        **dict(order.task.command.environment),
     }
+    if container is not None and container.terminal is not None:
+        variables["TERM"] = "xterm"
+    variables.update(order.task.command.environment)
+    return variables
 
 
 def user_of(order: StartProcess) -> User | None:

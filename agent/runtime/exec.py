@@ -149,15 +149,15 @@ def _fail(process: ExecProcess, failure: ExecFailed) -> None:
 def _start_order(process: ExecProcess, order: ExecOrder) -> msg.StartExec:
     stdin, stdout, stderr = process.remote_files or (None, None, None)
     return msg.StartExec(
-        process.number,
-        order.launch,
-        order.program,
-        tuple(order.arguments),
-        order.environment,
-        str(order.directory),
-        order.user,
-        (stdin, stdout, stderr),
-        order.inherited,
+        number=process.number,
+        launch=order.launch,
+        program=order.program,
+        arguments=tuple(order.arguments),
+        environment=order.environment,
+        directory=str(order.directory),
+        user=order.user,
+        files=(stdin, stdout, stderr),
+        inherited=order.inherited,
     )
 
 
@@ -166,6 +166,8 @@ async def _open_files(order: ExecOrder, remote_files: list[int]) -> Pipes | None
     try:
         if order.has_terminal:
             return await open_terminal(remote_files, order.terminal_size)
-        return await open_pipes(remote_files) if order.has_pipes else None
+        if order.has_pipes:
+            return await open_pipes(remote_files)
+        return None
     except OSError as error:
         raise ExecFailed(str(error), error.errno or 0) from error

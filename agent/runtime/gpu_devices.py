@@ -46,8 +46,10 @@ class MachineGpus:
         """
         if not self.devices and not self.is_amd:
             return start  # Most machines have no GPUs.
-        own = set(map(int, gpus))
-        others = tuple(device for number, device in enumerate(self.devices) if number not in own)
+        assigned = set(map(int, gpus))
+        others = tuple(
+            device for number, device in enumerate(self.devices) if number not in assigned
+        )
         inside = visible_gpu_variables(gpus)
         if close and others and start.bounds is not None:
             bounds = dataclasses.replace(start.bounds, closed_devices=others)
@@ -87,12 +89,14 @@ def gpu_devices(gpus: Iterable[str], root: Path = _ROOT) -> list[str]:
     if any(any((root / directory).glob("nvidia*")) for directory in _CDI_DIRECTORIES):
         return [f"nvidia.com/gpu={gpu}" for gpu in chosen]
     files = gpu_files(root / "dev")
-    own = [files[int(gpu)] for gpu in chosen if int(gpu) < len(files)]
+    assigned = [files[int(gpu)] for gpu in chosen if int(gpu) < len(files)]
     shared = [root / name for name in _CONTROL_DEVICES]
-    return [f"/{path.relative_to(root)}" for path in (*own, *shared) if path.exists()]
+    return [f"/{path.relative_to(root)}" for path in (*assigned, *shared) if path.exists()]
 
 
 def visible_gpu_variables(gpus: Collection[str]) -> dict[str, str]:
     """Return the variables for a task that can open only its own GPUs, and counts them from 0."""
+    if not gpus:
+        return {}
     numbers = ",".join(map(str, range(len(gpus))))
-    return dict.fromkeys(_RELATIVE_INDEX_VARIABLES, numbers) if gpus else {}
+    return dict.fromkeys(_RELATIVE_INDEX_VARIABLES, numbers)

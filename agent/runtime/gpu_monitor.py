@@ -48,7 +48,9 @@ async def query_devices(root: Path) -> Mapping[str, Device] | None:
     """
     if (root / "dev/kfd").exists() and not any((root / "dev").glob("nvidia[0-9]*")):
         return await asyncio.to_thread(_amd_devices, root)  # A driver that resets a GPU blocks.
-    return await _nvidia_devices() if shutil.which("nvidia-smi") else None
+    if shutil.which("nvidia-smi"):
+        return await _nvidia_devices()
+    return None
 
 
 def read_topology(address: str, root: Path) -> tuple[str, ...]:
@@ -94,14 +96,18 @@ async def _nvidia_devices() -> dict[str, Device]:
 
 
 def _address(domain: str, rest: str) -> str:
-    return f"{int(domain, 16):04x}:{rest.lower()}" if domain else ""
+    if not domain:
+        return ""
+    return f"{int(domain, 16):04x}:{rest.lower()}"
 
 
 def _describe_nvidia_errors(errors: str) -> str:
     if errors in _NO_COUNTER:
         return ""
     # Omit the count, so that further errors do not change the message.
-    return "its memory has uncorrected errors" if errors.isdigit() else f"nvidia-smi says {errors}"
+    if errors.isdigit():
+        return "its memory has uncorrected errors"
+    return f"nvidia-smi says {errors}"
 
 
 def _amd_devices(root: Path) -> dict[str, Device]:
@@ -109,7 +115,8 @@ def _amd_devices(root: Path) -> dict[str, Device]:
     for number, path in enumerate(amd_gpus(root / "dev")):
         device = (root / "sys/class/drm" / path.name / "device").resolve()
         has_errors = any(map(_has_errors, device.glob("ras/*_err_count")))
-        found[str(number)] = Device(device.name, "it has uncorrected errors" if has_errors else "")
+        error = "it has uncorrected errors" if has_errors else ""
+        found[str(number)] = Device(device.name, error)
     return found
 
 
@@ -182,7 +189,8 @@ class GpuWatch:
         if not query.done():
             await asyncio.wait([query], timeout=QUERY_TIMEOUT_S)
         if query.done():
-            self._query, errors = None, query.result()
+            errors = query.result()
+            self._query = None
         else:
             errors = dict.fromkeys(self._gpus, "its driver is unresponsive")
         for gpu in self._gpus:

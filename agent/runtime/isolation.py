@@ -90,28 +90,29 @@ def isolation_settings(
         client_uids = accounts
     elif config.client_uids:
         client_uids = UidAllocator(directory, config.client_uids, claims=claims)
-    return IsolationSettings(
-        mode,
-        config.cgroups_root,
-        rules,
-        config.allow_new_privileges,
-        capabilities,
-        config.share_dev_shm,
-        client_uids,
-        UidAllocator(
+    image_uids: UidAllocator | None = None
+    if config.client_image_uids:
+        image_uids = UidAllocator(
             directory,
             config.client_image_uids,
             size=IMAGE_UIDS,
             name=IMAGE_UIDS_FILE_NAME,
             claims=claims,
         )
-        if config.client_image_uids
-        else None,
-        config.bridge_subnet,
-        machine_gpus(),
-        config.share_gpu_devices,
-        config.job_memory_limit_mib,
-        "SYS_ADMIN" in _read_capabilities(_OWN_STATUS),
+    return IsolationSettings(
+        mode=mode,
+        root=config.cgroups_root,
+        rules=rules,
+        new_privileges=config.allow_new_privileges,
+        capabilities=capabilities,
+        share_dev_shm=config.share_dev_shm,
+        client_uids=client_uids,
+        image_uids=image_uids,
+        bridge_subnet=config.bridge_subnet,
+        gpus=machine_gpus(),
+        share_gpu_devices=config.share_gpu_devices,
+        job_memory_limit_mib=config.job_memory_limit_mib,
+        can_unshare="SYS_ADMIN" in _read_capabilities(_OWN_STATUS),
     )
 
 
@@ -137,5 +138,7 @@ def default_capabilities(status: Path = _OWN_STATUS) -> tuple[str, ...] | None:
     Return None, which means all, if this process lacks SETPCAP and therefore cannot drop any. Root
     in a container without SETPCAP has few capabilities anyway.
     """
-    own = _read_capabilities(status)
-    return tuple(name for name in DEFAULT_CAPABILITIES if name in own) if "SETPCAP" in own else None
+    held = _read_capabilities(status)
+    if "SETPCAP" not in held:
+        return None
+    return tuple(name for name in DEFAULT_CAPABILITIES if name in held)

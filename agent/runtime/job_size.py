@@ -31,11 +31,11 @@ class JobSize(NamedTuple):
 
     def apply(self, task: TaskInfo) -> TaskInfo:
         """Return the task with these limits and variables. Its own variables take precedence."""
-        own = task.command.environment
+        task_variables = task.command.environment
         added = self.variables
-        if any(name == OPENMP_VARIABLE for name, _ in own):
-            added = tuple(each for each in added if each[0] not in OPENMP_OVERRIDES)
-        command = replace(task.command, environment=(*added, *own))
+        if any(name == OPENMP_VARIABLE for name, _ in task_variables):
+            added = tuple((name, value) for name, value in added if name not in OPENMP_OVERRIDES)
+        command = replace(task.command, environment=(*added, *task_variables))
         return replace(task, command=command, limits=self.limits)
 
 
@@ -54,14 +54,14 @@ def size_of(resources: Resources, limits: Limits, default_limit_mib: int) -> Job
     if limit_milli is None:
         score = OOM_SCORE_WITHOUT_REQUEST
         limits = (("mem", default_limit_mib * 1000 or None),)
+    elif limit_milli > request_milli:
+        score = OOM_SCORE_ABOVE_REQUEST
     else:
-        score = OOM_SCORE_ABOVE_REQUEST if limit_milli > request_milli else 0
+        score = 0
     limit_bytes = bounds_of(resources, limits, BoundsRules()).mem_bytes or 0
     cpus = str(max(1, resources.amounts.scalar_milli("cpus") // 1000))
-    variables = (
-        ("TRIMAST_CPUS", cpus),
-        ("TRIMAST_MEMORY_MIB", str(request_milli // 1000)),
-        *([("TRIMAST_MEMORY_LIMIT_MIB", str(limit_bytes // _MIB))] if limit_bytes else []),
-        *((name, cpus) for name in THREAD_VARIABLES),
-    )
-    return JobSize(limits, variables, limit_bytes, score)
+    variables = [("TRIMAST_CPUS", cpus), ("TRIMAST_MEMORY_MIB", str(request_milli // 1000))]
+    if limit_bytes:
+        variables.append(("TRIMAST_MEMORY_LIMIT_MIB", str(limit_bytes // _MIB)))
+    variables += [(name, cpus) for name in THREAD_VARIABLES]
+    return JobSize(limits, tuple(variables), limit_bytes, score)

@@ -202,7 +202,13 @@ def permitted_uris(order: StartProcess, sandbox: Path) -> tuple[Uri, ...]:
     uris = order.task.command.uris
     if order.key.framework_id == JOBS:
         return uris
-    return tuple(uri.uploaded_by(owner_of(sandbox)) if uri.is_stored else uri for uri in uris)
+    permitted: list[Uri] = []
+    for uri in uris:
+        if uri.is_stored:
+            permitted.append(uri.uploaded_by(owner_of(sandbox)))
+        else:
+            permitted.append(uri)
+    return tuple(permitted)
 
 
 def started_event(run: LaunchId, report: TaskReport) -> ev.ProcessStarted:
@@ -237,7 +243,7 @@ def _lacks_descriptors(reason: str) -> bool:
 
 
 def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[RunSummary, str]:
-    """Return the last two fields of `ProcessExited`."""
+    """Return a run's summary, and the last line of stdout if it failed without one on stderr."""
 
     def read_last_line(name: str) -> str:
         return secrets.read_last_line(report.launch, f"{sandbox}/{name}")[:ERROR_LINE_CHARS_MAX]
@@ -249,7 +255,9 @@ def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[
     totals = report.totals
     calls = read_call_counts(sandbox)
     summary = RunSummary(totals.run_ms, totals.peak_bytes, totals.cpu_ms, line, calls=calls)
-    return summary, "" if has_succeeded or line else read_last_line("stdout")
+    if has_succeeded or line:
+        return summary, ""
+    return summary, read_last_line("stdout")
 
 
 def _memory_exceeded(report: TaskReport) -> ev.MemoryExceeded | None:

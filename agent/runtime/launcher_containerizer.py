@@ -124,15 +124,15 @@ class LauncherContainerizer:
         self.terminals = Terminals(directory)
         self._secrets = TaskSecrets(directory)
         preparer = LaunchPreparer(
-            sandboxes,
-            isolation,
-            self._has_cgroups,
-            podman_orders.for_container,
-            self._bridges.order,
-            self.terminals,
-            self._secrets,
-            volumes,
-            lambda: self.link.can_close_devices,
+            sandboxes=sandboxes,
+            isolation=isolation,
+            has_cgroups=self._has_cgroups,
+            for_container=podman_orders.for_container,
+            for_bridge=self._bridges.order,
+            terminals=self.terminals,
+            secrets=self._secrets,
+            volumes=volumes,
+            can_close_devices=lambda: self.link.can_close_devices,
         )
         self.preparer_pool = LaunchPreparerPool(preparer, self._on_prepared)
         self._on_event = on_event
@@ -160,12 +160,16 @@ class LauncherContainerizer:
         """The reason why resource limits are not enforced, or "" if they are."""
         if self._isolation.mode is Isolation.PROCESS:
             return "it is disabled by --isolation process"
-        return self.link.isolation_reason if self.link.isolation == PROCESS else ""
+        if self.link.isolation == PROCESS:
+            return self.link.isolation_reason
+        return ""
 
     def isolation(self) -> dict[str, str]:
         """Return the kind of isolation, with a human-readable reason if there is none."""
         reason = self.no_isolation_reason
-        return {"kind": PROCESS, "reason": reason} if reason else {"kind": self.link.isolation}
+        if reason:
+            return {"kind": PROCESS, "reason": reason}
+        return {"kind": self.link.isolation}
 
     async def open(self) -> None:
         self._containers.open()
@@ -273,7 +277,10 @@ class LauncherContainerizer:
         self.exec_processes.on_launcher_lost()
         await self._fetches.close()
         await self.preparer_pool.close()
-        await self.link.close(msg.Shutdown() if end else msg.Detach())
+        if end:
+            await self.link.close(msg.Shutdown())
+        else:
+            await self.link.close(msg.Detach())
         await self._containers.close(end=end)
         await self._bridges.close(end=end)
         if end:
@@ -348,9 +355,9 @@ class LauncherContainerizer:
 
     # Events from the launcher.
 
-    def _on_open(self, again: bool) -> None:
+    def _on_open(self, is_reconnect: bool) -> None:
         """Resend all orders to a new launcher, which starts nothing twice; see `StartTask`."""
-        if not again:
+        if not is_reconnect:
             return  # The core is about to call `find` for each task.
         self.exec_processes.on_launcher_lost()
         for held in self._held.values():

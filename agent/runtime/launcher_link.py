@@ -151,7 +151,8 @@ class LauncherLink:
             log.warning("launcher_lost", reason=reason)
             # If an order kills the launcher, repeating it kills the next one, too.
             was_short = loop.time() - start_s < SHORT_CONNECTION_S
-            reader, messages = await self._reconnect(SHORT_CONNECTION_S if was_short else 0.0)
+            delay_s = SHORT_CONNECTION_S if was_short else 0.0
+            reader, messages = await self._reconnect(delay_s)
             log.warning("launcher_reconnected", pid=self.pid)
             self._on_open(True)
 

@@ -58,39 +58,43 @@ class Pipes:
             set_size(self.terminal, rows, columns)
 
 
-async def open_pipes(theirs: list[int]) -> Pipes:
-    """Open pipes, and append the command's ends to `theirs`, which the caller must close.
+async def open_pipes(command_ends: list[int]) -> Pipes:
+    """Open pipes, and append the command's ends to `command_ends`, which the caller must close.
 
     Raises OSError.
     """
-    ours: list[int] = []
+    agent_ends: list[int] = []
     try:
         for fd_number in range(3):
             reading, writing = os.pipe2(os.O_CLOEXEC)
-            ours.append(reading if fd_number else writing)
-            theirs.append(writing if fd_number else reading)
+            if fd_number == 0:  # The command reads its stdin, and writes the other two streams.
+                agent_ends.append(writing)
+                command_ends.append(reading)
+            else:
+                agent_ends.append(reading)
+                command_ends.append(writing)
     except OSError:
-        for file in ours:
+        for file in agent_ends:
             os.close(file)
         raise
-    stdout, from_stdout = await _reader(ours[1])
-    stderr, from_stderr = await _reader(ours[2])
-    stdin, to_stdin = await _writer(ours[0])
+    stdout, from_stdout = await _reader(agent_ends[1])
+    stderr, from_stderr = await _reader(agent_ends[2])
+    stdin, to_stdin = await _writer(agent_ends[0])
     return Pipes(stdin, stdout, stderr, [from_stdout, from_stderr, to_stdin])
 
 
-async def open_terminal(theirs: list[int], size: tuple[int, int] | None) -> Pipes:
+async def open_terminal(command_ends: list[int], size: tuple[int, int] | None) -> Pipes:
     """Open a pseudo-terminal. Raises OSError.
 
     Args:
-        theirs: As for `open_pipes`.
+        command_ends: As for `open_pipes`.
         size: Rows and columns.
     """
     terminal, end = pty.openpty()
     for file in (terminal, end):
         os.set_inheritable(file, False)
-    theirs.append(end)
-    theirs.extend(os.dup(end) for _ in range(2))
+    command_ends.append(end)
+    command_ends.extend(os.dup(end) for _ in range(2))
     if size is not None:
         set_size(terminal, *size)
     stdout, reading = await _reader(os.dup(terminal))

@@ -104,13 +104,13 @@ class Prober:
         else:
             detail = _describe_failure(found, order.probe)
             ended = ProbeCompleted(
-                order.key,
-                order.fence,
-                order.purpose,
-                order.number,
-                found,
-                detail is None,
-                detail or "",
+                key=order.key,
+                fence=order.fence,
+                purpose=order.purpose,
+                number=order.number,
+                result=found,
+                is_healthy=detail is None,
+                detail=detail or "",
             )
         result = "healthy" if ended.is_healthy else "unhealthy"
         self._count(order.probe.kind.name.lower(), order.purpose, result)
@@ -121,7 +121,13 @@ class Prober:
         result = CheckResult(kind, succeeded=False if kind is ProbeKind.TCP else None)
         detail = f"{kind.name} check failed: {reason}"[:1000]
         return ProbeCompleted(
-            order.key, order.fence, order.purpose, order.number, result, False, detail
+            key=order.key,
+            fence=order.fence,
+            purpose=order.purpose,
+            number=order.number,
+            result=result,
+            is_healthy=False,
+            detail=detail,
         )
 
     async def _probe(self, order: RunProbe, sandbox: Path) -> CheckResult:
@@ -192,12 +198,12 @@ async def _run_command(order: RunProbe, directory: Path, exec_processes: ExecPro
     program, arguments = program_and_arguments(as_task.task.command)
     process = await exec_processes.start(
         ExecOrder(
-            LaunchId(order.key, order.fence),
-            program,
-            arguments,
-            directory,
-            environment(as_task, directory, user),
-            None if user is None else (user.uid, user.gid, user.groups),
+            launch=LaunchId(order.key, order.fence),
+            program=program,
+            arguments=arguments,
+            directory=directory,
+            environment=environment(as_task, directory, user),
+            user=None if user is None else (user.uid, user.gid, user.groups),
             inherited=(*GPU_VARIABLES, *_secret_variables(order)),
         )
     )
@@ -217,4 +223,11 @@ def _as_task(order: RunProbe, command: CommandInfo) -> StartProcess:
     # The task's URIs have already been fetched.
     what = replace(command, environment=order.environment + command.environment, uris=())
     task = TaskInfo(order.key.task_id, order.key.task_id, order.agent_id, NOTHING, what)
-    return StartProcess(order.agent_id, order.key, order.fence, task, order.user, order.group)
+    return StartProcess(
+        agent_id=order.agent_id,
+        key=order.key,
+        fence=order.fence,
+        task=task,
+        user=order.user,
+        group=order.group,
+    )

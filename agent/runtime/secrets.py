@@ -68,23 +68,29 @@ class TaskSecrets:
         Returns:
             The order with the variables that are safe to add, and the options of `podman run`.
         """
-        if error := next((each.error for each in order.secrets if each.error), None):
+        if error := next((secret.error for secret in order.secrets if secret.error), None):
             raise CannotStart(f"secrets: {error}")
         container = order.task.container
         command = order.task.command
         has_image = container is not None and container.image is not None
-        variables = {x.variable: to_variable(x.value) or "" for x in order.secrets if x.variable}
-        contents = {each.file: each.value for each in order.secrets if each.file}
+        variables = {
+            secret.variable: to_variable(secret.value) or ""
+            for secret in order.secrets
+            if secret.variable
+        }
+        contents = {secret.file: secret.value for secret in order.secrets if secret.file}
         if has_image and variables:
             lines = (f"export {name}={shlex.quote(text)}\n" for name, text in variables.items())
             contents[".env"] = "".join(lines).encode()
         directory = self._create(LaunchId(order.key, order.fence))
-        _write(directory / "values", b"\n".join(b64encode(x.value) for x in order.secrets), 0o400)
+        values = b"\n".join(b64encode(secret.value) for secret in order.secrets)
+        _write(directory / "values", values, 0o400)
         files = directory / "files"
         files.mkdir()
         files.chmod(0o755)
+        mode = 0o444 if is_for_any_user else 0o400
         for name, value in contents.items():
-            _write(files / name, value, 0o444 if is_for_any_user else 0o400)
+            _write(files / name, value, mode)
             if user is not None:
                 os.chown(files / name, user.uid, user.gid)
         options: list[str] = []
@@ -110,7 +116,7 @@ class TaskSecrets:
             values = (Path(self._known[launch].read_text()) / "values").read_bytes()
         except OSError:
             return ""
-        return read_last_line(path, secrets=[b64decode(each) for each in values.split()])
+        return read_last_line(path, secrets=[b64decode(encoded) for encoded in values.split()])
 
     def forget(self, launch: LaunchId) -> None:
         if (record := self._known.pop(launch, None)) is not None:
@@ -190,4 +196,4 @@ def _make_tmpfs(path: Path) -> bool:
 
 def _is_on_tmpfs(path: Path) -> bool:
     device = path.stat().st_dev
-    return any(each.device == device and each.kind == "tmpfs" for each in read_mounts())
+    return any(mount.device == device and mount.kind == "tmpfs" for mount in read_mounts())

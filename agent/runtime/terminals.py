@@ -83,7 +83,9 @@ class Terminals:
     async def attach(self, launch: LaunchId) -> AttachedTerminal | None:
         """Connect to a task's terminal. Return None if the task has none."""
         connection = await self._connect(cgroup_name(launch))
-        return None if connection is None else AttachedTerminal(*connection)
+        if connection is None:
+            return None
+        return AttachedTerminal(*connection)
 
     async def send_input(
         self, launch: LaunchId, offset: int, data: bytes, *, is_last: bool

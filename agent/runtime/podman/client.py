@@ -110,7 +110,9 @@ class Podman:
 
     async def pull(self, name: str, credentials: Path | None = None) -> str:
         """Pull an image by its full name, and return its id. Raises PodmanFailed."""
-        options = [] if credentials is None else [f"--authfile={credentials}"]
+        options: list[str] = []
+        if credentials is not None:
+            options.append(f"--authfile={credentials}")
         timeout_s = self._rules.pull_timeout_ms / 1000
         output = await self._call("pull", "--quiet", *options, name, timeout_s=timeout_s)
         return _last_line(output)
@@ -119,7 +121,9 @@ class Podman:
         """Return the id of the local image with exactly this full name. Raises PodmanFailed."""
         code, output, _ = await self._run("image", "inspect", f"--format={_ID_AND_NAMES}", name)
         words = output.split()
-        return words[0] if code == 0 and name in words[1:] else None
+        if code == 0 and name in words[1:]:
+            return words[0]
+        return None
 
     async def inspect(self, name: str) -> ContainerState | None:
         """Return the state of a container, or None if it does not exist. Raises PodmanFailed."""
@@ -158,7 +162,8 @@ class Podman:
 
     async def pause(self, name: str, *, paused: bool) -> None:
         """Pause or resume a container. Raises PodmanFailed."""
-        await self._call("pause" if paused else "unpause", name)
+        verb = "pause" if paused else "unpause"
+        await self._call(verb, name)
 
     async def containers_of(self, owner: str) -> dict[str, str]:
         """Return the launch labels of the owner's containers, by name. Raises PodmanFailed."""
@@ -225,11 +230,11 @@ async def _run(command: list[str], name: str, timeout_s: float) -> tuple[int, st
 
 def environment() -> dict[str, str]:
     """Return the environment of podman itself, without the variables of tasks."""
-    own = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
+    inherited = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
     path = os.environ.get("PATH", PATH)
     # Podman would write its warning into the stderr of each task.
     quiet = {"PODMAN_IGNORE_CGROUPSV1_WARNING": "1"}
-    return {"PATH": path, "HOME": os.environ.get("HOME") or "/root", **quiet, **own}
+    return {"PATH": path, "HOME": os.environ.get("HOME") or "/root", **quiet, **inherited}
 
 
 def _parse_state(state: Any, network: Any) -> ContainerState:
@@ -246,4 +251,6 @@ def _command_name(args: tuple[str, ...]) -> str:
 
 def _last_line(text: str) -> str:
     lines = text.strip().splitlines()
-    return lines[-1].removeprefix("Error: ")[:500] if lines else ""
+    if not lines:
+        return ""
+    return lines[-1].removeprefix("Error: ")[:500]

@@ -104,20 +104,19 @@ def run_arguments(
         "--http-proxy=false",
         f"--network={image.network}",
         *(
-            f"--publish={each.host_port}:{each.container_port}/{each.protocol}"
-            for each in container.port_mappings
+            f"--publish={port.host_port}:{port.container_port}/{port.protocol}"
+            for port in container.port_mappings
         ),
         *_cgroup(layout),
         *_limits(bounds),
-        *([f"--ulimit=rss={rss_bytes}:{rss_bytes}"] if rss_bytes else []),
-        *([f"--oom-score-adj={oom_score_adj}"] if oom_score_adj else []),
+        *_memory_options(rss_bytes, oom_score_adj),
         *_restrictions(container, new_privileges=new_privileges),
         *_capabilities(container, user_of(order)),
         *_user(order, rules),
         *_mounts(order, image, sandbox, shared, volumes),
         *(f"--device={_allowed_device(device, rules)}" for device in image.devices),
         *(f"--device={device}" for device in gpu_devices(order.gpus)),
-        *(_allowed_parameter(*each, rules) for each in image.parameters),
+        *(_allowed_parameter(key, value, rules) for key, value in image.parameters),
         f"--env-file={layout.env_file}",
         *(
             f"--env={name}={value}"
@@ -135,14 +134,24 @@ def run_arguments(
 
 def _global_options(layout: ContainerLayout, rules: PodmanRules) -> list[str]:
     # With the systemd cgroup manager, podman cannot use the cgroups of the agent.
-    manager = ["--cgroup-manager=cgroupfs"] if layout.group or layout.is_split else []
-    return [*rules.args, *manager]
+    if layout.group or layout.is_split:
+        return [*rules.args, "--cgroup-manager=cgroupfs"]
+    return list(rules.args)
 
 
 def _cgroup(layout: ContainerLayout) -> list[str]:
     if layout.is_split:
         return ["--cgroups=split"]
-    return [f"--cgroup-parent={layout.group}"] if layout.group else []
+    if layout.group:
+        return [f"--cgroup-parent={layout.group}"]
+    return []
+
+
+def _memory_options(rss_bytes: int, oom_score_adj: int) -> Iterator[str]:
+    if rss_bytes:
+        yield f"--ulimit=rss={rss_bytes}:{rss_bytes}"
+    if oom_score_adj:
+        yield f"--oom-score-adj={oom_score_adj}"
 
 
 def _limits(bounds: Bounds) -> Iterator[str]:
@@ -156,7 +165,10 @@ def _limits(bounds: Bounds) -> Iterator[str]:
         yield f"--memory-swap={bounds.mem_bytes}b"
     if bounds.mem_soft_bytes is not None and bounds.mem_soft_bytes != bounds.mem_bytes:
         yield f"--memory-reservation={bounds.mem_soft_bytes}b"
-    yield f"--pids-limit={-1 if bounds.pids_max is None else bounds.pids_max}"
+    if bounds.pids_max is None:
+        yield "--pids-limit=-1"
+    else:
+        yield f"--pids-limit={bounds.pids_max}"
 
 
 def _restrictions(container: ContainerInfo, *, new_privileges: bool) -> Iterator[str]:
@@ -182,13 +194,16 @@ def _capabilities(container: ContainerInfo, user: User | None) -> Iterator[str]:
 
 def _cap_rlimit(bound: int) -> int:
     """Cap an rlimit at podman's own limit, since it cannot give a container more."""
-    return PODMAN_RLIMIT_MAX if bound == resource.RLIM_INFINITY else min(bound, PODMAN_RLIMIT_MAX)
+    if bound == resource.RLIM_INFINITY:
+        return PODMAN_RLIMIT_MAX
+    return min(bound, PODMAN_RLIMIT_MAX)
 
 
 def _ulimit(rlimit: Rlimit) -> str:
     if rlimit.name == "LOCKS":
         raise CannotStart("Linux no longer has an rlimit LOCKS")
-    soft, hard = (-1 if bound is None else bound for bound in (rlimit.soft, rlimit.hard))
+    soft = -1 if rlimit.soft is None else rlimit.soft
+    hard = -1 if rlimit.hard is None else rlimit.hard
     return f"{rlimit.name.lower()}={soft}:{hard}"
 
 
@@ -231,7 +246,10 @@ def _mount(source: str, target: str, *, read_only: bool = False) -> str:
     for path in (source, target):
         if set(path) & set(",:\"'") or not path.isprintable():
             raise CannotStart(f"podman cannot mount the path {path!r}")
-    return f"--mount=type=bind,src={source},dst={target}{',ro' if read_only else ''}"
+    option = f"--mount=type=bind,src={source},dst={target}"
+    if read_only:
+        option += ",ro"
+    return option
 
 
 def locate_volumes(
@@ -346,7 +364,8 @@ def _program(command: CommandInfo, image: ImageInfo) -> list[str]:
     """Return the entry point, the image and the arguments; see `ImageInfo.is_docker`."""
     if command.shell:
         return ["--entrypoint=/bin/sh", IMAGE_ID, "-c", command.value]
-    if image.is_docker or not command.value:
-        value = [command.value] if command.value else []
-        return [IMAGE_ID, *value, *command.arguments]
+    if not command.value:
+        return [IMAGE_ID, *command.arguments]
+    if image.is_docker:
+        return [IMAGE_ID, command.value, *command.arguments]
     return [f"--entrypoint={command.value}", IMAGE_ID, *command.arguments[1:]]

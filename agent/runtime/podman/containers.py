@@ -293,13 +293,15 @@ class Containers:
             state = dataclasses.replace(state, is_oom=True)
         if state and container.record.survives_oom and not is_killed(state.exit_code, None):
             state = dataclasses.replace(state, is_oom=False)
-        has_started = self._records.has_started(name) if state is None else state.has_run
+        if state is None:
+            has_started = self._records.has_started(name)
+        else:
+            has_started = state.has_run
         last_error = read_last_error(container.record.stderr)
         has_cgroup = bool(container.record.group) or container.record.is_split
         was_killed = not isinstance(event, ProcessExited) or event.exit_code is None
-        await self._remove(
-            container.record, TRIES_MAX if has_cgroup else None, was_killed=was_killed
-        )
+        tries_max = TRIES_MAX if has_cgroup else None
+        await self._remove(container.record, tries_max, was_killed=was_killed)
         for task_event in events_after_exit(
             event,
             state,
@@ -311,8 +313,12 @@ class Containers:
             self._on_event(task_event)
 
     async def _address_of(self, record: ContainerRecord) -> str:
-        state = await self._inspect(record.name) if record.has_address else None
-        return "" if state is None else state.address
+        if not record.has_address:
+            return ""
+        state = await self._inspect(record.name)
+        if state is None:
+            return ""
+        return state.address
 
     async def _inspect(self, name: str) -> ContainerState | None:
         try:
@@ -399,7 +405,9 @@ class Containers:
 
     def _name(self, run: LaunchId) -> str:
         container = self._containers.get(run)
-        return container.record.name if container is not None else ""
+        if container is None:
+            return ""
+        return container.record.name
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         task = start_critical_task(work)
@@ -471,14 +479,18 @@ def events_after_exit(
                 reason = last_error or f"it exited with status {event.exit_code}"
                 return [ev.StartFailed(event.key, event.fence, (NOT_RUN + reason)[:1000])]
             exited = replace(event, memory=_memory(state, mem_bytes, event.memory))
-            return [exited] if unreported is None else [unreported, exited]
+            if unreported is None:
+                return [exited]
+            return [unreported, exited]
         case ev.ProcessVanished(reason=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(
             state, has_started
         ):
             assert state is not None
             memory = _memory(state, mem_bytes, None)
             exited = ev.ProcessExited(event.key, event.fence, state.exit_code, None, memory)
-            return [exited] if unreported is None else [unreported, exited]
+            if unreported is None:
+                return [exited]
+            return [unreported, exited]
         case _:
             return [event]
 

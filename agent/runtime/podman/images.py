@@ -76,7 +76,9 @@ class Images:
         if self._rules.auth_directory is None or not is_name(user):
             return None
         credentials = self._rules.auth_directory / f"{user}.json"
-        return credentials if credentials.exists() else None
+        if not credentials.exists():
+            return None
+        return credentials
 
     def _receipt(self, user: str, name: str, image_id: str) -> Path:
         return self._receipts / hashlib.sha256(f"{user} {name} {image_id}".encode()).hexdigest()

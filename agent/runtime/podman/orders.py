@@ -104,12 +104,12 @@ class PodmanOrders:
             oom_score_adj=start.oom_score_adj,
         )
         record = ContainerRecord(
-            name,
-            start.launch,
-            cgroup,
-            is_split,
-            bounds.mem_bytes,
-            start.stderr,
+            name=name,
+            launch=start.launch,
+            group=cgroup,
+            is_split=is_split,
+            mem_bytes=bounds.mem_bytes,
+            stderr=start.stderr,
             has_address=image.network is Network.BRIDGE,
             survives_oom=bounds.survives_oom,
         )

@@ -37,15 +37,15 @@ NO_PODMAN: Final = PodmanRules(program="")
 
 def podman_rules(config: AgentConfig) -> PodmanRules:
     return PodmanRules(
-        config.podman,
-        tuple(shlex.split(config.podman_args)),
-        tuple(shlex.split(config.podman_run_args)),
-        ImagePull(config.image_pull),
-        config.image_pull_timeout_ms,
-        config.podman_start_timeout_ms,
-        config.volume_host_roots,
-        config.podman_devices,
-        config.podman_parameters,
-        config.client_image_uids,
-        config.image_auth_dir,
+        program=config.podman,
+        args=tuple(shlex.split(config.podman_args)),
+        run_args=tuple(shlex.split(config.podman_run_args)),
+        pull=ImagePull(config.image_pull),
+        pull_timeout_ms=config.image_pull_timeout_ms,
+        start_timeout_ms=config.podman_start_timeout_ms,
+        volume_roots=config.volume_host_roots,
+        devices=config.podman_devices,
+        parameters=config.podman_parameters,
+        image_uids=config.client_image_uids,
+        auth_directory=config.image_auth_dir,
     )
