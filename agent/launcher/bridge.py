@@ -46,19 +46,19 @@ class Bridge(Value):
 
 def join_bridge(bridge: Bridge) -> None:
     """Move this process into a new network namespace on the bridge, or raise OSError."""
-    machine = os.open(_OWN_NETWORK, os.O_RDONLY | os.O_CLOEXEC)
+    host_network = os.open(_OWN_NETWORK, os.O_RDONLY | os.O_CLOEXEC)
     enter_new_network(resolvers_for_tasks())
-    own = os.open(_OWN_NETWORK, os.O_RDONLY | os.O_CLOEXEC)
-    return_to(machine)
+    task_network = os.open(_OWN_NETWORK, os.O_RDONLY | os.O_CLOEXEC)
+    return_to(host_network)
     result: dict[str, Any] = {}
     for text in bridge.plugins:
         config = json.loads(text)
         if result:
             config["prevResult"] = result
-        result = call_plugin(ADD, bridge, config, network=f"/proc/{os.getpid()}/fd/{own}")
-    return_to(own)
-    os.close(machine)
-    os.close(own)
+        result = call_plugin(ADD, bridge, config, network=f"/proc/{os.getpid()}/fd/{task_network}")
+    return_to(task_network)
+    os.close(host_network)
+    os.close(task_network)
     address, _, _ = result["ips"][0]["address"].partition("/")
     with open(bridge.address_file, "w", encoding="ascii") as file:
         file.write(address)
@@ -99,7 +99,9 @@ def call_plugin(
     finally:
         os.close(stdin)
         os.close(stdout)
-    response: dict[str, Any] = json.loads(text) if text.strip().startswith("{") else {}
+    response: dict[str, Any] = {}
+    if text.strip().startswith("{"):
+        response = json.loads(text)
     if status:
         reason = response.get("msg") or text[:500] or f"status {os.waitstatus_to_exitcode(status)}"
         raise OSError(f"network bridge: the CNI plugin {name} has failed: {reason}")
@@ -117,17 +119,19 @@ def _wait(pid: int) -> int:
     return os.waitpid(pid, 0)[1]
 
 
-def resolvers_for_tasks(own: str = _RESOLVERS, real: str = _REAL_RESOLVERS) -> str:
+def resolvers_for_tasks(host_file: str = _RESOLVERS, real: str = _REAL_RESOLVERS) -> str:
     """Return the resolv.conf for a task with its own network, or "" to use the host's.
 
     systemd-resolved listens on loopback, which such a task cannot reach, so the task gets the file
     that lists the upstream resolvers.
     """
     try:
-        with open(own, encoding="utf-8", errors="replace") as file:
+        with open(host_file, encoding="utf-8", errors="replace") as file:
             lines = [line.split() for line in file]
     except OSError:
         return ""
     named = [words[1] for words in lines if words[:1] == ["nameserver"] and len(words) > 1]
     is_local = bool(named) and all(address.startswith("127.") for address in named)
-    return real if is_local and os.path.exists(real) else ""
+    if is_local and os.path.exists(real):
+        return real
+    return ""

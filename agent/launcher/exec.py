@@ -193,7 +193,9 @@ def _limits_of(pid: int) -> tuple[tuple[int, int | None, int | None], ...]:
 
 
 def _limit(text: str) -> int | None:
-    return None if text.strip() == "unlimited" else int(text)
+    if text.strip() == "unlimited":
+        return None
+    return int(text)
 
 
 ERROR_BYTES_MAX: Final = 4096
@@ -344,10 +346,10 @@ class ExecProcesses:
             os.setsid()
             if launch.cgroup:
                 self._enter(launch.cgroup)
-            files = [
-                os.open(os.devnull if file is None else f"/proc/{agent_pid}/fd/{file}", mode)
-                for file, mode in zip(order.files, _OPEN_MODES, strict=True)
-            ]
+            files: list[int] = []
+            for agent_file, mode in zip(order.files, _OPEN_MODES, strict=True):
+                path = os.devnull if agent_file is None else f"/proc/{agent_pid}/fd/{agent_file}"
+                files.append(os.open(path, mode))
             for target, file in enumerate(files):
                 os.dup2(file, target)
             os.closerange(3, errors)
@@ -414,7 +416,9 @@ def _user_of(order: StartExec, context: ProcessContext) -> User | None:
     """Return the user to switch to, or None to stay the launcher's. Only root can switch."""
     if os.geteuid() != 0:
         return None
-    return context.user if order.user is None else order.user
+    if order.user is None:
+        return context.user
+    return order.user
 
 
 def _failure(error: Exception, at: str) -> Failure:

@@ -122,7 +122,9 @@ class Spawner:
             wanted = order.terminal
             # Listen before the process drops its privileges.
             served = wanted or order.streams
-            listener = listen_for_agents(served.socket) if served and served.socket else None
+            listener = None
+            if served and served.socket:
+                listener = listen_for_agents(served.socket)
             if order.bridge is not None:
                 join_bridge(order.bridge)
             enter_new_namespaces(

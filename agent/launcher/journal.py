@@ -83,7 +83,16 @@ def starting_record(
     Args:
         launcher: The mark of the launcher that starts the task; see `mark_of`.
     """
-    return LaunchStarted(name, 0, 0, boot_id, "", cgroup, launcher, survives_oom=survives_oom)
+    return LaunchStarted(
+        name,
+        pid=0,
+        start_ticks=0,
+        boot_id=boot_id,
+        directory="",
+        cgroup=cgroup,
+        launcher=launcher,
+        survives_oom=survives_oom,
+    )
 
 
 def marked_record(launch: Launch) -> Record:
@@ -196,7 +205,9 @@ _FINAL_PHASES: Final = {LaunchPhase.ENDED, LaunchPhase.FAILED, LaunchPhase.VANIS
 
 
 def _records_of(launch: Launch) -> list[Record]:
-    records = [started_record(launch)] if launch.pid or launch.is_live else []
+    records: list[Record] = []
+    if launch.pid or launch.is_live:
+        records.append(started_record(launch))
     if launch.mark:
         records.append(marked_record(launch))
     if not launch.is_live:
@@ -207,19 +218,28 @@ def _records_of(launch: Launch) -> list[Record]:
 def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
     match record:
         case LaunchStarted(name, pid, start_ticks, boot_id, directory, cgroup, launcher):
-            identity = (pid, start_ticks, boot_id, directory)
             launches[name] = Launch(
-                name, LaunchPhase.RUNNING, *identity, cgroup=cgroup, launcher=launcher
+                name,
+                LaunchPhase.RUNNING,
+                pid=pid,
+                start_ticks=start_ticks,
+                boot_id=boot_id,
+                directory=directory,
+                cgroup=cgroup,
+                launcher=launcher,
+                has_new_cgroup=record.has_new_cgroup,
+                survives_oom=record.survives_oom,
             )
-            launches[name].has_new_cgroup = record.has_new_cgroup
-            launches[name].survives_oom = record.survives_oom
         case LaunchSignalled():
             if record.launch in launches:
                 launches[record.launch].mark = record.mark
         case LaunchEnded():
             launch = launches.setdefault(record.launch, Launch(record.launch))
-            launch.phase, launch.reason, launch.memory = record.phase, record.reason, record.memory
-            launch.exit_code, launch.signal = record.exit_code, record.signal
+            launch.phase = record.phase
+            launch.reason = record.reason
+            launch.memory = record.memory
+            launch.exit_code = record.exit_code
+            launch.signal = record.signal
             launch.totals = record.totals
         case LaunchForgotten():
             launches.pop(record.launch, None)

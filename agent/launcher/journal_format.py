@@ -113,7 +113,9 @@ def _payload_at(data: bytes, offset: int) -> bytes | None:
     begin = offset + HEADER_BYTES
     payload = data[begin : begin + length]
     crc = data[offset + 13 : offset + 21]
-    return payload if len(payload) == length and crc == b"%08x" % zlib.crc32(payload) else None
+    if len(payload) != length or crc != b"%08x" % zlib.crc32(payload):
+        return None
+    return payload
 
 
 def _payload_bytes(data: bytes, offset: int) -> int | None:
@@ -123,7 +125,9 @@ def _payload_bytes(data: bytes, offset: int) -> int | None:
         return None
     length, crc = header.groups()
     start = data[offset : header.start(2)]
-    return int(length, 16) if crc == b"%08x" % zlib.crc32(start) else None
+    if crc != b"%08x" % zlib.crc32(start):
+        return None
+    return int(length, 16)
 
 
 def _is_torn(data: bytes, offset: int) -> bool:

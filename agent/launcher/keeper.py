@@ -113,7 +113,9 @@ def _has_exited(stat: list[bytes]) -> bool:
 def _children_except(launcher: int) -> list[Orphan]:
     children: list[Orphan] = []
     for name in os.listdir("/proc"):
-        stat = stat_of(int(name)) if name.isdigit() and int(name) != launcher else None
+        if not name.isdigit() or int(name) == launcher:
+            continue
+        stat = stat_of(int(name))
         if stat is None or int(stat[PARENT]) != os.getpid():
             continue
         with open(f"/proc/{name}/cgroup", encoding="utf-8", errors="replace") as file:
@@ -132,7 +134,10 @@ def _record_exit(directory: str, end: Any, *, is_at_shutdown: bool) -> None:
     """Record the exit status of a task. Only a task's main process leads a session."""
     stat = stat_of(end.si_pid)
     if stat is not None and int(stat[SESSION]) == end.si_pid:
-        code = end.si_status if end.si_code == os.CLD_EXITED else -end.si_status
+        if end.si_code == os.CLD_EXITED:
+            code = end.si_status
+        else:
+            code = -end.si_status
         _write(directory, mark_of(end.si_pid), OrphanExit(boot_id(), code, is_at_shutdown))
 
 

@@ -80,12 +80,12 @@ def launch_of_child(order: StartTask, pid: int, boot_id: str) -> Launch:
     facts = process_facts(pid)
     assert facts is not None  # Nothing else reaps our children.
     return Launch(
-        order.launch,
-        LaunchPhase.RUNNING,
-        pid,
-        facts.start_ticks,
-        boot_id,
-        order.directory,
+        name=order.launch,
+        phase=LaunchPhase.RUNNING,
+        pid=pid,
+        start_ticks=facts.start_ticks,
+        boot_id=boot_id,
+        directory=order.directory,
         cgroup=order.cgroup,
         has_new_cgroup=not order.has_used_cgroup,
         survives_oom=order.survives_oom,
@@ -104,18 +104,18 @@ def is_killed(exit_code: int | None, number: int | None) -> bool:
 def report_of(launch: Launch) -> TaskReport:
     has_survived = launch.survives_oom and not is_killed(launch.exit_code, launch.signal)
     return TaskReport(
-        launch.name,
-        launch.phase,
-        launch.pid,
-        launch.start_ticks,
-        launch.boot_id,
-        launch.exit_code,
-        launch.signal,
-        launch.reason,
-        launch.mark,
-        () if has_survived else launch.memory,
-        launch.is_paused,
-        launch.totals,
+        launch=launch.name,
+        phase=launch.phase,
+        pid=launch.pid,
+        start_ticks=launch.start_ticks,
+        boot_id=launch.boot_id,
+        exit_code=launch.exit_code,
+        signal=launch.signal,
+        reason=launch.reason,
+        mark=launch.mark,
+        memory=() if has_survived else launch.memory,
+        paused=launch.is_paused,
+        totals=launch.totals,
     )
 
 

@@ -45,14 +45,17 @@ class Meter:
         """Return the totals of a task whose main process has exited but is not reaped."""
         run_ms = _measure_run_ms(launch) if has_just_exited else 0
         peak_bytes, cpu_us = self._read_cgroup(launch)
-        cpu_ms = launch.totals.cpu_ms if cpu_us is None else cpu_us // 1000
+        if cpu_us is None:
+            cpu_ms = launch.totals.cpu_ms
+        else:
+            cpu_ms = cpu_us // 1000
         is_proxy = launch.order is None or launch.order.is_proxy
         if (peak_bytes is None or cpu_us is None) and launch.is_child and not is_proxy:
-            own_us, own_bytes = read_child_usage(launch.pid)
+            child_us, child_bytes = read_child_usage(launch.pid)
             if cpu_us is None:
-                cpu_ms = max(cpu_ms, own_us // 1000)
-            if peak_bytes is None and self._exceeds_launcher(own_bytes):
-                peak_bytes = own_bytes
+                cpu_ms = max(cpu_ms, child_us // 1000)
+            if peak_bytes is None and self._exceeds_launcher(child_bytes):
+                peak_bytes = child_bytes
         return Totals(run_ms, peak_bytes or 0, cpu_ms)
 
     def sample_cpu(self, launch: Launch) -> None:
@@ -91,16 +94,19 @@ class Meter:
         try:
             if counters is None:
                 counters = self._counters[name] = _Counters(self._groups.open_peak(name))
-            peak = 0 if counters.peak_file == -1 else int(os.pread(counters.peak_file, 32, 0))
+            peak = 0
+            if counters.peak_file != -1:
+                peak = int(os.pread(counters.peak_file, 32, 0))
             has_container = launch.order is not None and launch.order.is_proxy
             cpu_us = self._groups.cpu_us(name, has_container=has_container)
         except OSError:
             return None, None
-        own_peak = peak if peak > counters.peak_bytes else None
-        own_cpu_us = None if cpu_us is None else cpu_us - counters.cpu_us
+        # In a reused cgroup, the counters may include what the task's predecessors have used.
+        task_peak = peak if peak > counters.peak_bytes else None
+        task_cpu_us = None if cpu_us is None else cpu_us - counters.cpu_us
         counters.peak_bytes = peak
         counters.cpu_us = cpu_us or 0
-        return own_peak, own_cpu_us
+        return task_peak, task_cpu_us
 
 
 def _measure_run_ms(launch: Launch) -> int:

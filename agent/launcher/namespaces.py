@@ -53,7 +53,9 @@ _IS_UP: Final = 1
 _INTERFACE: Final = "16sh14x"
 """`struct ifreq`: the name of an interface and its flags."""
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
-_MOUNT, _UNSHARE = _LIBC.mount, _LIBC.unshare  # Looked up once, not in each new process.
+# These functions are looked up once, not in each new process.
+_MOUNT = _LIBC.mount
+_UNSHARE = _LIBC.unshare
 
 
 def enter_new_namespaces(
@@ -225,8 +227,10 @@ def _exit_as(child: int) -> NoReturn:
         if pid == child:
             break
     code = os.waitstatus_to_exitcode(status)
-    # A process inside cannot kill pid 1, so this reports a signal as a shell does.
-    os._exit(code if code >= 0 else 128 - code)
+    if code < 0:
+        # A process inside cannot kill pid 1, so this reports a signal as a shell does.
+        code = 128 - code
+    os._exit(code)
 
 
 def _start_loopback() -> None:

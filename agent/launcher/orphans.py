@@ -70,7 +70,9 @@ class Orphans:
                 status = _EXIT.decode(file.read())
         except (OSError, DecodeError):
             return None
-        return status if status.boot_id == launch.boot_id else None
+        if status.boot_id != launch.boot_id:
+            return None
+        return status
 
     def find_child(self, launch: Launch, known: Iterable[Launch]) -> tuple[int, int] | None:
         """Find the pid and start time of a task whose launcher died before recording them.
@@ -81,20 +83,25 @@ class Orphans:
         children = self._children_of(launch.launcher)
         if children is None:
             return None
-        of_task = [(c.start_ticks, c.pid) for c in children if launch.cgroup in c.cgroups]
+        of_task = [
+            (child.start_ticks, child.pid) for child in children if launch.cgroup in child.cgroups
+        ]
         if of_task:
             start, pid = min(of_task)  # The oldest process is the main process.
             return pid, start
         # The kernel does not report the cgroup of an exited process. But starts are recorded one at
         # a time, so this task is the youngest and the only task without a record. Any other
         # unrecorded processes are daemons of tasks, which the keeper was about to reap.
-        same_boot = [each for each in known if each.boot_id == launch.boot_id]
-        recorded = {(each.start_ticks, each.pid) for each in same_boot}
-        unknown = {(c.start_ticks, c.pid) for c in children if not c.is_alive} - recorded
+        same_boot = [other for other in known if other.boot_id == launch.boot_id]
+        recorded = {(other.start_ticks, other.pid) for other in same_boot}
+        exited = {(child.start_ticks, child.pid) for child in children if not child.is_alive}
+        unknown = exited - recorded
         if not unknown:
             return NEVER_SPAWNED
         start, pid = max(unknown)
-        return (pid, start) if len(unknown) == 1 and (start, pid) > max(recorded) else None
+        if len(unknown) == 1 and (start, pid) > max(recorded):
+            return pid, start
+        return None
 
     def _children_of(self, launcher: str) -> list[Orphan] | None:
         """Return the children of a dead launcher, or None if it had no keeper."""

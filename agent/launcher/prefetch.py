@@ -28,9 +28,9 @@ class PrefetchQueues:
         while self._next_of.get(predecessor, order.launch) != order.launch:
             predecessor = self._next_of[predecessor]
         self._next_of[predecessor] = order.launch
-        self._waiting[order.launch] = (
-            order if predecessor == order.predecessor else replace(order, predecessor=predecessor)
-        )
+        if predecessor != order.predecessor:
+            order = replace(order, predecessor=predecessor)
+        self._waiting[order.launch] = order
 
     def clear(self) -> None:
         self._waiting.clear()

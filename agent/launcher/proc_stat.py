@@ -3,12 +3,20 @@
 import os
 
 _BYTES_MAX = 4_096
-STATE, PARENT, GROUP, SESSION = 0, 1, 2, 3
+STATE = 0
+PARENT = 1
+GROUP = 2
+SESSION = 3
 FLAGS = 6
 """The kernel's PF_ flags, see include/linux/sched.h."""
-USER_TICKS, SYSTEM_TICKS, REAPED_USER_TICKS, REAPED_SYSTEM_TICKS = 11, 12, 13, 14
+USER_TICKS = 11
+SYSTEM_TICKS = 12
+REAPED_USER_TICKS = 13
+REAPED_SYSTEM_TICKS = 14
 START_TICKS = 19
-CODE_START, ENVIRONMENT_START, ENVIRONMENT_END = 23, 47, 48
+CODE_START = 23
+ENVIRONMENT_START = 47
+ENVIRONMENT_END = 48
 GONE = (b"Z", b"X", b"x")
 """The states of a process that has exited but has not been reaped."""
 
@@ -33,7 +41,8 @@ def stat_of(pid: int) -> list[bytes] | None:
 def mark_of(pid: int) -> str:
     """Return a string that distinguishes a process from a later one with the same pid."""
     stat = stat_of(pid)
-    return f"{pid}-{int(stat[START_TICKS]) if stat else 0}"
+    start_ticks = int(stat[START_TICKS]) if stat else 0
+    return f"{pid}-{start_ticks}"
 
 
 def boot_id() -> str:

@@ -61,8 +61,10 @@ def run_behind_relay(streams: Streams, listener: socket.socket | None, errors: i
     for file in {errors, *ends.values()}:
         os.close(file)
     _serve(pidfd_open(task), feed, copies)
-    # A task whose output file is incomplete has not succeeded.
-    exit_like(wait_for_exit(task) or int(any(copy.has_failed for copy in copies)))
+    code = wait_for_exit(task)
+    if code == 0 and any(copy.has_failed for copy in copies):
+        code = 1  # A task whose output file is incomplete has not succeeded.
+    exit_like(code)
 
 
 def _serve(task: int, feed: "InputFeed | None", copies: "list[OutputCopy]") -> None:
@@ -102,7 +104,7 @@ class OutputCopy:
             self._file = os.open(path, _OUTPUT, 0o666)
         except OSError as error:
             raise OSError(f"cannot write the output file {path}: {error.strerror}") from None
-        if any(os.path.sameopenfile(self._file, own) for own in (1, 2)):
+        if any(os.path.sameopenfile(self._file, standard_stream) for standard_stream in (1, 2)):
             self._file = os.open(os.devnull, os.O_WRONLY)  # Otherwise it would get all data twice.
 
     def advance(self) -> None:

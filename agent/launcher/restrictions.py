@@ -22,7 +22,9 @@ _KEYCTL: Final = {"x86_64": 250, "aarch64": 219}.get(os.uname().machine)
 _JOIN_SESSION_KEYRING: Final = 1
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 # Look the functions up once, because a forked process copies every page that it touches.
-_prctl, _capset, _syscall = _LIBC.prctl, _LIBC.capset, _LIBC.syscall
+_prctl = _LIBC.prctl
+_capset = _LIBC.capset
+_syscall = _LIBC.syscall
 with open("/proc/sys/kernel/cap_last_cap", "rb") as _file:
     _LAST_CAPABILITY: Final = int(_file.read())
 
@@ -41,8 +43,11 @@ class _Sets(ctypes.Structure):
 
 def limit_resources(restrictions: Restrictions) -> None:
     """Apply the rlimits, or raise OSError or ValueError."""
-    for number, *limits in restrictions.rlimits:
-        soft, hard = (resource.RLIM_INFINITY if limit is None else limit for limit in limits)
+    for number, soft, hard in restrictions.rlimits:
+        if soft is None:
+            soft = resource.RLIM_INFINITY
+        if hard is None:
+            hard = resource.RLIM_INFINITY
         resource.setrlimit(number, (soft, hard))
 
 

@@ -106,7 +106,10 @@ class Launcher:
         check_s = self._supervisor.next_check_s
         if check_s is None:
             return wait_s
-        return max(0.0, min(check_s - time.monotonic(), math.inf if wait_s is None else wait_s))
+        left_s = check_s - time.monotonic()
+        if wait_s is not None:
+            left_s = min(left_s, wait_s)
+        return max(0.0, left_s)
 
     def _wait_without_checks_s(self) -> float | None:
         if self._to_start:
@@ -166,7 +169,9 @@ class Launcher:
         if not agent.flush():
             self._disconnect("the agent has disconnected, or reads too slowly")
             return
-        wanted = selectors.EVENT_READ | (selectors.EVENT_WRITE if agent.has_unsent else 0)
+        wanted = selectors.EVENT_READ
+        if agent.has_unsent:
+            wanted |= selectors.EVENT_WRITE
         self._selector.modify(agent.connection, wanted, agent)
 
     def _send(self, report: msg.Report) -> None:
@@ -248,7 +253,7 @@ class Launcher:
             self._to_start.append(order)
             return
         predecessor = self._supervisor.launches.get(order.predecessor)
-        is_starting = any(each.launch == order.predecessor for each in self._to_start)
+        is_starting = any(queued.launch == order.predecessor for queued in self._to_start)
         if (
             is_starting
             or order.predecessor in self._prefetched

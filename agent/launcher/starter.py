@@ -61,8 +61,11 @@ class Starter:
                 order = self.slots.place(order, is_entered=is_vforked)
             except (OSError, ValueError) as error:
                 failed[order.launch] = f"its cgroup cannot be created: {error}"
+                continue
+            if is_vforked:
+                to_vfork.append(order)
             else:
-                (to_vfork if is_vforked else to_fork).append(order)
+                to_fork.append(order)
         launches, not_vforked = self._vforker.start_all(to_vfork)
         failed |= not_vforked
         try:

@@ -94,7 +94,9 @@ class Supervisor:
         """When `check_running` is due by the monotonic clock, or None if no task needs it."""
         if self._lingering:
             return time.monotonic() + LINGER_POLL_S
-        return self._oom_kills.due_s if self.live and self._cgroups.kind != PROCESS else None
+        if self.live and self._cgroups.kind != PROCESS:
+            return self._oom_kills.due_s
+        return None
 
     # Tasks of earlier launchers.
 
@@ -152,7 +154,9 @@ class Supervisor:
     def _watch(self, launch: Launch) -> None:
         """Watch a process that is not our child, if it still exists."""
         is_same_boot = launch.boot_id == self._boot_id
-        handle = open_if_same(launch.pid, launch.start_ticks) if is_same_boot else None
+        handle: int | None = None
+        if is_same_boot:
+            handle = open_if_same(launch.pid, launch.start_ticks)
         if handle is None:
             handle = self._recognise(launch)
         if handle is None and not is_same_boot:
@@ -180,7 +184,9 @@ class Supervisor:
         That happens in a different time namespace, and after a restore from a checkpoint. Only the
         task's own process can be in its cgroup or have its sandbox in the environment.
         """
-        facts = process_facts(launch.pid) if launch.pid else None
+        if not launch.pid:
+            return None
+        facts = process_facts(launch.pid)
         if facts is None or facts.session != launch.pid:
             return None
         if not self._cgroups.contains(launch) and not has_in_environment(
@@ -188,7 +194,8 @@ class Supervisor:
         ):
             return None
         log("task_recognised", launch=launch.name, pid=launch.pid)
-        launch.start_ticks, launch.boot_id = facts.start_ticks, self._boot_id
+        launch.start_ticks = facts.start_ticks
+        launch.boot_id = self._boot_id
         self._journal.append([started_record(launch)])
         return open_if_same(launch.pid, launch.start_ticks)
 
@@ -433,14 +440,17 @@ def collect_exit_status(launch: Launch) -> None:
 def set_orphan_exit(launch: Launch, status: OrphanExit | None) -> None:
     """Store the exit status that the keeper recorded, or None if the keeper was killed too."""
     if status is None:
-        launch.phase, launch.reason = LaunchPhase.VANISHED, launch.reason or LAUNCHER_DIED
+        launch.phase = LaunchPhase.VANISHED
+        launch.reason = launch.reason or LAUNCHER_DIED
         return
     if status.is_at_shutdown and launch.is_of_job:
         # Many programs exit with 0 on SIGTERM, without having finished their work.
         launch.phase = LaunchPhase.VANISHED
         launch.reason = MACHINE_RESTARTED
         return
-    launch.phase, launch.reason, code = LaunchPhase.ENDED, "", status.code
+    launch.phase = LaunchPhase.ENDED
+    launch.reason = ""
+    code = status.code
     if code < 0:
         launch.signal = -code
     else:

@@ -52,7 +52,9 @@ class TaskCgroups:
 
     def existing(self, name: str) -> str:
         """Return `name`, or "" if this launcher has no such cgroup."""
-        return name if name and self._groups.exists(name) else ""
+        if name and self._groups.exists(name):
+            return name
+        return ""
 
     def of_process(self, pid: int) -> str:
         """Return the task cgroup that contains this process, or "" if there is none."""
@@ -154,7 +156,10 @@ class TaskCgroups:
     def list_processes(self, launch: Launch) -> list[tuple[int, int]]:
         """Return the pid and start time of each process that `signal` reaches."""
         try:
-            pids = self._groups.members(launch.cgroup) if launch.cgroup else list_tree(launch.pid)
+            if launch.cgroup:
+                pids = self._groups.members(launch.cgroup)
+            else:
+                pids = list_tree(launch.pid)
         except OSError:
             return []
         found = ((pid, facts) for pid in pids if (facts := process_facts(pid)) is not None)
@@ -172,8 +177,10 @@ class TaskCgroups:
         """Pause or resume a task. Raises OSError."""
         if launch.cgroup:
             self._groups.freeze(launch.cgroup, paused)
+        elif paused:
+            signal_group(launch.pid, signal.SIGSTOP)
         else:
-            signal_group(launch.pid, signal.SIGSTOP if paused else signal.SIGCONT)
+            signal_group(launch.pid, signal.SIGCONT)
         launch.is_paused = paused
 
     def read_paused(self, launch: Launch) -> None:

@@ -137,7 +137,8 @@ class TerminalServer:
                 if ready.get(file, 0) & ~select.POLLOUT:
                     self._receive(attached)
             self._write_input()
-            self._copy(DRAIN_BYTES_MAX if has_exited else _CHUNK_BYTES)
+            bytes_max = DRAIN_BYTES_MAX if has_exited else _CHUNK_BYTES
+            self._copy(bytes_max)
             for attached in list(self._attached.values()):
                 self._send(attached)
         for attached in self._attached.values():
@@ -149,10 +150,17 @@ class TerminalServer:
         poll = select.poll()
         poll.register(self._task, select.POLLIN)
         poll.register(self._listener, select.POLLIN)
-        poll.register(self._terminal, select.POLLIN | (select.POLLOUT if self._input else 0))
+        terminal_events = select.POLLIN
+        if self._input:
+            terminal_events |= select.POLLOUT
+        poll.register(self._terminal, terminal_events)
+        # Clients are not read while the input buffer is full, which slows them down.
         reading = select.POLLIN if len(self._input) < INPUT_BYTES_MAX else 0
         for file, attached in self._attached.items():
-            poll.register(file, reading | (select.POLLOUT if attached.unsent else 0))
+            events = reading
+            if attached.unsent:
+                events |= select.POLLOUT
+            poll.register(file, events)
         return poll.poll()
 
     def _accept(self) -> None:
@@ -230,4 +238,5 @@ def exit_like(code: int) -> NoReturn:
             signal.signal(-code, signal.SIG_DFL)
         os.kill(os.getpid(), -code)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {-code})
-    os._exit(code if code >= 0 else 128 - code)
+        os._exit(128 - code)  # This process has survived the signal, so report it as a shell does.
+    os._exit(code)

@@ -244,7 +244,9 @@ def _slot_of(order: StartTask) -> str:
 
     A task with more than the default capabilities could change the mounts of its successor.
     """
-    return order.cgroup if order.predecessor and _is_usual(order.restrictions) else ""
+    if order.predecessor and _is_usual(order.restrictions):
+        return order.cgroup
+    return ""
 
 
 def _privileges(restrictions: Restrictions) -> _Privileges:

@@ -87,10 +87,10 @@ def _find_v1(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
 
 
 def _clean_up_hierarchies(hierarchies: list[str], root: str) -> None:
-    above, own = os.path.split(root)
+    above, launcher_cgroup = os.path.split(root)
     try:
         for name in drop_abandoned(
-            [os.path.join(mount_point, above) for mount_point in hierarchies], own
+            [os.path.join(mount_point, above) for mount_point in hierarchies], launcher_cgroup
         ):
             log("abandoned_cgroups_removed", group=f"{above}/{name}")
     except OSError as error:
@@ -144,18 +144,18 @@ def lock_mount(mount: str) -> Iterator[bool]:
         os.close(directory)
 
 
-def drop_abandoned(parents: Iterable[str], own: str) -> list[str]:
+def drop_abandoned(parents: Iterable[str], launcher_cgroup: str) -> list[str]:
     """Remove abandoned cgroups, and return their names. Raises OSError.
 
     The caller must hold `lock_mount`.
 
     Args:
         parents: The directory that holds the cgroups of all launchers, in each hierarchy.
-        own: The name of the calling launcher's cgroup.
+        launcher_cgroup: The name of the calling launcher's cgroup.
     """
     opened = [open_directory(parent) for parent in dict.fromkeys(parents) if os.path.isdir(parent)]
     try:
-        names = {name for parent in opened for name in directories_in(parent)} - {own}
+        names = {name for parent in opened for name in directories_in(parent)} - {launcher_cgroup}
         dropped = [name for name in sorted(names) if _is_abandoned(opened, name)]
         for name in dropped:
             for parent in opened:

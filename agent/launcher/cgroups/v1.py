@@ -75,7 +75,9 @@ class V1Groups:
         for controller in (*NEEDED, "freezer"):
             if controller in mounts:
                 self._open(controller, os.path.join(mounts[controller], root))
-        self._own_places = [*self._by_path, *([self._own_cgroup] if self._own_cgroup else [])]
+        self._own_places = list(self._by_path)
+        if self._own_cgroup:
+            self._own_places.append(self._own_cgroup)
         with contextlib.suppress(KeyError, OSError):  # All other limits work without it.
             if not _has_device_allowlist(mounts["devices"]):
                 self._open("devices", os.path.join(mounts["devices"], root))
@@ -83,7 +85,9 @@ class V1Groups:
         self._unused = self._unused.union(self._by_path).difference(self._own_places)
         # If cpuacct has a hierarchy of its own, it is not used: see `_cpu_times`.
         self._counts_cpu = mounts.get("cpuacct") == mounts["cpu"]
-        self._cpuacct_path = os.path.join(mounts["cpuacct"], root) if "cpuacct" in mounts else ""
+        self._cpuacct_path = ""
+        if "cpuacct" in mounts:
+            self._cpuacct_path = os.path.join(mounts["cpuacct"], root)
         # Not every kernel counts swap.
         self._counts_swap = os.path.exists(os.path.join(self._paths["memory"], WITH_SWAP))
         self._entered = [self._directories[controller] for controller in NEEDED]
@@ -168,7 +172,10 @@ class V1Groups:
         write(cpu, f"{name}/cpu.cfs_quota_us", _or_unlimited(bounds.cpu_quota_us))
         pids_max = b"max" if bounds.pids_max is None else b"%d" % bounds.pids_max
         write(self._directories["pids"], f"{name}/pids.max", pids_max)
-        files = ["memory.limit_in_bytes", *([WITH_SWAP] if self._counts_swap else [])]
+        files = ["memory.limit_in_bytes"]
+        if self._counts_swap:
+            files.append(WITH_SWAP)
+        # The kernel refuses a memory limit above the limit of memory and swap together.
         if self._is_increase(name, bounds.mem_bytes):
             files.reverse()
         try:
@@ -272,17 +279,20 @@ class V1Groups:
         cgroup = f"{name}/memory"
         limit = int(read(directory, f"{cgroup}.limit_in_bytes"))
         return Memory(
-            limit if limit < UNLIMITED_BYTES else None,
-            int(read(directory, f"{cgroup}.usage_in_bytes")),
-            int(read(directory, f"{cgroup}.max_usage_in_bytes")),
-            self.count_oom_kills(name, with_children=False),
+            limit=limit if limit < UNLIMITED_BYTES else None,
+            usage=int(read(directory, f"{cgroup}.usage_in_bytes")),
+            peak=int(read(directory, f"{cgroup}.max_usage_in_bytes")),
+            oom_kills=self.count_oom_kills(name, with_children=False),
         )
 
     def count_oom_kills(self, name: str, *, with_children: bool) -> int:
         memory = self._directories["memory"]
         cgroups = directories_below(memory, name) if with_children else [name]
-        counters = (read_counters(memory, f"{each}/memory.oom_control") for each in cgroups)
-        return sum(each.get("oom_kill", 0) for each in counters)
+        kills = 0
+        for cgroup in cgroups:
+            counters = read_counters(memory, f"{cgroup}/memory.oom_control")
+            kills += counters.get("oom_kill", 0)
+        return kills
 
     def usage(self, name: str) -> Usage:
         memory = self.memory(name)
@@ -291,14 +301,14 @@ class V1Groups:
         waited = read_counters(self._directories["cpu"], f"{name}/cpu.stat")
         held = read_counters(self._directories["memory"], f"{name}/memory.stat")
         return Usage(
-            user_ticks / ticks,
-            system_ticks / ticks,
-            waited.get("throttled_time", 0) / 1e9,
-            held.get("rss", 0),
-            memory.limit,
-            memory.usage,
-            memory.peak,
-            int(read(self._directories["pids"], f"{name}/pids.current")),
+            cpu_user_s=user_ticks / ticks,
+            cpu_system_s=system_ticks / ticks,
+            throttled_s=waited.get("throttled_time", 0) / 1e9,
+            rss_bytes=held.get("rss", 0),
+            mem_limit_bytes=memory.limit,
+            mem_bytes=memory.usage,
+            mem_peak_bytes=memory.peak,
+            pids=int(read(self._directories["pids"], f"{name}/pids.current")),
         )
 
     def open_peak(self, name: str) -> int:
@@ -312,7 +322,9 @@ class V1Groups:
         if not has_container or not self._cpuacct_path:
             return None
         found = read_numbers(cpu, f"{self._cpuacct_path}/{name}/cpuacct.usage")
-        return found[0] // 1000 if found else None
+        if not found:
+            return None
+        return found[0] // 1000
 
     def _cpu_times(self, name: str) -> tuple[int, int]:
         """Return user and system ticks.
@@ -390,13 +402,15 @@ def _has_device_allowlist(mount: str) -> bool:
     """
     with open("/proc/self/cgroup", encoding="utf-8", errors="surrogateescape") as file:
         rows = [line.rstrip("\n").split(":", 2) for line in file]
-    own = next((path for _, controllers, path in rows if controllers == "devices"), "")
+    cgroup = next((path for _, controllers, path in rows if controllers == "devices"), "")
     try:
-        with open(f"{mount}{own}/devices.list", "rb") as listed:
+        with open(f"{mount}{cgroup}/devices.list", "rb") as listed:
             return listed.read().strip() != _ALL_DEVICES
     except FileNotFoundError:  # In a container, the mount may be that cgroup itself.
         return False
 
 
 def _or_unlimited(bound: int | None) -> bytes:
-    return b"-1" if bound is None else b"%d" % bound
+    if bound is None:
+        return b"-1"
+    return b"%d" % bound

@@ -76,7 +76,8 @@ class V2Groups:
             return
         cgroup = "."
         for part in ("", *root.split("/")):
-            cgroup = os.path.join(cgroup, part) if part else cgroup
+            if part:
+                cgroup = os.path.join(cgroup, part)
             write(top, f"{cgroup}/cgroup.subtree_control", wanted)
 
     def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
@@ -149,7 +150,8 @@ class V2Groups:
                 return False
         write(self._root, f"{name}/memory.max", _or_max(bounds.mem_bytes))
         if self._counts_swap:
-            write(self._root, f"{name}/{SWAP}", b"max" if bounds.mem_bytes is None else b"0")
+            swap_max = b"max" if bounds.mem_bytes is None else b"0"
+            write(self._root, f"{name}/{SWAP}", swap_max)
         write(self._root, f"{name}/memory.high", b"max")
         return True
 
@@ -189,7 +191,8 @@ class V2Groups:
         return not read_counters(self._root, f"{name}/cgroup.events").get("populated", 0)
 
     def freeze(self, name: str, frozen: bool) -> None:
-        write(self._root, f"{name}/cgroup.freeze", b"1" if frozen else b"0")
+        flag = b"1" if frozen else b"0"
+        write(self._root, f"{name}/cgroup.freeze", flag)
 
     def is_frozen(self, name: str) -> bool:
         return read_numbers(self._root, f"{name}/cgroup.freeze") == [1]
@@ -203,9 +206,13 @@ class V2Groups:
         try:
             peak = int(read(self._root, f"{name}/memory.peak"))
         except FileNotFoundError:  # Before Linux 5.19.
-            peak = int(limit) if events.get("oom") and limit != b"max" else usage
+            if events.get("oom") and limit != b"max":
+                peak = int(limit)
+            else:
+                peak = usage
         kills = events.get("oom_kill", 0)
-        return Memory(None if limit == b"max" else int(limit), usage, peak, kills)
+        limit_bytes = None if limit == b"max" else int(limit)
+        return Memory(limit_bytes, usage, peak, kills)
 
     def count_oom_kills(self, name: str, *, with_children: bool) -> int:
         return read_counters(self._root, f"{name}/memory.events").get("oom_kill", 0)
@@ -216,14 +223,14 @@ class V2Groups:
         held = read_counters(self._root, f"{name}/memory.stat")
         pids = read_numbers(self._root, f"{name}/pids.current") or [len(self.members(name))]
         return Usage(
-            spent.get("user_usec", 0) / 1e6,
-            spent.get("system_usec", 0) / 1e6,
-            spent.get("throttled_usec", 0) / 1e6,
-            held.get("anon", 0),
-            memory.limit,
-            memory.usage,
-            memory.peak,
-            pids[0],
+            cpu_user_s=spent.get("user_usec", 0) / 1e6,
+            cpu_system_s=spent.get("system_usec", 0) / 1e6,
+            throttled_s=spent.get("throttled_usec", 0) / 1e6,
+            rss_bytes=held.get("anon", 0),
+            mem_limit_bytes=memory.limit,
+            mem_bytes=memory.usage,
+            mem_peak_bytes=memory.peak,
+            pids=pids[0],
         )
 
     def open_peak(self, name: str) -> int:
@@ -267,7 +274,9 @@ class V2Groups:
 
 
 def _or_max(bound: int | None) -> bytes:
-    return b"max" if bound is None else b"%d" % bound
+    if bound is None:
+        return b"max"
+    return b"%d" % bound
 
 
 # The device filter. Cgroup v2 has no control file for devices. Instead, the kernel runs a BPF
@@ -334,5 +343,8 @@ def _return(value: int) -> tuple[bytes, bytes]:
 def _instruction(
     operation: int, target: int, *, source: int = 0, offset: int = 0, value: int = 0
 ) -> bytes:
-    registers = source << 4 | target if sys.byteorder == "little" else target << 4 | source
+    if sys.byteorder == "little":
+        registers = source << 4 | target
+    else:
+        registers = target << 4 | source
     return struct.pack("=BBhi", operation, registers, offset, value)
