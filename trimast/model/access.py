@@ -125,8 +125,13 @@ class Grant(Value):
         """
         if self.validate_run(DEFAULT_ROLE, self.users) is None:
             return DEFAULT_ROLE
-        own = (f"{role[:-1]}{client}" if role.endswith("/*") else role for role in self.roles)
-        return next((role for role in own if not _WILDCARDS & set(role)), DEFAULT_ROLE)
+        for pattern in self.roles:
+            role = pattern
+            if pattern.endswith("/*"):
+                role = f"{pattern[:-1]}{client}"
+            if not _WILDCARDS & set(role):
+                return role
+        return DEFAULT_ROLE
 
 
 class GlobGrant(Grant):
@@ -173,7 +178,10 @@ def validate_permission(
     if extent is Extent.OWN:
         whose = f"that of {owner}" if owner else "that"
         return f"{client} has the permission {verb} only for its own work, not for {whose}"
-    level = "no permissions" if grant is None else f"the level {grant.level}"
+    if grant is None:
+        level = "no permissions"
+    else:
+        level = f"the level {grant.level}"
     return (
         f"{client} has {level}, which does not allow {verb}; an administrator can change that with"
         " `trimast grant`"
@@ -185,7 +193,9 @@ def validate_run(client: str, grant: Grant | None, role: str, users: Iterable[st
     if grant is None:
         return validate_permission(client, grant, Verb.RUN)
     reason = grant.validate_run(role, users)
-    return None if reason is None else f"{client}: {reason}"
+    if reason is None:
+        return None
+    return f"{client}: {reason}"
 
 
 class KnownIdentity(Value):

@@ -33,7 +33,9 @@ def is_host(text: str) -> bool:
 def is_loopback(hostname: str) -> bool:
     """Return whether the host is a loopback address."""
     address = address_in(hostname)
-    return hostname == "localhost" if address is None else ip_address(address).is_loopback
+    if address is None:
+        return hostname == "localhost"
+    return ip_address(address).is_loopback
 
 
 def is_wildcard(host: str) -> bool:
@@ -43,18 +45,22 @@ def is_wildcard(host: str) -> bool:
 
 def join_host_port(host: str, port: int) -> str:
     """Return `host:port`, with an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host and not host.startswith("[") else f"{host}:{port}"
+    if ":" in host and not host.startswith("["):
+        return f"[{host}]:{port}"
+    return f"{host}:{port}"
 
 
 def local_host(bound: str) -> str:
     """Return the host at which this machine reaches its own server that listens on `bound`."""
-    return "127.0.0.1" if is_wildcard(bound) else bound
+    if is_wildcard(bound):
+        return "127.0.0.1"
+    return bound
 
 
 def split_host_port(address: str) -> tuple[str, int]:
     """Return the host, without brackets, and the port of `host:port`, or raise ValueError."""
     written, _, port = address.rpartition(":")
-    if ":" in written and not is_host(written if written.startswith("[") else ""):
+    if ":" in written and not (written.startswith("[") and is_host(written)):
         raise ValueError(f"{address!r} should be host:port, and for IPv6 like [fd00::1]:5052")
     if not written or not port.isdecimal() or not 0 < int(port) < 65_536:
         raise ValueError(f"{address!r} should be host:port")
@@ -96,9 +102,12 @@ def origin_of(url: str) -> str | None:
         return None
     if parts.scheme not in _DEFAULT_PORTS or not parts.hostname or "@" in parts.netloc:
         return None
-    host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
-    has_port = port is not None and port != _DEFAULT_PORTS[parts.scheme]
-    return f"{parts.scheme}://{host}:{port}" if has_port else f"{parts.scheme}://{host}"
+    host = parts.hostname
+    if ":" in host:
+        host = f"[{host}]"
+    if port is None or port == _DEFAULT_PORTS[parts.scheme]:
+        return f"{parts.scheme}://{host}"
+    return f"{parts.scheme}://{host}:{port}"
 
 
 def check_origins(setting: str, origins: Iterable[str]) -> None:

@@ -32,11 +32,8 @@ class AgentTraits(Value):
         """Return these traits with the missing ones taken from the agent's first registration."""
         if self.hostname:
             return self
-        return AgentTraits(
-            first.hostname,
-            first.resources if self.resources.is_empty else self.resources,
-            self.attributes or first.attributes,
-        )
+        resources = first.resources if self.resources.is_empty else self.resources
+        return AgentTraits(first.hostname, resources, self.attributes or first.attributes)
 
     def beyond(self, trusted: "AgentTraits") -> str:
         """Describe the claims that exceed the trusted traits; return "" if none is significant."""
@@ -53,11 +50,11 @@ class AgentTraits(Value):
         if not trusted.resources.covers(others):
             yield str(others)
         claimed = set(self.attributes)
-        known_ones = set(trusted.attributes)
-        for each in sorted(claimed - known_ones, key=str):
-            yield str(each)
-        for each in sorted(known_ones - claimed, key=str):
-            yield f"no {each}"
+        trusted_attributes = set(trusted.attributes)
+        for attribute in sorted(claimed - trusted_attributes, key=str):
+            yield str(attribute)
+        for attribute in sorted(trusted_attributes - claimed, key=str):
+            yield f"no {attribute}"
 
 
 class AgentInfo(Value):

@@ -22,21 +22,27 @@ def is_encodable(text: str) -> bool:
 def validate_storable(value: Any) -> str | None:
     """Return an error that names the first field that cannot be serialized, or None."""
     found = _find_unstorable(value)
-    return None if found is None else " ".join(found).lstrip(". ")
+    if found is None:
+        return None
+    return " ".join(found).lstrip(". ")
 
 
 def _find_unstorable(value: Any) -> tuple[str, str] | None:
     """Return the path of the field, such as `.template.command.value`, and the problem."""
     if isinstance(value, str):
-        return None if is_encodable(value) else ("", "is not valid UTF-8")
+        if is_encodable(value):
+            return None
+        return ("", "is not valid UTF-8")
     if isinstance(value, int):
-        return None if -(2**63) <= value < 2**64 else ("", "does not fit into 64 bits")
+        if -(2**63) <= value < 2**64:
+            return None
+        return ("", "does not fit into 64 bits")
     if isinstance(value, Struct):
         parts: Iterable[tuple[str, Any]] = (
-            (f".{name}", each) for name, each in asdict(value).items()
+            (f".{name}", field) for name, field in asdict(value).items()
         )
     elif isinstance(value, tuple | list | frozenset):
-        parts = ((f"[{number}]", each) for number, each in enumerate(value))
+        parts = ((f"[{number}]", item) for number, item in enumerate(value))
     else:
         return None
     for name, part in parts:

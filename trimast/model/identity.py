@@ -33,15 +33,21 @@ class Identity:
 
 def identity_from_uris(uris: Iterable[str]) -> Identity | None:
     """Return the identity if the URIs contain exactly one valid identity, or None."""
-    own = [uri for uri in uris if uri.lower().startswith("trimast:")]
-    match = _URI.fullmatch(own[0]) if len(own) == 1 else None
-    return None if match is None else Identity(match[1], IdentityKind(match[2]), match[3])
+    candidates = [uri for uri in uris if uri.lower().startswith("trimast:")]
+    if len(candidates) != 1:
+        return None
+    match = _URI.fullmatch(candidates[0])
+    if match is None:
+        return None
+    return Identity(match[1], IdentityKind(match[2]), match[3])
 
 
 def audit_name(kind: IdentityKind | None, name: str) -> str:
     """Return a name for logs and ownership. Machines get a prefix, so as not to pass for users."""
     is_machine = kind in {IdentityKind.AGENT, IdentityKind.MASTER}
-    return f"{kind} {name}" if is_machine else name
+    if is_machine:
+        return f"{kind} {name}"
+    return name
 
 
 def is_name(text: str) -> bool:

@@ -71,7 +71,9 @@ def validate_operation(operation: Operation) -> str | None:
             return f"{name} names {kind.text}, which is not reserved for a role"
     if operation.kind in {OperationKind.RESERVE, OperationKind.UNRESERVE}:
         volumes = [kind.text for kind in kinds if kind.volume is not None]
-        return f"{name} names {volumes[0]}, which is a persistent volume" if volumes else None
+        if volumes:
+            return f"{name} names {volumes[0]}, which is a persistent volume"
+        return None
     for kind in kinds:
         error = _validate_volume(kind)
         if error is not None:
@@ -103,7 +105,9 @@ def _validate_volume(kind: Kind) -> str | None:
     if error is not None:
         return f"whose persistence ID is invalid: {error}"
     error = validate_container_path(kind.volume.container_path)
-    return None if error is None else f"but a container_path {error}"
+    if error is not None:
+        return f"but a container_path {error}"
+    return None
 
 
 def _unreserved(kind: Kind) -> Kind:

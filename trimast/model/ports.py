@@ -52,7 +52,8 @@ class PortPicker:
         # Single ports, such as 80 and 443, are meant to be static ports, so they are used last.
         single = {span for span in _spans(agent.resources) if span[0] == span[1]}
         main = tuple(span for span in spans if span not in single)
-        spans = main if sum(end - first + 1 for first, end in main) >= count else spans
+        if sum(end - first + 1 for first, end in main) >= count:
+            spans = main
         higher = (n for first, end in spans for n in range(max(first, last + 1), end + 1))
         lower = (n for first, end in spans for n in range(first, min(end, last) + 1))
         picked = tuple(islice(chain(higher, lower), count))

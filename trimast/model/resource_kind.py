@@ -48,7 +48,10 @@ class Kind(Value):
             parts += [
                 f"{quote(key, safe='')}={quote(value, safe='')}" for key, value in self.labels
             ]
-            text += f"({','.join(parts) if any(parts[1:]) else parts[0]})"
+            if any(parts[1:]):
+                text += f"({','.join(parts)})"
+            else:
+                text += f"({parts[0]})"
         if self.volume is not None:
             text += f"[{quote(self.volume.persistence_id)},{quote(self.volume.container_path)}]"
         return text
@@ -57,7 +60,9 @@ class Kind(Value):
 def validate_resource_name(name: str) -> str | None:
     """Return an error if `name` is not a valid name of an unreserved resource, or None."""
     marks = sorted(_MARKS & set(name))
-    return f"has {' '.join(marks)}, which a name must not contain" if marks else None
+    if marks:
+        return f"has {' '.join(marks)}, which a name must not contain"
+    return None
 
 
 def kind_of(text: str) -> Kind:

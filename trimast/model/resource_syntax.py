@@ -25,10 +25,11 @@ class Quantities(Value):
     each: tuple[Quantity, ...] = ()
 
     def milli(self, name: str) -> int | None:
-        return next((one.milli for one in self.each if one.name == name), None)
+        return next((quantity.milli for quantity in self.each if quantity.name == name), None)
 
     def __str__(self) -> str:
-        return ";".join(f"{one.name}:{milli_text(one.milli)}" for one in self.each) or "none"
+        parts = (f"{quantity.name}:{milli_text(quantity.milli)}" for quantity in self.each)
+        return ";".join(parts) or "none"
 
 
 NO_QUANTITIES: Final = Quantities()
@@ -80,8 +81,11 @@ def scalar_milli_from_text(name: str, text: str) -> int:
 
     Memory and disk space are in MiB, unless `text` has a unit: `8GB` is 8192.
     """
-    found = re.fullmatch(rf"(.*\d)\s*([{_UNITS}])i?B", text) if name in _IN_MIB else None
-    number, factor = (text, 1) if found is None else (found[1], 1024 ** _UNITS.index(found[2]))
+    number = text
+    factor = 1
+    if name in _IN_MIB and (found := re.fullmatch(rf"(.*\d)\s*([{_UNITS}])i?B", text)):
+        number = found[1]
+        factor = 1024 ** _UNITS.index(found[2])
     try:
         milli = (Decimal(number) * 1000 * factor).to_integral_value()
     except (ArithmeticError, ValueError):

@@ -62,7 +62,9 @@ class Resources(Value):
         for name, _ in self.scalars:
             if "(" in name:  # Reserved: see resource_kind.py.
                 return self._amounts_of_all_kinds()
-        return Resources(self.scalars) if self.ranges or self.sets else self
+        if self.ranges or self.sets:
+            return Resources(self.scalars)
+        return self
 
     def _amounts_of_all_kinds(self) -> "Resources":
         sums: dict[str, int] = {}
@@ -76,8 +78,10 @@ class Resources(Value):
         return not (self.scalars or self.ranges or self.sets)
 
     def __add__(self, other: "Resources") -> "Resources":
-        if self.is_empty or other.is_empty:
-            return other if self.is_empty else self
+        if self.is_empty:
+            return other
+        if other.is_empty:
+            return self
         scalars = dict(self.scalars)
         for name, milli in other.scalars:
             scalars[name] = scalars.get(name, 0) + milli
@@ -176,16 +180,21 @@ NOTHING: Final = Resources()
 def milli_text(milli: int) -> str:
     """Format thousandths as a decimal number: 1500 is "1.5", 2000 is "2"."""
     whole, part = divmod(milli, 1000)
-    return f"{whole}.{part:03}".rstrip("0") if part else str(whole)
+    if part:
+        return f"{whole}.{part:03}".rstrip("0")
+    return str(whole)
 
 
 def total_of(amounts: Iterable[Resources]) -> Resources:
     parts = list(amounts)
-    if len(parts) <= 1:
-        return parts[0] if parts else NOTHING
+    if not parts:
+        return NOTHING
+    if len(parts) == 1:
+        return parts[0]
     ranges: dict[str, list[Span]] = {}
     sets: dict[str, list[str]] = {}
-    for part in [each for each in parts if each.ranges or each.sets]:
+    non_scalar_parts = [part for part in parts if part.ranges or part.sets]
+    for part in non_scalar_parts:
         for name, spans in part.ranges:
             ranges.setdefault(name, []).extend(spans)
         for name, items in part.sets:

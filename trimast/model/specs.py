@@ -94,9 +94,13 @@ class Field(NamedTuple):
             usual = self.doc.unset
         elif isinstance(self.default, Spec):
             usual = "see below"
+        elif self.default in (None, "", [], {}):
+            usual = "none"
         else:
-            usual = "none" if self.default in (None, "", [], {}) else _quote(self.default)
-        others = (f"with `{flag}`: {_quote(each)}" for flag, each in self.doc.default_with.items())
+            usual = _quote(self.default)
+        others = (
+            f"with `{flag}`: {_quote(value)}" for flag, value in self.doc.default_with.items()
+        )
         return "; ".join((usual, *others))
 
 
@@ -112,15 +116,18 @@ def fields_of(spec: type[Spec]) -> Mapping[str, Field]:
         plain, *constraints, meta = get_args(field.type)
         kind: Any = Annotated[plain, *constraints] if constraints else plain
         factory = field.default_factory
-        default = field.default if factory is msgspec.NODEFAULT else factory()
+        if factory is msgspec.NODEFAULT:
+            default = field.default
+        else:
+            default = factory()
         found[field.name] = Field(
-            field.name,
-            kind,
-            default,
-            meta.description,
-            meta.examples or [],
-            meta.extra["doc"],
-            _alternatives(kind),
+            name=field.name,
+            annotation=kind,
+            default=default,
+            description=meta.description,
+            examples=meta.examples or [],
+            doc=meta.extra["doc"],
+            alternatives=_alternatives(kind),
         )
     return found
 
@@ -181,9 +188,9 @@ def _load_value(value: Any, kind: Any, alternatives: tuple[Alternative, ...], pa
         except msgspec.ValidationError:
             raise ValueError(f"must be {_describe(kind)}, not {_shorten(value)}") from None
         if isinstance(loaded, str):
-            for each in alternatives:
-                if each.meta.extra:
-                    each.meta.extra["parse"](loaded)
+            for alternative in alternatives:
+                if alternative.meta.extra:
+                    alternative.meta.extra["parse"](loaded)
         return loaded
 
 
@@ -191,34 +198,43 @@ def _check_utf8(value: Any) -> None:
     """Check a string, or the strings directly in a list or mapping. No field nests deeper."""
     if isinstance(value, dict):
         value = [*value, *value.values()]
-    for each in value if isinstance(value, list) else [value]:
-        if isinstance(each, str) and not is_encodable(each):
-            raise ValueError(f"must be valid UTF-8, not {_shorten(each)}")
+    elif not isinstance(value, list):
+        value = [value]
+    for item in value:
+        if isinstance(item, str) and not is_encodable(item):
+            raise ValueError(f"must be valid UTF-8, not {_shorten(item)}")
 
 
 def _alternatives(kind: Any) -> tuple[Alternative, ...]:
-    members = get_args(kind) if get_origin(kind) in (Union, UnionType) else (kind,)
-    return tuple(
-        Alternative(*get_args(each)) if get_origin(each) is Annotated else Alternative(each, Meta())
-        for each in members
-        if each is not NoneType
-    )
+    members: tuple[Any, ...] = (kind,)
+    if get_origin(kind) in (Union, UnionType):
+        members = get_args(kind)
+    alternatives: list[Alternative] = []
+    for member in members:
+        if get_origin(member) is Annotated:
+            alternatives.append(Alternative(*get_args(member)))
+        elif member is not NoneType:
+            alternatives.append(Alternative(member, Meta()))
+    return tuple(alternatives)
 
 
 def _spec_among(alternatives: tuple[Alternative, ...]) -> type[Spec] | None:
-    kinds = (each.type for each in alternatives)
+    kinds = (alternative.type for alternative in alternatives)
     return next((kind for kind in kinds if isinstance(kind, type) and issubclass(kind, Spec)), None)
 
 
 def _describe_unknown(name: str, known: list[str], prefix: str) -> str:
     nearest = difflib.get_close_matches(name[:SHOWN_CHARS_MAX], known, 1)
-    hint = f"did you mean {nearest[0]!r}?" if nearest else f"the fields are: {', '.join(known)}"
+    if nearest:
+        hint = f"did you mean {nearest[0]!r}?"
+    else:
+        hint = f"the fields are: {', '.join(known)}"
     return f"unknown field {_shorten(prefix + name)}; {hint}"
 
 
 def _describe(kind: Any) -> str:
     """Return the accepted values in words, such as "an integer from 0 to 20"."""
-    return " or ".join(_describe_one(*each) for each in _alternatives(kind))
+    return " or ".join(_describe_one(*alternative) for alternative in _alternatives(kind))
 
 
 def _describe_one(kind: Any, meta: Meta) -> str:
@@ -227,34 +243,44 @@ def _describe_one(kind: Any, meta: Meta) -> str:
     if get_origin(kind) is Literal:
         return " or ".join(map(repr, get_args(kind)))
     if get_origin(kind) in (list, dict):
-        items = " or ".join(f"{_noun(each.type)}s" for each in _alternatives(get_args(kind)[-1]))
-        items += _describe_bounds(next(iter(_alternatives(get_args(kind)[-1])))[1])
+        item_kinds = _alternatives(get_args(kind)[-1])
+        items = " or ".join(f"{_noun(item_kind.type)}s" for item_kind in item_kinds)
+        items += _describe_bounds(item_kinds[0].meta)
         if get_origin(kind) is dict:
             return f"a mapping of names to {items}"
         noun = f"list of {items}"
     elif issubclass(kind, Enum):
-        return f"one of {', '.join(each.value for each in kind)}"
+        return f"one of {', '.join(member.value for member in kind)}"
     elif meta.extra:
         noun = f"string such as {' or '.join(map(repr, meta.extra['examples']))}"
     else:
         noun = _noun(kind) + _describe_bounds(meta)
     if meta.min_length:
         noun = f"non-empty {noun}"
-    return f"{'an' if noun[0] in 'aeiou' else 'a'} {noun}"
+    article = "an" if noun[0] in "aeiou" else "a"
+    return f"{article} {noun}"
 
 
 def _noun(kind: Any) -> str:
-    return _NOUNS[dict if issubclass(kind, Spec) else kind]
+    if issubclass(kind, Spec):
+        return _NOUNS[dict]
+    return _NOUNS[kind]
 
 
 def _describe_bounds(meta: Meta) -> str:
-    return "" if meta.ge is None else f" from {meta.ge} to {meta.le}"
+    if meta.ge is None:
+        return ""
+    return f" from {meta.ge} to {meta.le}"
 
 
 def _quote(value: Any) -> str:
-    return f"`{str(value).lower() if isinstance(value, bool) else value}`"
+    if isinstance(value, bool):
+        return f"`{str(value).lower()}`"
+    return f"`{value}`"
 
 
 def _shorten(value: Any) -> str:
     text = repr(value)
-    return text if len(text) <= SHOWN_CHARS_MAX else f"{text[:SHOWN_CHARS_MAX]}..."
+    if len(text) <= SHOWN_CHARS_MAX:
+        return text
+    return f"{text[:SHOWN_CHARS_MAX]}..."

@@ -7,7 +7,13 @@ def printable(text: str) -> str:
     """Return the string as a single line, with control characters escaped."""
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
+    parts: list[str] = []
+    for character in text:
+        if character.isprintable():
+            parts.append(character)
+        else:
+            parts.append(repr(character)[1:-1])
+    return "".join(parts)
 
 
 def printable_lines(text: str) -> str:

@@ -21,8 +21,13 @@ def duration_ms(text: str) -> int:
         raise ValueError(f"{text[:40]!r} is not a valid duration (examples: 90s, 1h30m, 2:00:00)")
     if ":" in text or "-" in text:
         numbers = re.split("[-:]", text)
-        units = "dhms"[: len(numbers)] if "-" in text else "hms"[-len(numbers) :]
-        return sum(int(each) * _UNIT_MS[unit] for each, unit in zip(numbers, units, strict=True))
+        if "-" in text:
+            units = "dhms"[: len(numbers)]
+        else:
+            units = "hms"[-len(numbers) :]
+        return sum(
+            int(number) * _UNIT_MS[unit] for number, unit in zip(numbers, units, strict=True)
+        )
     return sum(round(float(number) * _UNIT_MS[unit]) for number, unit in re.findall(_PART, text))
 
 

@@ -33,4 +33,5 @@ def parse_array(text: str) -> tuple[list[int], int | None]:
         if len(indexes) + len(more) > INDEXES_MAX:
             raise ValueError(f"must have at most {INDEXES_MAX} indexes; use `count` for more")
         indexes += more
-    return sorted(set(indexes)), int(limit) if limit else None
+    max_parallel = int(limit) if limit else None
+    return sorted(set(indexes)), max_parallel

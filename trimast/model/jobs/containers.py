@@ -15,10 +15,10 @@ def build_container(spec: JobSpec) -> ContainerInfo | None:
     A port mapping with the host port 0 gets an allocated one; see `task_of`.
     """
     with field_errors("publish"):
-        mappings = tuple(_parse_port(str(each)) for each in spec.publish)
+        mappings = tuple(_parse_port(str(entry)) for entry in spec.publish)
         for ports in (
-            [e.host_port for e in mappings if e.host_port],
-            [e.container_port for e in mappings],
+            [mapping.host_port for mapping in mappings if mapping.host_port],
+            [mapping.container_port for mapping in mappings],
         ):
             if repeated := [port for port in ports if ports.count(port) > 1]:
                 raise ValueError(f"names the port {repeated[0]} twice")
@@ -27,7 +27,7 @@ def build_container(spec: JobSpec) -> ContainerInfo | None:
         volumes = tuple(map(_parse_volume, spec.volumes))
         if volumes and not spec.image:
             raise ValueError("needs `image`; other tasks see the agent's directories anyway")
-        if len({each.container_path for each in volumes}) < len(volumes):
+        if len({volume.container_path for volume in volumes}) < len(volumes):
             raise ValueError("mounts two directories at the same path")
     terminal = None if spec.terminal is None else parse_terminal_size(spec.terminal)
     if spec.image:
@@ -36,20 +36,24 @@ def build_container(spec: JobSpec) -> ContainerInfo | None:
         image = ImageInfo(spec.image, network=network, volumes=volumes)
         return ContainerInfo(image=image, terminal=terminal, port_mappings=mappings)
     container = ContainerInfo(network=network, terminal=terminal, port_mappings=mappings)
-    return None if container == ContainerInfo() else container
+    if container == ContainerInfo():
+        return None
+    return container
 
 
 def _parse_port(text: str) -> PortMapping:
     found = re.fullmatch("(?:([1-9][0-9]{0,4}):)?([1-9][0-9]{0,4})", text)
-    if found is None or max(int(each or 0) for each in found.groups()) > 65_535:
+    if found is None or max(int(port or 0) for port in found.groups()) > 65_535:
         raise ValueError(f"{text[:40]!r} is not a valid port (examples: 6379, 8080:80)")
     return PortMapping(int(found[1] or 0), int(found[2]))
 
 
 def _choose_network(spec: JobSpec, mappings: tuple[PortMapping, ...]) -> Network:
-    is_translated = any(each.host_port != each.container_port for each in mappings)
+    is_translated = any(mapping.host_port != mapping.container_port for mapping in mappings)
     if spec.network is None:
-        return Network.BRIDGE if is_translated or (mappings and spec.image) else Network.HOST
+        if is_translated or (mappings and spec.image):
+            return Network.BRIDGE
+        return Network.HOST
     if spec.network is Network.NONE and mappings:
         raise ValueError("cannot be combined with the network `none`")
     if spec.network is Network.HOST and is_translated:

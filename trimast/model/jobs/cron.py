@@ -79,10 +79,13 @@ def last_due_ms(cron: Cron, until_ms: int, *, after_ms: int) -> int | None:
     zone = _zone(cron.time_zone)
     around = [_local(until_ms + by_ms, zone) for by_ms in (-_CHANGE_MS, _CHANGE_MS)]
     is_usual = around[0].utcoffset() == around[1].utcoffset()
-    begin_ms = until_ms + (1_000 if is_usual else _CHANGE_MS)
+    margin_ms = 1_000 if is_usual else _CHANGE_MS
+    begin_ms = until_ms + margin_ms
     dues = _iterate_due_times(cron, begin_ms, is_reverse=True)
     due_ms = next((due_ms for due_ms in dues if due_ms <= until_ms), after_ms)
-    return due_ms if due_ms > after_ms else None
+    if due_ms > after_ms:
+        return due_ms
+    return None
 
 
 def _iterate_due_times(cron: Cron, begin_ms: int, *, is_reverse: bool = False) -> Iterator[int]:

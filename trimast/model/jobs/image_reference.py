@@ -72,5 +72,8 @@ def parse_image_reference(text: str) -> ImageReference:
             f"must be a name like docker.io/library/alpine:3, not {text!r}; push archives and "
             "directories to a registry first"
         )
-    version = f"@{digest}" if digest else f":{tag or 'latest'}"
+    if digest:
+        version = f"@{digest}"
+    else:
+        version = f":{tag or 'latest'}"
     return ImageReference(registry, repository, version)

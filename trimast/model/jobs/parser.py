@@ -62,9 +62,12 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     spec = load_spec(JobSpec, fields)
     container = build_container(spec)
     ports = len(spec.publish) + spec.ports
-    health, health_port = _build_health(spec.health, ports) if spec.health else (None, None)
+    health: HealthCheck | None = None
+    health_port: int | None = None
+    if spec.health:
+        health, health_port = _build_health(spec.health, ports)
     template = _build_template(spec, container, health)
-    allocated = sum(not each.host_port for each in container.port_mappings) if container else 0
+    allocated = _list_host_ports(container).count(0)
     with field_errors("constraints"):
         constraints = tuple(map(constraint_from_text, spec.constraints))
     with field_errors("outputs"):
@@ -74,9 +77,10 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     input_from = dict.fromkeys(map(JobName, spec.input_from))
     after = [text for text in spec.after if text.removesuffix(ANY_END) not in input_from]
     items, array_limit = _build_items(spec)
-    given = spec.scale
-    scale = None if given is None else Scale(given.min, given.max, round(given.cpu * 1000))
-    count = spec.count if spec.count is not None else len(items) or (scale.min if scale else 1)
+    scale: Scale | None = None
+    if spec.scale is not None:
+        scale = Scale(spec.scale.min, spec.scale.max, round(spec.scale.cpu * 1000))
+    count = _choose_count(spec, items, scale)
     is_array = bool(items) or count > 1 or scale is not None
     cwd = spec.cwd or ""
     paths = (cwd, spec.output, spec.error, *outputs)
@@ -143,10 +147,31 @@ def _build_update(spec: JobSpec, template: TaskInfo) -> UpdatePace:
     return UpdatePace(update.max_parallel, duration_ms(update.min_healthy_time), surges)
 
 
+def _list_host_ports(container: ContainerInfo | None) -> list[int]:
+    """Return the host port of each port mapping, with 0 for a port that is to be allocated."""
+    if container is None:
+        return []
+    return [mapping.host_port for mapping in container.port_mappings]
+
+
+def _choose_count(spec: JobSpec, items: tuple[str, ...], scale: Scale | None) -> int:
+    if spec.count is not None:
+        return spec.count
+    if items:
+        return len(items)
+    if scale is not None:
+        return scale.min
+    return 1
+
+
 def _choose_store(spec: JobSpec, default_store: str) -> str:
     if spec.results is None:
-        return "" if spec.service else default_store  # A restart must not wait for an upload.
-    return "" if spec.results == NO_STORE else normalize_store(spec.results)
+        if spec.service:
+            return ""  # A restart must not wait for an upload.
+        return default_store
+    if spec.results == NO_STORE:
+        return ""
+    return normalize_store(spec.results)
 
 
 def _build_items(spec: JobSpec) -> tuple[tuple[str, ...], int | None]:
@@ -154,7 +179,8 @@ def _build_items(spec: JobSpec) -> tuple[tuple[str, ...], int | None]:
     if spec.array is None:
         return tuple(map(str, spec.items or ())), None
     if spec.items or spec.count is not None:
-        raise ValueError(f"array: cannot be combined with `{'items' if spec.items else 'count'}`")
+        conflicting = "items" if spec.items else "count"
+        raise ValueError(f"array: cannot be combined with `{conflicting}`")
     indexes, limit = parse_array(spec.array)
     return tuple(map(str, indexes)), limit
 
@@ -167,13 +193,19 @@ def _build_template(
     if spec.args and spec.command is not None:
         raise ValueError("args: are for the entrypoint of an image; add them to `command` instead")
     is_shell = isinstance(spec.command, str)
-    words = [spec.command] if isinstance(spec.command, str) else spec.command or [""]
-    if spec.command is not None and not words[0]:
+    if spec.command is None:
+        program = ""
+        arguments = tuple(spec.args)
+    elif isinstance(spec.command, str):
+        program = spec.command
+        arguments = ()
+    else:
+        arguments = tuple(spec.command)
+        program = arguments[0] if arguments else ""
+    if spec.command is not None and not program:
         raise ValueError("command: the program must not be empty")
     resources, limits = _build_resources(spec)
-    if static := [
-        e.host_port for e in (container.port_mappings if container else ()) if e.host_port
-    ]:
+    if static := [port for port in _list_host_ports(container) if port]:
         if number_of_ports(resources):
             raise ValueError("publish: cannot be combined with ports in `resources`")
         resources += as_resources(static)
@@ -184,9 +216,9 @@ def _build_template(
         resources=resources,
         limits=limits,
         command=CommandInfo(
-            words[0],
+            program,
             shell=is_shell,
-            arguments=tuple(spec.args if spec.command is None else () if is_shell else words),
+            arguments=arguments,
             environment=tuple(spec.env.items()),
             user=spec.user or "",
             uris=tuple(map(_build_uri, spec.uris)),
@@ -199,26 +231,39 @@ def _build_template(
     )
 
 
+def _to_mib(size: str | float | None) -> float | None:
+    if isinstance(size, str):
+        return parse_size_mib(size)
+    return size
+
+
 def _build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
     def scalars(amounts: Mapping[str, float]) -> Resources:
         return Resources.of({name: round(amount * 1000) for name, amount in amounts.items()})
 
-    memory, limit = (
-        parse_size_mib(size) if isinstance(size, str) else size
-        for size in (spec.memory, spec.memory_limit)
-    )
+    memory = _to_mib(spec.memory)
+    limit = _to_mib(spec.memory_limit)
     with field_errors("resources"):
         given = spec.resources
-        other = resources_from_text(given) if isinstance(given, str) else scalars(given)
+        if isinstance(given, str):
+            other = resources_from_text(given)
+        else:
+            other = scalars(given)
     if spec.gpus and other.amounts.scalar_milli("gpus"):
         raise ValueError("gpus: is also given in `resources`; remove one of them")
-    gpus = {"gpus": spec.gpus} if spec.gpus else {}
     is_requested = memory is not None or bool(other.amounts.scalar_milli("mem"))
     if not is_requested:
         memory = min(MEMORY_MIB, limit or MEMORY_MIB)
-    resources = scalars({"cpus": spec.cpus, **({"mem": memory} if memory else {}), **gpus}) + other
+    requests: dict[str, float] = {"cpus": spec.cpus}
+    if memory:
+        requests["mem"] = memory
+    if spec.gpus:
+        requests["gpus"] = spec.gpus
+    resources = scalars(requests) + other
     if limit is None:
-        return resources, () if is_requested else (("mem", None),)
+        if is_requested:
+            return resources, ()
+        return resources, (("mem", None),)
     request_milli = resources.amounts.scalar_milli("mem")
     limit_milli = round(limit * 1000)
     if limit_milli < request_milli:
@@ -249,7 +294,12 @@ def _build_secret(given: str | SecretSpec) -> SecretUse:
                 "each must look like NAME, NAME:env=VARIABLE or NAME:file=FILE; values are set"
                 " with: trimast secret set NAME"
             )
-        given = SecretSpec(name=name, **({kind: value} if colon else {}))
+        if kind == "env":
+            given = SecretSpec(name=name, env=value)
+        elif kind == "file":
+            given = SecretSpec(name=name, file=value)
+        else:
+            given = SecretSpec(name=name)
     name = given.name
     file = given.file
     if error := validate_secret_name(name):
@@ -259,7 +309,9 @@ def _build_secret(given: str | SecretSpec) -> SecretUse:
             f"the file of {name} must be a name without a directory, and is created in"
             f" $TRIMAST_SECRETS (example: {name}:file=tls.key)"
         )
-    variable = name if given.env is None and file is None else given.env
+    variable = given.env
+    if given.env is None and file is None:
+        variable = name
     if variable is not None and (error := validate_variable(variable)):
         raise ValueError(f"{name}: {error} (example: {name}:env=DB_PASSWORD)")
     return SecretUse(name, variable or "", file or "")
@@ -312,7 +364,10 @@ def _resolve_port(spec: HealthSpec, ports: int) -> tuple[int, int | None]:
         return _OWN_PORT, 0
     names = [variable_of(position) for position in range(ports)]
     if spec.port not in names:
-        known = f"one of {', '.join(names)}" if names else "a number, because `ports` is 0"
+        if names:
+            known = f"one of {', '.join(names)}"
+        else:
+            known = "a number, because `ports` is 0"
         raise ValueError(f"health.port: must be {known}, not {spec.port!r}")
     return _OWN_PORT, names.index(spec.port)
 
@@ -320,8 +375,12 @@ def _resolve_port(spec: HealthSpec, ports: int) -> tuple[int, int | None]:
 def constraint_from_text(text: str) -> Constraint:
     """Parse a constraint such as `rack=r1`. Raises ValueError."""
     name, equals, wanted = text.partition("=")
-    is_negated = name.endswith("!") if equals else name.startswith("!")
+    if equals:
+        is_negated = name.endswith("!")
+    else:
+        is_negated = name.startswith("!")
     name = name.strip("!").strip()
     if not name or (equals and not wanted.strip()):
         raise ValueError(f"{text!r} is not a valid constraint (examples: rack=r1, os!=old, ssd)")
-    return Constraint(name, wanted.strip() if equals else None, is_negated)
+    value = wanted.strip() if equals else None
+    return Constraint(name, value, is_negated)

@@ -39,8 +39,8 @@ def is_within_outputs(pattern: str, outputs: Collection[str]) -> bool:
         return True
     if has_wildcard(pattern):
         # In a pattern of `outputs`, only `*` is sure to match whatever the reader's wildcard does.
-        outputs = [each for each in outputs if not has_wildcard(each.replace("*", ""))]
-    return any(matches_output(pattern, each) for each in outputs)
+        outputs = [output for output in outputs if not has_wildcard(output.replace("*", ""))]
+    return any(matches_output(pattern, output) for output in outputs)
 
 
 def normalize_output(pattern: str) -> str:
@@ -58,4 +58,4 @@ def normalize_output(pattern: str) -> str:
 
 def escape_pattern(path: str) -> str:
     """Return a pattern that matches exactly this path."""
-    return "".join(f"[{c}]" if c in "*?[" else c for c in path)
+    return path.translate(str.maketrans({"*": "[*]", "?": "[?]", "[": "[[]"}))

@@ -22,14 +22,21 @@ def substitute(text: str, item: str) -> str:
     """Return the string with the item in place of each `{}`."""
     if "{}" not in text:
         return text
-    return _PLACEHOLDER.sub(lambda found: item if found[0] == "{}" else "{}", text)
+
+    def expand(found: "re.Match[str]") -> str:
+        if found[0] == "{}":
+            return item
+        return "{}"  # The placeholder was escaped.
+
+    return _PLACEHOLDER.sub(expand, text)
 
 
 def substitute_item(command: CommandInfo, item: str) -> CommandInfo:
     """Return the command with the item substituted. In a shell command, the item is quoted."""
+    command_item = quote(item) if command.shell else item
     return replace(
         command,
-        value=substitute(command.value, quote(item) if command.shell else item),
+        value=substitute(command.value, command_item),
         arguments=tuple(substitute(text, item) for text in command.arguments),
         environment=tuple((name, substitute(value, item)) for name, value in command.environment),
     )
@@ -37,5 +44,6 @@ def substitute_item(command: CommandInfo, item: str) -> CommandInfo:
 
 def substitute_slurm_patterns(path: str, job: str, item: str, *, is_array: bool) -> str:
     """Return an output path with the patterns of `sbatch --output` replaced, such as `%A_%3a`."""
-    values = {"%": "%", "A": job, "x": job, "a": item, "j": f"{job}_{item}" if is_array else job}
+    job_id = f"{job}_{item}" if is_array else job
+    values = {"%": "%", "A": job, "x": job, "a": item, "j": job_id}
     return _SLURM_PATTERN.sub(lambda found: values[found[2]].zfill(int(found[1] or 0)), path)

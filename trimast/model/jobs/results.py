@@ -68,7 +68,10 @@ def normalize_store(url: str) -> str:
     bare = url.rstrip("/")
     parts = bare.split("/")[2:]
     if len(url) > _URL_CHARS_MAX or not _URL.fullmatch(bare) or {".", ".."} & set(parts):
-        shown = "a URL with `@` or `?`" if {"@", "?"} & set(url) else repr(url[:80])
+        if {"@", "?"} & set(url):  # It may contain credentials, which must not be echoed.
+            shown = "a URL with `@` or `?`"
+        else:
+            shown = repr(url[:80])
         raise ValueError(
             f"{shown} is not a valid result store (examples: file:///shared/results, "
             "s3://bucket/results, gs://bucket, az://container); credentials belong to the agents"

@@ -76,9 +76,9 @@ def _is_for_traefik(key: str) -> bool:
 def _claims_of(name: str, labels: _Labels) -> frozenset[str]:
     """Return phrases such as "host name a.example.org" for all that a service defines or uses."""
     # Without labels, Traefik derives a router, a service and a host name from the job's name.
-    own = re.sub("[^a-z0-9]+", "-", name.lower()).strip("-")
-    claims = {f"Traefik name {kind}.{own}" for kind in ("routers", "services")}
-    claims.add(f"host name {own}")
+    default_name = re.sub("[^a-z0-9]+", "-", name.lower()).strip("-")
+    claims = {f"Traefik name {kind}.{default_name}" for kind in ("routers", "services")}
+    claims.add(f"host name {default_name}")
     for kind, key, setting, value in _settings_of(labels):
         claims.add(f"Traefik name {kind}.{key}")
         if setting == "rule":

@@ -35,7 +35,9 @@ def validate_variable(name: str) -> str | None:
 
 def to_variable(value: bytes) -> str | None:
     """Return a value without its final line breaks, or None if no variable can hold it."""
+    if b"\0" in value:
+        return None
     try:
-        return None if b"\0" in value else value.decode().rstrip("\r\n")
+        return value.decode().rstrip("\r\n")
     except UnicodeDecodeError:
         return None

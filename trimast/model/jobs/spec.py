@@ -61,7 +61,9 @@ def parse_duration(text: str) -> int:
 
 def parse_duration_or_never(text: str) -> int | None:
     """Return the duration in milliseconds, or None for "never"."""
-    return None if text == NEVER else parse_duration(text)
+    if text == NEVER:
+        return None
+    return parse_duration(text)
 
 
 _TERMINAL_PATTERN: Final = "([0-9]{1,4})x([0-9]{1,4})"
