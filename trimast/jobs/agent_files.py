@@ -70,8 +70,10 @@ def read_from_agent(
         ConnectionError: The agent does not respond, or its response is cut off.
     """
     query = {"pattern": pattern, "since": job["index"]}
-    query |= {} if attempt is None else {"attempt": attempt}
-    query |= {"list": 1} if is_listing else {}
+    if attempt is not None:
+        query["attempt"] = attempt
+    if is_listing:
+        query["list"] = 1
     for begin in range(0, len(numbers) or 1, INSTANCES_PER_REQUEST):
         chosen = ",".join(map(str, numbers[begin : begin + INSTANCES_PER_REQUEST]))
         path = f"/jobs/{quote(job['name'], safe='')}/files?{urlencode(query)}&numbers={chosen}"
@@ -82,8 +84,10 @@ def read_from_agent(
         # Without a buffer, `readline` takes a chunked response that was cut off for a whole one.
         with BufferedReader(opened, 64 * 1024) as response:
             while (file := _read_header(response)) is not None:
-                contents = _pieces(response, 0 if is_listing else file.size)
+                content_bytes = 0 if is_listing else file.size
+                contents = _pieces(response, content_bytes)
                 yield file, contents
+                # Skip what the caller has not read, since the next header follows it.
                 for _ in contents:
                     pass
             if getattr(opened, "length", None):
@@ -93,7 +97,9 @@ def read_from_agent(
 def _read_header(response: IO[bytes]) -> JobFile | None:
     try:
         line = response.readline()
-        return JobFile(**json.loads(line)) if line else None
+        if not line:
+            return None
+        return JobFile(**json.loads(line))
     except (OSError, HTTPException, ValueError, TypeError) as error:
         raise ConnectionError(str(error)) from None
 
@@ -117,6 +123,8 @@ def _connection_errors() -> Iterator[None]:
         yield
     except HTTPError as error:
         detail = detail_of(error)
-        raise FilesRefused(detail) if error.code == 403 else ConnectionError(detail) from None
+        if error.code == 403:
+            raise FilesRefused(detail) from None
+        raise ConnectionError(detail) from None
     except (OSError, HTTPException, ValueError) as error:
         raise ConnectionError(str(getattr(error, "reason", error))) from None

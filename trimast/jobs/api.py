@@ -58,8 +58,9 @@ class JobApi:
             if shown is None or shown["request_id"] != request_id:
                 return False
             is_rolled_back = shown["rollout"] and shown["rollout"]["error"]
-            newest = {"version": shown["rollout"]["newest_version"]} if is_rolled_back else {}
-            return _as_submission(shown) | newest
+            if is_rolled_back:
+                return _as_submission(shown) | {"version": shown["rollout"]["newest_version"]}
+            return _as_submission(shown)
 
         return self.api.write(
             "POST", "/v1/jobs", body, find_outcome=find_outcome, request_id=request_id
@@ -134,7 +135,8 @@ class JobApi:
                 raise ValueError(f"{job['name']} is not a service, so it has no rollout")
             newest = rollout["newest_version"]
             failed = f"the rollout of {job['name']} has failed"
-            version = version or (newest if rollout["error"] else job["version"])
+            if not version:
+                version = newest if rollout["error"] else job["version"]
             first = first or (job["index"], newest)
             had_instances = had_instances or job["count"]
             is_replaced = job["version"] != version and newest != version
@@ -165,7 +167,9 @@ class JobApi:
             wait_ms = 0 if begin else round(wait_s * 1000)
             rows += self.api.query("/v1/job-states", body, wait_ms=wait_ms)["jobs"]
         if unknown := [name for name, row in zip(names, rows, strict=True) if row is None]:
-            others = f", nor {len(unknown) - 1} of the others" if unknown[1:] else ""
+            others = ""
+            if len(unknown) > 1:
+                others = f", nor {len(unknown) - 1} of the others"
             raise NotFound(f"there is no job {unknown[0]}{others}; see: trimast jobs --completed")
         return rows
 
@@ -173,7 +177,9 @@ class JobApi:
         self, names: Sequence[str], until: str = "all", timeout_s: float | None = None
     ) -> list[Document]:
         """Return the rows of the jobs once "any" or "all" have finished, or raise TimeoutError."""
-        deadline_s = time.monotonic() + (float("inf") if timeout_s is None else timeout_s)
+        deadline_s = float("inf")
+        if timeout_s is not None:
+            deadline_s = time.monotonic() + timeout_s
         rows: dict[int, Document] = {}
         pending = dict(enumerate(map(self._resolve, names)))
         while pending:
@@ -190,7 +196,9 @@ class JobApi:
             if until == "any" and len(pending) < len(names):
                 break
             if pending and time.monotonic() >= deadline_s:
-                more = f" and {len(pending) - 1} more" if len(pending) > 1 else ""
+                more = ""
+                if len(pending) > 1:
+                    more = f" and {len(pending) - 1} more"
                 first = next(iter(pending.values()))
                 raise TimeoutError(f"{first}{more} did not finish within {timeout_s:g} s")
         return list(rows.values())
@@ -230,7 +238,9 @@ class JobApi:
 
     def _resolve(self, name: str) -> str:
         """Resolve `last`, which could mean another job by the time a request is repeated."""
-        return str(self.show(name)["job"]["name"]) if name == LAST else name
+        if name == LAST:
+            return str(self.show(name)["job"]["name"])
+        return name
 
     def _find(self, name: str) -> Document:
         try:
@@ -256,4 +266,7 @@ def is_over(shown: Document, number: int | None) -> bool:
 def _path(name: str, number: int | None = None) -> str:
     if name in ("", ".", ".."):  # These would select another route.
         raise NotFound(f"there is no job {name!r}; see: trimast jobs --completed")
-    return f"/v1/jobs/{quote_name(name)}" + ("" if number is None else f"/instances/{number}")
+    job_path = f"/v1/jobs/{quote_name(name)}"
+    if number is None:
+        return job_path
+    return f"{job_path}/instances/{number}"

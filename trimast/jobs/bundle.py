@@ -33,9 +33,11 @@ class _Entry(NamedTuple):
 
 def bundle_of_job(fields: Mapping[str, Any]) -> bytes:
     """Return the bundle for the `files` of a job. Raises BadDescription."""
-    taken = {"hostfile": "the list of the gang's hosts"} if fields.get("gang") else {}
-    for each in fields.get("uris") or ():
-        given = {"value": each} if isinstance(each, str) else each
+    taken: dict[str, str] = {}
+    if fields.get("gang"):
+        taken["hostfile"] = "the list of the gang's hosts"
+    for entry in fields.get("uris") or ():
+        given = {"value": entry} if isinstance(entry, str) else entry
         uri = Uri(str(given.get("value", "")), output_file=str(given.get("output_file") or ""))
         taken[uri.path] = f"uri {redact_uri(uri.value)}"
     return bundle(_as_list(fields["files"]), _as_list(fields.get("exclude") or ()), taken)
@@ -78,7 +80,9 @@ def bundle(
 
 
 def _as_list(value: str | Sequence[str]) -> Sequence[str]:
-    return [value] if isinstance(value, str) else value
+    if isinstance(value, str):
+        return [value]
+    return value
 
 
 def _collect(paths: Sequence[str], patterns: Sequence[str]) -> list[_Entry]:
@@ -86,7 +90,10 @@ def _collect(paths: Sequence[str], patterns: Sequence[str]) -> list[_Entry]:
     sources: dict[str, str] = {}  # The path on this machine of each name at the top of the sandbox.
     here = Path.cwd()
     for path in paths:
-        base = here if Path(path).is_relative_to(here) else Path(path).parent
+        if Path(path).is_relative_to(here):
+            base = here
+        else:
+            base = Path(path).parent
         root = _Entry(str(Path(path).relative_to(base)), path, os.stat(path))
         if not (stat.S_ISREG(root.info.st_mode) or stat.S_ISDIR(root.info.st_mode)):
             raise BadDescription(f"files: {path} is neither a regular file nor a directory")
@@ -122,7 +129,10 @@ def _walk(
         path = os.path.join(entry.path, child)
         if any(fnmatchcase(f"/{name}", f"*/{pattern}") for pattern in patterns):
             continue
-        info = os.stat(path) if os.path.exists(path) else os.lstat(path)
+        if os.path.exists(path):
+            info = os.stat(path)
+        else:
+            info = os.lstat(path)
         if (info.st_dev, info.st_ino) in parents:
             info = os.lstat(path)  # Following this link would never end.
         if stat.S_ISLNK(info.st_mode) and not is_link_inside(name, target := os.readlink(path)):
@@ -137,7 +147,9 @@ def _check_names(entries: Sequence[_Entry], taken: Mapping[str, str]) -> None:
     parents = {str(parent): what for path, what in taken.items() for parent in Path(path).parents}
     for name, path, info in entries:
         top = name.partition("/")[0]
-        other = f"the task's own {top}" if is_output_name(top) else taken.get(name, taken.get(top))
+        other = taken.get(name, taken.get(top))
+        if is_output_name(top):
+            other = f"the task's own {top}"
         if other is None and not stat.S_ISDIR(info.st_mode):
             other = parents.get(name)
         if other is not None:
@@ -180,5 +192,6 @@ def _add(tar: tarfile.TarFile, entry: _Entry) -> None:
     if stat.S_ISDIR(entry.info.st_mode):
         member.type = tarfile.DIRTYPE
     else:
-        member.type, member.linkname = tarfile.SYMTYPE, os.readlink(entry.path)
+        member.type = tarfile.SYMTYPE
+        member.linkname = os.readlink(entry.path)
     tar.addfile(member)

@@ -35,7 +35,9 @@ _chosen: Final[dict[tuple[object, ...], tuple[float, FoundCluster, JobApi]]] = {
 def as_addresses(masters: str | Sequence[str]) -> tuple[str, ...]:
     """Return the gRPC addresses of a list or a comma-separated string. Raises ValueError."""
     text = masters if isinstance(masters, str) else ",".join(masters)
-    return parse_addresses(text, "masters") if text else ()
+    if not text:
+        return ()
+    return parse_addresses(text, "masters")
 
 
 def has_cluster() -> bool:

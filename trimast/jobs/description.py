@@ -31,7 +31,9 @@ def new_name(command: str | Sequence[str] | None, image: Any = None) -> str:
     if not command and image:
         command = [str(image).partition("@")[0].rpartition("/")[2].partition(":")[0] or "image"]
     _check_command(command)
-    words = command.split() if isinstance(command, str) else command or ()
+    words: Sequence[str] = command or ()
+    if isinstance(command, str):
+        words = command.split()
     name = Path(words[0]).stem
     stem = "".join(c for c in name if c.isascii() and (c.isalnum() or c in "_-")) or "job"
     return f"{stem[:40]}-{os.urandom(5).hex()}"
@@ -75,7 +77,7 @@ def _check_command(command: Any) -> None:
 
 
 def _is_list_of(value: Any, kind: type | UnionType) -> bool:
-    return isinstance(value, list | tuple) and all(isinstance(each, kind) for each in value)
+    return isinstance(value, list | tuple) and all(isinstance(item, kind) for item in value)
 
 
 def _is_environment(value: Any) -> bool:
@@ -108,12 +110,12 @@ def _check(field: str, value: Any) -> None:
             if error := validate_utf8(value):
                 raise BadDescription(f"{field}: {error}; {FILE_NAME_HINT}")
         case dict():
-            for name, each in value.items():
+            for name, item in value.items():
                 _check(field, name)
-                _check(f"{field}.{name}", each)
+                _check(f"{field}.{name}", item)
         case list() | tuple():
-            for each in value:
-                _check(field, each)
+            for item in value:
+                _check(field, item)
         case None | bool() | int() | float():
             pass
         case _:
@@ -133,8 +135,6 @@ def validate_utf8(text: str) -> str | None:
 
 def _escaped(found: re.Match[str]) -> str:
     number = ord(found[0])
-    return (
-        f"\\x{number - _SURROGATE_OFFSET:02x}"
-        if 0x80 <= number - _SURROGATE_OFFSET <= 0xFF
-        else f"\\u{number:04x}"
-    )
+    if 0x80 <= number - _SURROGATE_OFFSET <= 0xFF:
+        return f"\\x{number - _SURROGATE_OFFSET:02x}"
+    return f"\\u{number:04x}"

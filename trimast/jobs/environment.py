@@ -27,8 +27,8 @@ def resolve_client_fields(fields: Mapping[str, Any], *, is_local: bool) -> Mappi
     Args:
         is_local: the cluster is local, so `inherit_environment` may apply.
     """
-    own = {"files", "exclude", "clean"}
-    rest = {name: value for name, value in fields.items() if name not in own}
+    client_fields = {"files", "exclude", "clean"}
+    rest = {name: value for name, value in fields.items() if name not in client_fields}
     if inherits_environment(fields, is_local=is_local):
         return inherit_environment(rest)
     if fields.get("cwd") and not any(fields.get(name) for name in ("files", "uris", "image")):
@@ -48,14 +48,20 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
     A job that names files in its sandbox runs there.
     """
     is_long_lived = fields.get("service") or fields.get("cron")
-    variables = {"PATH": os.environ.get("PATH", os.defpath)} if is_long_lived else _environment()
+    variables: Mapping[str, str]
+    if is_long_lived:
+        variables = {"PATH": os.environ.get("PATH", os.defpath)}
+    else:
+        variables = _environment()
     # A variable from which a secret was set would store its value in the job.
     hidden = _names_in_secrets(fields)
     inherited = {
         name: _escape(fields, value) for name, value in variables.items() if name not in hidden
     }
     job = {**fields, "env": {**inherited, **(fields.get("env") or {})}}
-    return job if stays_in_sandbox(fields) else {**job, "cwd": resolve_cwd(fields)}
+    if stays_in_sandbox(fields):
+        return job
+    return {**job, "cwd": resolve_cwd(fields)}
 
 
 def stays_in_sandbox(fields: Mapping[str, Any]) -> bool:
@@ -66,12 +72,14 @@ def stays_in_sandbox(fields: Mapping[str, Any]) -> bool:
 def _names_in_secrets(fields: Mapping[str, Any]) -> set[str]:
     """Return the names of the job's secrets and of their variables. Masters validate the field."""
     given = fields.get("secrets")
+    if not isinstance(given, list | tuple):
+        return set()
     names: set[str] = set()
-    for each in given if isinstance(given, list | tuple) else ():
-        if isinstance(each, Mapping):
-            names.update(str(each.get(key)) for key in ("name", "env"))
+    for secret in given:
+        if isinstance(secret, Mapping):
+            names.update(str(secret.get(key)) for key in ("name", "env"))
         else:
-            names.update(str(each).partition(":file=")[0].split(":env="))
+            names.update(str(secret).partition(":file=")[0].split(":env="))
     return names
 
 
@@ -81,7 +89,9 @@ def resolve_cwd(fields: Mapping[str, Any]) -> str:
     if os.path.isabs(given):
         return given
     here = _escape(fields, os.getcwd())
-    return here if given in {"", "."} else os.path.join(here, given)
+    if given in {"", "."}:
+        return here
+    return os.path.join(here, given)
 
 
 def is_job_array(fields: Mapping[str, Any]) -> bool:
@@ -91,7 +101,9 @@ def is_job_array(fields: Mapping[str, Any]) -> bool:
 
 def _escape(fields: Mapping[str, Any], text: str) -> str:
     """Protect a `{}` that the user has not written from being taken for a placeholder."""
-    return text.replace("{}", "{{}}") if is_job_array(fields) else text
+    if is_job_array(fields):
+        return text.replace("{}", "{{}}")
+    return text
 
 
 def _environment() -> dict[str, str]:

@@ -85,9 +85,14 @@ def _check_rows(jobs: Sequence[Job], rows: list[JobRow]) -> list[JobRow]:
 def _resolve(jobs: Iterable[Job | str]) -> tuple[JobApi, list[str], list[Job]]:
     """Return the client, names and handles of jobs. A name refers to the others' cluster."""
     given = [jobs] if isinstance(jobs, Job | str) else list(jobs)
-    clusters = {each.masters for each in given if isinstance(each, Job)}
+    clusters = {job.masters for job in given if isinstance(job, Job)}
     if len(clusters) > 1:
         raise ValueError("jobs: must all have the same `masters`")
     masters = next(iter(clusters), ())
-    found = [each if isinstance(each, Job) else Job(each, masters) for each in given]
+    found: list[Job] = []
+    for job_or_name in given:
+        if isinstance(job_or_name, Job):
+            found.append(job_or_name)
+        else:
+            found.append(Job(job_or_name, masters))
     return connect(masters), [job.name for job in found], found

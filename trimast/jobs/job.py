@@ -119,9 +119,9 @@ class Job:
         self.check_row(row)
         if row["state"] != "done":
             failed = Job(row["name"], self.masters).failures
-            others = [each for each in failed[-3:] if each.message != row["reason"]]
-            messages = [f"{row['name']}.{each.number}: {each.message}" for each in others]
-            remedies = {find_remedy(each.message, each.exit_code or 0) for each in failed}
+            others = [attempt for attempt in failed[-3:] if attempt.message != row["reason"]]
+            messages = [f"{row['name']}.{attempt.number}: {attempt.message}" for attempt in others]
+            remedies = {find_remedy(attempt.message, attempt.exit_code or 0) for attempt in failed}
             reason = "; ".join(filter(None, (row["reason"], *messages, *remedies)))
             reason = reason or f"{row['cancelled']} of its instances did not run to the end"
             raise JobFailed(f"{row['name']} {row['state']}: {reason}")
@@ -141,7 +141,9 @@ class Job:
     def calls(self) -> Calls | None:
         """The counts of the calls of a `map`, or None if the job has no `calls`."""
         counts = self._show()["job"]["calls"]
-        return None if counts is None else Calls(*(counts[name] for name in Calls.__slots__))
+        if counts is None:
+            return None
+        return Calls(*(counts[name] for name in Calls.__slots__))
 
     @property
     def failures(self) -> list[Failure]:
@@ -158,7 +160,8 @@ class Job:
         """Return the table that a notebook shows."""
         try:
             shown = self._show()
-            row, calls = shown["job"], shown["job"]["calls"]
+            row = shown["job"]
+            calls = row["calls"]
             lines = [("state", ": ".join(filter(None, (row["state"], row["reason"]))))]
             lines.append(("progress", describe_instances(row)))
             if calls:
@@ -373,7 +376,8 @@ class Instance:
 
 
 def _warn_about_failed(found: JobLocations, stacklevel: int) -> None:
-    if failed := [n for each in found.in_states("failed").locations for n in each.numbers]:
+    locations = found.in_states("failed").locations
+    if failed := [number for location in locations for number in location.numbers]:
         message = f"{format_instances(failed)} of {found.job['name']} failed; see its `attempts`"
         warnings.warn(message, FailedInstances, stacklevel=stacklevel)
 
@@ -412,9 +416,13 @@ def submit(
 def _derive_signature() -> inspect.Signature:
     """Return the signature of `submit` with a keyword per field, for `help` and for completion."""
     written = inspect.signature(submit)
-    parameters = {name: each for name, each in written.parameters.items() if name != "fields"}
-    for name, each in fields_of(ClientJobSpec).items():
-        default = None if each.doc.default_with or each.nested else each.default
+    parameters = {
+        name: parameter for name, parameter in written.parameters.items() if name != "fields"
+    }
+    for name, spec_field in fields_of(ClientJobSpec).items():
+        default = spec_field.default
+        if spec_field.doc.default_with or spec_field.nested:
+            default = None
         keyword = inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default)
         parameters.setdefault(name, keyword)
     return written.replace(parameters=list(parameters.values()))
@@ -427,11 +435,12 @@ def description(
     command: str | Sequence[str] | None, *, name: str = "", **fields: Any
 ) -> Mapping[str, Any]:
     """Return the fields of a job, generating a name if there is none."""
-    what = list(command or ()) if _is_collection(command) else command
-    name = name or new_name(what, fields.get("image"))
+    if _is_collection(command):
+        command = list(command or ())
+    name = name or new_name(command, fields.get("image"))
     if fields.get("items") is not None:
         fields["items"] = _list_items(fields["items"])
-    return {"name": name, "command": what, **fields}
+    return {"name": name, "command": command, **fields}
 
 
 def _list_items(items: Any) -> list[Any]:
@@ -451,4 +460,6 @@ def _is_collection(value: Any) -> bool:
 
 def _to_builtin(item: Any) -> Any:
     """Convert numpy and pandas scalars, which JSON cannot encode, to Python values."""
-    return item.item() if hasattr(item, "item") else item
+    if hasattr(item, "item"):
+        return item.item()
+    return item

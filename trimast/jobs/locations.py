@@ -59,22 +59,28 @@ class JobLocations:
     @property
     def is_whole(self) -> bool:
         """Whether these are all instances of the job."""
-        return bool(sum(len(each.numbers) for each in self.locations) >= self.job["count"])
+        return bool(sum(len(location.numbers) for location in self.locations) >= self.job["count"])
 
     def in_states(self, *states: str) -> "JobLocations":
-        return replace(self, locations=[each for each in self.locations if each.state in states])
+        return replace(
+            self, locations=[location for location in self.locations if location.state in states]
+        )
 
     def only(self, numbers: Collection[int]) -> "JobLocations":
-        parts = ((each, [n for n in each.numbers if n in numbers]) for each in self.locations)
-        return replace(self, locations=[replace(e, numbers=kept) for e, kept in parts if kept])
+        locations: list[Location] = []
+        for location in self.locations:
+            kept = [number for number in location.numbers if number in numbers]
+            if kept:
+                locations.append(replace(location, numbers=kept))
+        return replace(self, locations=locations)
 
     @property
     def undecided(self) -> "Gaps":
         """The instances that have no deciding attempt."""
         gaps = Gaps()
-        for each in self.locations:
-            if not each.is_decided:
-                gaps.add(each.numbers, _UNDECIDED[each.state])
+        for location in self.locations:
+            if not location.is_decided:
+                gaps.add(location.numbers, _UNDECIDED[location.state])
         return gaps
 
 
@@ -93,15 +99,15 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
         rows += page["locations"]
     locations = [
         Location(
-            row["state"],
-            row["numbers"],
-            row["attempt"],
-            row["agent_id"],
-            row["agent_state"],
-            _agent_in(client, row),
-            row["is_stored"],
-            row["has_output"],
-            page["refusal"],
+            state=row["state"],
+            numbers=row["numbers"],
+            attempt=row["attempt"],
+            agent_id=row["agent_id"],
+            agent_state=row["agent_state"],
+            agent=_agent_in(client, row),
+            is_stored=row["is_stored"],
+            has_output=row["has_output"],
+            refusal=page["refusal"],
         )
         for row in rows
     ]
@@ -146,7 +152,8 @@ class Gaps:
     def add(self, numbers: Collection[int], reason: str, *, is_lost: bool = False) -> None:
         if numbers:
             self.by_reason.setdefault(reason, []).extend(numbers)
-            self.lost.update(numbers if is_lost else ())
+            if is_lost:
+                self.lost.update(numbers)
 
     def add_truncated(self, number: int) -> None:
         self.add([number], TRUNCATED)
@@ -166,10 +173,11 @@ class Gaps:
 
     def describe(self) -> list[str]:
         """Return a line for each reason, such as "instances 2, 4-7: cancelled"."""
-        reasons = sorted(self.by_reason.items(), key=lambda each: min(each[1]))
+        reasons = sorted(self.by_reason.items(), key=lambda item: min(item[1]))
         lines = [f"{format_instances(numbers)}: {reason}" for reason, numbers in reasons]
-        more = [f"and {len(lines) - REASONS_SHOWN} more reasons"] * (len(lines) > REASONS_SHOWN)
-        return lines[:REASONS_SHOWN] + more
+        if len(lines) > REASONS_SHOWN:
+            return [*lines[:REASONS_SHOWN], f"and {len(lines) - REASONS_SHOWN} more reasons"]
+        return lines
 
     def report(self, job: JobRow, *, is_partial: bool, option: str = "partial=True") -> None:
         """Raise ResultsMissing if there are gaps, or with `is_partial` warn with PartialResults.
@@ -187,14 +195,25 @@ class Gaps:
         if is_partial:
             warnings.warn("\n  ".join(lines), PartialResults, stacklevel=4)
             return
-        lines += [f"to read what is there: {option}"] if option and not self.is_refused else []
+        if option and not self.is_refused:
+            lines.append(f"to read what is there: {option}")
         raise ResultsMissing("\n  ".join(lines), self.by_number)
 
 
 def format_instances(numbers: Iterable[int]) -> str:
     """Return a phrase such as "instance 3" or "instances 2, 4-7"."""
     ordered = sorted(set(numbers))
-    runs = [[n for _, n in run] for _, run in groupby(enumerate(ordered), lambda e: e[1] - e[0])]
-    ranges = [f"{run[0]}-{run[-1]}" if run[1:] else str(run[0]) for run in runs[:RANGES_SHOWN]]
-    more = f", ... ({len(ordered):,} in all)" if runs[RANGES_SHOWN:] else ""
-    return f"instance{'s' * (len(ordered) > 1)} {', '.join(ranges)}{more}"
+    # Consecutive numbers differ from their positions by the same amount.
+    groups = groupby(enumerate(ordered), lambda pair: pair[1] - pair[0])
+    runs = [[number for _, number in group] for _, group in groups]
+    ranges = [_format_run(run) for run in runs[:RANGES_SHOWN]]
+    if len(runs) > RANGES_SHOWN:
+        ranges.append(f"... ({len(ordered):,} in all)")
+    noun = "instances" if len(ordered) > 1 else "instance"
+    return f"{noun} {', '.join(ranges)}"
+
+
+def _format_run(numbers: list[int]) -> str:
+    if len(numbers) == 1:
+        return str(numbers[0])
+    return f"{numbers[0]}-{numbers[-1]}"

@@ -91,26 +91,33 @@ def choose_cluster(
         is_local = certificate is None and is_local_cluster(masters)
         return FoundCluster(masters, is_local, identity=certificate)
     found = _only_candidate(name or os.environ.get(CLUSTER_VARIABLE, ""))
-    return replace(found, masters=masters, http={}) if masters else found
+    if masters:
+        return replace(found, masters=masters, http={})
+    return found
 
 
 def _only_candidate(name: str) -> FoundCluster:
-    known = [_from_known(each) for each in known_clusters()]
+    known = [_from_known(cluster) for cluster in known_clusters()]
     local = _load(default_directory())
     if local is not None and local.alive:
         known.insert(0, _from_local(local, default_directory()))
-    matching = [each for each in known if name in {"", each.name}]
+    matching = [cluster for cluster in known if name in {"", cluster.name}]
     if len(matching) == 1:
         return matching[0]
     if not name and not known:
         return FoundCluster((ADDRESS_DEFAULT,), is_local_cluster([ADDRESS_DEFAULT]), is_guess=True)
     if not matching:
-        remedy = "start it with `trimast up`" if name == LOCAL else "see `trimast login`"
-        names = ", ".join(each.name for each in known) or "none"
+        if name == LOCAL:
+            remedy = "start it with `trimast up`"
+        else:
+            remedy = "see `trimast login`"
+        names = ", ".join(cluster.name for cluster in known) or "none"
         raise ClusterNotChosen(f"the cluster {name} is not known here (known: {names}); {remedy}")
-    names = ", ".join(f"{each.name} ({each.identity or 'trimast up'})" for each in matching)
+    names = ", ".join(
+        f"{cluster.name} ({cluster.identity or 'trimast up'})" for cluster in matching
+    )
     remedy = f"--cluster NAME, or export {CLUSTER_VARIABLE}=NAME"
-    if len({each.name for each in matching}) == 1:
+    if len({cluster.name for cluster in matching}) == 1:
         remedy = f"export {IDENTITY_VARIABLE}=DIRECTORY, or delete the obsolete directory"
     raise ClusterNotChosen(f"several clusters are known here: {names}. Choose one: {remedy}")
 

@@ -49,14 +49,18 @@ def read_files(
         is_listing: Leave out the contents.
     """
     gaps = Gaps()
-    started = [each for each in found.locations if each.attempt is not None]
+    started = [location for location in found.locations if location.attempt is not None]
 
     def read(location: Location) -> Gaps:
         return _read_location(found.job, location, pattern, consume, is_listing=is_listing)
 
     with ThreadPoolExecutor(PARALLEL_AGENTS_MAX) as pool:
-        for each in pool.map(read, started) if started[1:] else map(read, started):
-            gaps.merge(each)
+        if len(started) > 1:
+            results = pool.map(read, started)
+        else:
+            results = map(read, started)
+        for location_gaps in results:
+            gaps.merge(location_gaps)
     return gaps
 
 
@@ -80,10 +84,13 @@ def _read_location(
     stored = read_from_store(job, location, pattern, consume, is_listing=is_listing)
     if first.is_refused:  # Say why neither has delivered.
         refusal = next(reversed(first.by_reason))
-        stored.by_reason = {
-            reason if reason == TRUNCATED else f"{refusal}; {reason}": numbers
-            for reason, numbers in stored.by_reason.items()
-        }
+        by_reason: dict[str, list[int]] = {}
+        for reason, numbers in stored.by_reason.items():
+            if reason == TRUNCATED:
+                by_reason[reason] = numbers
+            else:
+                by_reason[f"{refusal}; {reason}"] = numbers
+        stored.by_reason = by_reason
     if first.is_transient or first.is_refused:
         stored.lost.clear()  # The agent may still have them.
     gaps.is_transient &= bool(stored.by_number.keys() - stored.truncated)
@@ -99,12 +106,19 @@ def _read_agent(
     name = f"agent {location.agent_id}"
     if location.agent is None:
         is_removed = location.agent_state == "removed"
-        reason = f"{name} was removed" if is_removed else f"{name} has no HTTP server"
+        if is_removed:
+            reason = f"{name} was removed"
+        else:
+            reason = f"{name} has no HTTP server"
         gaps.add(left, reason, is_lost=is_removed and location.is_decided)
         return gaps
     is_active = location.agent_state == "active"
     dropped = set[int]()
-    timeout_s = STORED_TIMEOUT_S if location.is_stored else TIMEOUT_S
+    timeout_s: float = TIMEOUT_S
+    if not is_active:
+        timeout_s = UNREACHABLE_TIMEOUT_S
+    elif location.is_stored:
+        timeout_s = STORED_TIMEOUT_S
     causes: list[str] = []
     try:
         for file, contents in read_from_agent(
@@ -114,13 +128,14 @@ def _read_agent(
             location.numbers,
             location.attempt,
             is_listing=is_listing,
-            timeout_s=timeout_s if is_active else UNREACHABLE_TIMEOUT_S,
+            timeout_s=timeout_s,
             on_deleted=causes.append,
         ):
             if file.number not in left or file.attempt != location.attempt:
                 raise ConnectionError("it has sent an attempt that was not requested")
             if file.path:
-                dropped.update([file.number] if file.dropped else ())
+                if file.dropped:
+                    dropped.add(file.number)
                 consume(location, file, contents)
                 continue
             del left[file.number]
@@ -138,7 +153,10 @@ def _read_agent(
         gaps.is_transient = is_active and bool(left)
     else:
         if location.has_output:
-            cause = f": {causes[-1]}" if causes else "; see --sandboxes-max and the free disk"
+            if causes:
+                cause = f": {causes[-1]}"
+            else:
+                cause = "; see --sandboxes-max and the free disk"
             reason = f"{name} no longer has its sandbox{cause}"
             gaps.add(left, reason, is_lost=location.is_decided)
     return gaps
@@ -159,9 +177,11 @@ def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:
     gaps.add(links, f"{path} is a symbolic link; name the file that it points to")
     broken = gaps.by_number.keys() - gaps.truncated
     if path in ("stdout", "stderr"):  # Every process has these, unless it has deleted them.
-        done = (n for each in found.in_states("done").locations for n in each.numbers)
-        unstarted = (e for e in found.in_states("failed").locations if not e.has_output)
-        contents = {n: b"" for each in unstarted for n in each.numbers} | contents
+        done = (n for location in found.in_states("done").locations for n in location.numbers)
+        unstarted = (
+            location for location in found.in_states("failed").locations if not location.has_output
+        )
+        contents = {n: b"" for location in unstarted for n in location.numbers} | contents
         gaps.add([n for n in done if n not in contents and n not in broken], f"it deleted {path}")
     return {number: contents[number] for number in sorted(contents.keys() - broken)}, gaps
 
@@ -190,7 +210,7 @@ def fetch(found: JobLocations, pattern: str, directory: Path) -> tuple[list[Path
     gaps = read_files(found, pattern, consume)
     broken = gaps.by_number.keys() - gaps.truncated
     fetched = list[Path]()
-    for target, file in sorted(written.items(), key=lambda each: (each[1].number, each[1].path)):
+    for target, file in sorted(written.items(), key=lambda item: (item[1].number, item[1].path)):
         if file.number in broken:
             target.unlink(missing_ok=True)
             continue
@@ -204,7 +224,7 @@ def find_stale(
     found: JobLocations, pattern: str, directory: Path, fetched: Collection[Path]
 ) -> list[Path]:
     """Return the files in `directory/<number>/` that match the pattern, but were not fetched."""
-    numbers = {str(number) for each in found.locations for number in each.numbers}
+    numbers = {str(number) for location in found.locations for number in location.numbers}
     known = set(fetched)
     stale = list[Path]()
     is_whole = found.is_whole
@@ -221,10 +241,11 @@ def validate_not_stale(job: JobRow, stale: Sequence[Path]) -> str | None:
     if not stale:
         return None
     shown = ", ".join(map(str, sorted(stale)[:STALE_SHOWN]))
-    more = f", ... ({len(stale):,} in all)" if stale[STALE_SHOWN:] else ""
+    if len(stale) > STALE_SHOWN:
+        shown += f", ... ({len(stale):,} in all)"
     return (
         f"the output of {job['name']} was copied, but is mixed with files that were there before: "
-        f"{shown}{more}; delete them, or use an empty directory"
+        f"{shown}; delete them, or use an empty directory"
     )
 
 
@@ -265,11 +286,13 @@ def retry_lost(client: JobApi, name: str) -> tuple[list[int], bool]:
         wait = ["try again when the agent is back, or is listed as unreachable"]
         raise ClusterError("\n  ".join(lines + wait * gaps.is_transient))
     lost = sorted(
-        (n, each.attempt) for each in found.only(gaps.lost).locations for n in each.numbers
+        (n, location.attempt)
+        for location in found.only(gaps.lost).locations
+        for n in location.numbers
     )
     confirm_job(client, found)
     results = [
         client.control(found.job["name"], "retry", lost=lost[begin : begin + LOST_MAX])
         for begin in range(0, len(lost) or 1, LOST_MAX)
     ]
-    return sorted(gaps.lost), any(each["is_changed"] for each in results)
+    return sorted(gaps.lost), any(result["is_changed"] for result in results)

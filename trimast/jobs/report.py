@@ -10,17 +10,24 @@ _STATES: Final = ("done", "running", "unreachable", "waiting", "failed", "cancel
 def format_time(time_ms: float) -> str:
     """Format a duration with two or three digits: 85ms, 4.2s, 37s, 12m05s, 3h20m."""
     seconds = round(time_ms / 1000)
+    if time_ms < 1_000:
+        return f"{time_ms:.0f}ms"
     if time_ms < 9_950:
-        return f"{time_ms:.0f}ms" if time_ms < 1_000 else f"{time_ms / 1000:.1f}s"
+        return f"{time_ms / 1000:.1f}s"
+    if seconds < 60:
+        return f"{seconds}s"
     if seconds < 3_600:
-        return f"{seconds // 60}m{seconds % 60:02d}s" if seconds >= 60 else f"{seconds}s"
+        return f"{seconds // 60}m{seconds % 60:02d}s"
     return f"{seconds // 3_600}h{seconds // 60 % 60:02d}m"
 
 
 def describe_instances(job: Document) -> str:
     """Return the counts of a job's instances, such as "4 instances: 3 done, 1 running, ..."."""
-    total = f"{job['count']} instance{'s' * (job['count'] != 1)}"
-    states = ("healthy", "running", "unreachable", "waiting") if job["is_service"] else _STATES
+    noun = "instance" if job["count"] == 1 else "instances"
+    total = f"{job['count']} {noun}"
+    states: tuple[str, ...] = _STATES
+    if job["is_service"]:
+        states = ("healthy", "running", "unreachable", "waiting")
     counts = (f"{job[s]} {s}" for s in states if job[s] or s not in ("unreachable", "cancelled"))
     return f"{total}: {', '.join(counts)}"
 
@@ -28,7 +35,9 @@ def describe_instances(job: Document) -> str:
 def describe_time_left(timing: Document) -> str:
     """Return a phrase such as "about 2m10s left", or "" if there is no estimate."""
     left_ms = timing["left_ms"]
-    return "" if left_ms is None else f"about {format_time(max(1_000, left_ms))} left"
+    if left_ms is None:
+        return ""
+    return f"about {format_time(max(1_000, left_ms))} left"
 
 
 def describe_group(name: str, group: Document) -> str:
@@ -41,12 +50,18 @@ def describe_group(name: str, group: Document) -> str:
         cause = [group["reason"].replace("_", " "), group["message"]]
     agent = group["agents"][0]
     total = group["count"] + group["retried"]
-    where = f"{'all ' * (total > 1)}on {_name_agent(agent)}"
     if group["agent_count"] > 1:
         where = f"on {group['agent_count']} agents"
+    elif total > 1:
+        where = f"all on {_name_agent(agent)}"
+    else:
+        where = f"on {_name_agent(agent)}"
     retried = ""
     if group["retried"]:
-        retried = f"; {group['retried']} more were retried" if group["count"] else "; retried"
+        if group["count"]:
+            retried = f"; {group['retried']} more were retried"
+        else:
+            retried = "; retried"
     notes = f"{where}{retried}; example: {name}.{group['number']}"
     if group["item"] not in ("", str(group["number"])):
         notes += f", item {group['item'][:60]}"
@@ -69,10 +84,10 @@ def describe_report(job: Document, report: Document) -> Iterator[tuple[str, str]
     if durations and job["count"] > 1:
         figures = ("min", "median", "p95", "max")
         yield "durations", ", ".join(f"{s} {format_time(durations[f'{s}_ms'])}" for s in figures)
-        for each in durations["stragglers"]:
-            verb = "has run" if each["is_running"] else "took"
-            took = format_time(each["run_ms"])
-            yield "slow", f"{name}.{each['number']} {verb} {took} on {_name_agent(each)}"
+        for straggler in durations["stragglers"]:
+            verb = "has run" if straggler["is_running"] else "took"
+            took = format_time(straggler["run_ms"])
+            yield "slow", f"{name}.{straggler['number']} {verb} {took} on {_name_agent(straggler)}"
     for hint in report["sizing"]["hints"]:
         yield "sizing", hint
     for group in report["failure_groups"]:
@@ -82,12 +97,12 @@ def describe_report(job: Document, report: Document) -> Iterator[tuple[str, str]
 def _format_rate(per_second: float) -> str:
     if per_second >= 1:
         return f"{per_second:g} a second"
-    return (
-        f"{per_second * 60:.3g} a minute"
-        if per_second >= 1 / 60
-        else f"{per_second * 3600:.3g} an hour"
-    )
+    if per_second >= 1 / 60:
+        return f"{per_second * 60:.3g} a minute"
+    return f"{per_second * 3600:.3g} an hour"
 
 
-def _name_agent(each: Document) -> str:
-    return f"agent {each['agent_id']}" + (f" at {each['hostname']}" if each["hostname"] else "")
+def _name_agent(row: Document) -> str:
+    if row["hostname"]:
+        return f"agent {row['agent_id']} at {row['hostname']}"
+    return f"agent {row['agent_id']}"

@@ -52,18 +52,29 @@ def read_from_store(
             store, prefix = open_attempt(job, number, attempt)
             manifest = read_manifest(store, prefix)
             _check_covered(pattern, manifest)
-            for each in manifest.files:
-                if not fnmatchcase(each.path, pattern):
+            for stored in manifest.files:
+                if not fnmatchcase(stored.path, pattern):
                     continue
-                is_truncated |= each.dropped > 0
-                sizes, is_executable = (each.size, each.dropped), bool(each.mode & 0o100)
-                file = JobFile(number, attempt, 0, each.path, *sizes, is_executable, each.link)
-                contents = iter(()) if is_listing else read_verified(store, prefix, each)
+                is_truncated |= stored.dropped > 0
+                file = JobFile(
+                    number=number,
+                    attempt=attempt,
+                    fence=0,
+                    path=stored.path,
+                    size=stored.size,
+                    dropped=stored.dropped,
+                    is_executable=bool(stored.mode & 0o100),
+                    link=stored.link,
+                )
+                contents: Iterator[bytes] = iter(())
+                if not is_listing:
+                    contents = read_verified(store, prefix, stored)
                 consume(location, file, contents)
                 for _ in contents:
                     pass
         except StoreError as error:
-            failures.extend(() if isinstance(error, ObjectLost) else [error])
+            if not isinstance(error, ObjectLost):
+                failures.append(error)
             return error
         return is_truncated
 
@@ -97,7 +108,8 @@ def copy_rest(
 
     def consume(_location: Location, file: JobFile, contents: Iterator[bytes]) -> None:
         skip = position - file.dropped
-        errors.extend([TRUNCATED] if skip < 0 else [])
+        if skip < 0:
+            errors.append(TRUNCATED)
         for chunk in contents:
             write(chunk[max(0, skip) :])
             skip -= len(chunk)
@@ -109,6 +121,9 @@ def copy_rest(
 
 def find_lost(found: JobLocations) -> set[int]:
     """Return the instances with a missing or corrupt object. This reads all stored results."""
-    stored = (each for each in found.locations if each.is_stored)
-    gaps = (read_from_store(found.job, e, "*", lambda *_: None, is_listing=False) for e in stored)
-    return {number for each in gaps for number in each.lost}
+    stored = (location for location in found.locations if location.is_stored)
+    gaps = (
+        read_from_store(found.job, location, "*", lambda *_: None, is_listing=False)
+        for location in stored
+    )
+    return {number for location_gaps in gaps for number in location_gaps.lost}

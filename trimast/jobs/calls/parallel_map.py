@@ -101,9 +101,10 @@ def _call_all(
         for outcomes in Receiver(cluster, job, len(items), count).batches():
             bar.add(len(outcomes))
             left -= len(outcomes)
-            with_output += sum(outcome[4] for outcome in outcomes)
+            with_output += sum(1 for _, _, _, _, has_output in outcomes if has_output)
             for outcome in outcomes:
-                index, call = outcome[0], ""
+                index = outcome[0]
+                call = ""
                 if outcome[1] != RETURNED:
                     has_failed = True
                     call = f"item {index} ({reprlib.repr(items[index])}) of {name}"
@@ -136,7 +137,7 @@ def _submit(
     **fields: Any,
 ) -> tuple[Job, int]:
     """Return the submitted job, and the number of its instances."""
-    if reserved := [each for each in _RESERVED if each in fields]:
+    if reserved := [field for field in _RESERVED if field in fields]:
         raise BadDescription(f"{reserved[0]}: cannot be set for `map`; use `submit`")
     if not isinstance(cpus, int | float) or not cpus > 0:
         raise BadDescription(f"cpus: must be a positive number, not {cpus!r}")
@@ -155,7 +156,9 @@ def _submit(
         count = min(len(items), CALLERS_MAX, WAVES * max(1, int(cluster.cpus() / cpus)))
     else:
         count = -(-len(items) // chunk)
-    time_limit_s = None if time_limit is None else parse_duration(time_limit) / 1000
+    time_limit_s: float | None = None
+    if time_limit is not None:
+        time_limit_s = parse_duration(time_limit) / 1000
     data = pack_calls(function, items, count, retries=retries, time_limit_s=time_limit_s)
     archive = {"value": cluster.api.upload(data), "output_file": ARCHIVE, "cache": True}
     uris = [*(fields.get("uris") or ()), archive]
@@ -214,6 +217,8 @@ def results(
     outcomes = [outcome for batch in receiver.batches() for outcome in batch]
     found: list[Any] = [None] * len(outcomes)
     # Cancelled calls come last, so that the failure for which `map` cancelled them is raised.
-    for each in sorted(outcomes, key=lambda each: (each[0] in receiver.cancelled, each[0])):
-        found[each[0]] = _unpack(each, f"item {each[0]} of {job.name}", return_exceptions)
+    outcomes.sort(key=lambda outcome: (outcome[0] in receiver.cancelled, outcome[0]))
+    for outcome in outcomes:
+        index = outcome[0]
+        found[index] = _unpack(outcome, f"item {index} of {job.name}", return_exceptions)
     return found

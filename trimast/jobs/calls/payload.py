@@ -85,8 +85,8 @@ def _pickle_calls(
     parts = {"function": cloudpickle.dumps(function)}
     left = len(whole) + SLACK_BYTES - len(parts["function"])
     for number in range(count):
-        own = [items[index] for index in indexes_of(len(items), count, number)]
-        parts[f"items.{number}"] = data = cloudpickle.dumps(own)
+        instance_items = [items[index] for index in indexes_of(len(items), count, number)]
+        parts[f"items.{number}"] = data = cloudpickle.dumps(instance_items)
         left -= len(data)
         if left < 0:
             return {"all": whole}
@@ -98,9 +98,8 @@ def _find_own_modules(root: Path) -> Iterator[tuple[Path, Path]]:
 
     These are the imported modules and packages that consist only of Python source.
     """
-    if any(
-        root.is_relative_to(path) for path in sysconfig.get_paths().values() if path != sys.prefix
-    ):
+    install_paths = (path for path in sysconfig.get_paths().values() if path != sys.prefix)
+    if any(root.is_relative_to(path) for path in install_paths):
         return  # The script is a part of an installed program.
     for name in [name for name in sys.modules.copy() if "." not in name]:
         module = getattr(sys.modules.get(name), "__dict__", {})
@@ -108,9 +107,11 @@ def _find_own_modules(root: Path) -> Iterator[tuple[Path, Path]]:
         if location == str(root / f"{name}.py"):
             yield Path(location), Path(f"{name}.py")
         elif location == str(root / name) and (root / name / "__init__.py").exists():
-            paths = [each for each in (root / name).rglob("*") if "__pycache__" not in each.parts]
-            if all(each.suffix in (".py", ".pyi", ".typed") or each.is_dir() for each in paths):
-                yield from ((each, each.relative_to(root)) for each in paths)
+            paths = [
+                entry for entry in (root / name).rglob("*") if "__pycache__" not in entry.parts
+            ]
+            if all(entry.suffix in (".py", ".pyi", ".typed") or entry.is_dir() for entry in paths):
+                yield from ((entry, entry.relative_to(root)) for entry in paths)
 
 
 def unpack_outcomes(data: bytes) -> list[Outcome]:
@@ -131,11 +132,16 @@ def result_of(outcome: Outcome, call: str) -> Any:
     try:
         value = pickle.loads(data)
     except Exception as error:  # Its class may exist only on the agent.
-        what = "its result" if kind == RETURNED else f"its exception {summarize(outcome)}"
+        if kind == RETURNED:
+            what = "its result"
+        else:
+            what = f"its exception {summarize(outcome)}"
         raise CallFailed(f"{call}: {what} cannot be unpickled here: {error}") from error
     if kind == RETURNED:
         return value
-    raised = _rebuild_exception(*value) if isinstance(value, tuple) else value
+    raised = value
+    if isinstance(value, tuple):
+        raised = _rebuild_exception(*value)
     cause = RemoteTraceback(_FRAME.sub(_with_source, text))
     if not isinstance(raised, Exception):  # A KeyboardInterrupt, for example, is not meant for us.
         raise CallFailed(f"{call}: it raised {summarize(outcome)}") from cause
@@ -146,7 +152,7 @@ def result_of(outcome: Outcome, call: str) -> Any:
 
 def _rebuild_exception(kind: Any, arguments: tuple[Any, ...], attributes: dict[str, Any]) -> Any:
     """Create an exception without its constructor; see `dump_exception`."""
-    built_in: Any = next(each for each in kind.__mro__ if each.__module__ == "builtins")
+    built_in: Any = next(base for base in kind.__mro__ if base.__module__ == "builtins")
     error = built_in.__new__(kind, *arguments)
     for name, value in {"args": arguments, **attributes}.items():
         object.__setattr__(error, name, value)

@@ -34,7 +34,8 @@ class ProgressBar:
             self._bar.add_task(name, total=total)
             self._bar.start()
         elif is_shown:
-            print(f"trimast: {name} makes {total} call{'s' * (total != 1)}", file=sys.stderr)  # noqa: T201
+            noun = "call" if total == 1 else "calls"
+            print(f"trimast: {name} makes {total} {noun}", file=sys.stderr)  # noqa: T201
 
     def add(self, calls: int) -> None:
         self._done += calls
@@ -56,5 +57,7 @@ class ProgressBar:
 def _is_notebook() -> bool:
     """Return whether this process is a notebook kernel, without importing IPython."""
     ipython = sys.modules.get("IPython")
-    shell = None if ipython is None else ipython.get_ipython()
+    if ipython is None:
+        return False
+    shell = ipython.get_ipython()
     return shell is not None and hasattr(shell, "kernel")

@@ -69,7 +69,8 @@ class Receiver:
                 unfinished, gaps = self._close_finished(found.only(self._missing), problems)
                 reached_s = time.monotonic()
                 yield sorted(outcomes + unfinished)
-                complete_s = complete_s if gaps else time.monotonic()
+                if not gaps:
+                    complete_s = time.monotonic()
                 if gaps.lost or not gaps.is_transient or reached_s - complete_s > AGENT_TIMEOUT_S:
                     gaps.report(found.job, is_partial=False, option="")
             if self._missing:
@@ -89,7 +90,11 @@ class Receiver:
             files.append((file, b"".join(data)))
 
         # A running instance on an unreachable agent will be replaced.
-        readable = [e for e in found.locations if e.is_decided or e.agent_state == "active"]
+        readable = [
+            location
+            for location in found.locations
+            if location.is_decided or location.agent_state == "active"
+        ]
         asked = JobLocations(found.job, readable)
         self._agents = len(readable)
         problems = read_files(asked.only(self._missing.keys() - self._read), f"{RESULTS}*", keep)
@@ -102,8 +107,9 @@ class Receiver:
                 continue  # The function has written it.
             self._read.setdefault(file.number, set()).add(file)
             missing = self._missing[file.number]
-            new = [each for each in unpack_outcomes(data) if each[0] in missing]  # Not repeated.
-            missing.difference_update(each[0] for each in new)
+            # Each outcome is delivered only once.
+            new = [outcome for outcome in unpack_outcomes(data) if outcome[0] in missing]
+            missing.difference_update(outcome[0] for outcome in new)
             outcomes += new
         self._missing = {number: left for number, left in self._missing.items() if left}
         return outcomes, problems

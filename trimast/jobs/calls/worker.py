@@ -30,7 +30,9 @@ WAVES = 4
 
 More keep all CPUs busy until the end; fewer spend less time starting Python.
 """
-RETURNED, RAISED, CRASHED = "returned", "raised", "crashed"
+RETURNED = "returned"
+RAISED = "raised"
+CRASHED = "crashed"
 Outcome = tuple[int, str, bytes, str, bool]
 """The index of the item, how the call ended, its pickled result or exception, the traceback or the
 description of the crash, and whether the call wrote output."""
@@ -113,7 +115,9 @@ class Writer:
             # The counts come first, since `map` cancels the job as soon as it reads a failure.
             self._replace("call-counts", b"%d %d\n" % (self._done, self.failed))
             self._replace(f"{RESULTS}{self._files}", pickle.dumps(self._pending))
-            self._pending, self._files, self._written_s = [], self._files + 1, time.monotonic()
+            self._pending = []
+            self._files += 1
+            self._written_s = time.monotonic()
 
     def _replace(self, name: str, data: bytes) -> None:
         draft = os.path.join(self._sandbox, ".draft")
@@ -159,7 +163,8 @@ class Relay:
 
     def write(self, data: bytes) -> None:
         if data:
-            start = self._label if self.tail[-1:] in (b"", b"\n") else b""
+            is_at_line_start = self.tail[-1:] in (b"", b"\n")
+            start = self._label if is_at_line_start else b""
             text = start + data[:-1].replace(b"\n", b"\n" + self._label) + data[-1:]
             with open(self.target, "wb", closefd=False) as file:
                 file.write(text)
@@ -186,7 +191,8 @@ class Child:
     def __init__(
         self, settings: dict[str, Any], number: int, indexes: range, writer: Writer
     ) -> None:
-        self._writer, self._relays = writer, (Relay(1), Relay(2))
+        self._writer = writer
+        self._relays = (Relay(1), Relay(2))
         self._socket, other = socket.socketpair()
         self._pid = os.fork()
         if not self._pid:
@@ -250,7 +256,9 @@ class Child:
 
     def _receive(self, timeout_s: float | None) -> bytes | None:
         """Return the next message, or None after an exit, a kill for memory or the timeout."""
-        deadline_s = time.monotonic() + (float("inf") if timeout_s is None else timeout_s)
+        deadline_s = float("inf")
+        if timeout_s is not None:
+            deadline_s = time.monotonic() + timeout_s
         sources = [self._socket.fileno(), *(relay.source for relay in self._relays)]
         data = bytearray()
         poll_s = _POLL_S
@@ -271,22 +279,25 @@ class Child:
                 relay.copy()
             if self._count_oom_kills() != self._oom_kills:
                 return None  # The call may wait for that process forever, or miss its result.
-            if (
-                len(data) >= _LENGTH.size
-                and len(data) == _LENGTH.size + _LENGTH.unpack_from(data)[0]
-            ):
+            has_length = len(data) >= _LENGTH.size
+            if has_length and len(data) == _LENGTH.size + _LENGTH.unpack_from(data)[0]:
                 return bytes(memoryview(data)[_LENGTH.size :])
             if self.has_exited or (not data and time.monotonic() > deadline_s):
                 return None
 
     def _count_oom_kills(self) -> bytes:
-        counters = b"" if self._oom_counter is None else os.pread(self._oom_counter, 4096, 0)
+        if self._oom_counter is None:
+            return b""
+        counters = os.pread(self._oom_counter, 4096, 0)
         return counters.partition(b"\noom_kill ")[2].partition(b"\n")[0]
 
     def _describe_exit(self) -> str:
         if self._count_oom_kills() != self._oom_kills:
             limit = os.environ.get("TRIMAST_MEMORY_LIMIT_MIB")
-            shortage = f"it needs more than {limit} MiB" if limit else "its machine is full"
+            if limit:
+                shortage = f"it needs more than {limit} MiB"
+            else:
+                shortage = "its machine is full"
             return f"it was killed for lack of memory: {shortage}; request more with `memory`"
         assert self._exit is not None
         if self._exit >= 0:
@@ -320,7 +331,9 @@ class Child:
 
 def _reap(pid: int, options: int) -> int | None:
     found, status = os.waitpid(pid, options)
-    return os.waitstatus_to_exitcode(status) if found else None
+    if not found:
+        return None
+    return os.waitstatus_to_exitcode(status)
 
 
 # The child.
@@ -338,9 +351,9 @@ def serve_calls(
     function, items = load(settings, number, indexes)
     # So that `multiprocessing` finds the functions of the user's script by their names.
     script = sys.modules["__main__"] = ModuleType("__main__")
-    own = getattr(function, "func", function)
-    if getattr(own, "__module__", "") == "__main__" and hasattr(own, "__globals__"):
-        vars(script).update(own.__globals__, **{own.__name__: own})
+    unwrapped = getattr(function, "func", function)
+    if getattr(unwrapped, "__module__", "") == "__main__" and hasattr(unwrapped, "__globals__"):
+        vars(script).update(unwrapped.__globals__, **{unwrapped.__name__: unwrapped})
     message = b""
     own_pid = os.getpid()
     directory = os.getcwd()
@@ -361,7 +374,7 @@ def load(settings: dict[str, Any], number: int, indexes: range) -> tuple[Any, di
     """Return the function, and the items of this instance by index."""
     path = os.path.join(os.environ["MESOS_SANDBOX"], ARCHIVE)
     sys.path[:1] = [find_own_modules(path, settings["script_directory"])]
-    sys.path += [each for each in settings["path"] if each not in sys.path]
+    sys.path += [entry for entry in settings["path"] if entry not in sys.path]
     try:
         import cloudpickle
 
@@ -434,13 +447,21 @@ def dump_exception(error: BaseException) -> bytes:
         except Exception:
             return False
 
+    def to_picklable(value: Any) -> Any:
+        if survives(value):
+            return value
+        return repr(value)
+
     if survives(error):
         return bytes(cloudpickle.dumps(error))
-    kind = next(each for each in type(error).__mro__ if survives(each))
-    arguments = tuple(each if survives(each) else repr(each) for each in error.args)
-    attributes = {name: each for name, each in vars(error).items() if survives(each)}
-    for name in ("errno", "strerror", "filename") if isinstance(error, OSError) else ():
-        attributes |= {} if getattr(error, name) is None else {name: getattr(error, name)}
+    kind = next(base for base in type(error).__mro__ if survives(base))
+    arguments = tuple(to_picklable(argument) for argument in error.args)
+    attributes = {name: value for name, value in vars(error).items() if survives(value)}
+    if isinstance(error, OSError):
+        # OSError does not keep these attributes in its `__dict__`.
+        for name in ("errno", "strerror", "filename"):
+            if getattr(error, name) is not None:
+                attributes[name] = getattr(error, name)
     return bytes(cloudpickle.dumps((kind, arguments, attributes)))
 
 
