@@ -127,8 +127,9 @@ class ApiClient:
         self._identity = identity
         self._warn = warn
         self._local_http = local_http or {}
-        stored = () if identity is None else masters_in(identity).values()
-        self._http = [*http, *(master["http"] for master in stored)]
+        self._http = list(http)
+        if identity is not None:
+            self._http += [master["http"] for master in masters_in(identity).values()]
         self._check_at_s = 0.0
         self._idle: list[_Link] = []
         self._pid = os.getpid()
@@ -264,7 +265,9 @@ class ApiClient:
         try:
             return await content.store_content(finder, data, timeout_s)
         except leader_finder.NoLeader as error:
-            raise (Denied if error.is_refusal else NoLeader)(str(error)) from None
+            if error.is_refusal:
+                raise Denied(str(error)) from None
+            raise NoLeader(str(error)) from None
         except content.ContentRefused as error:
             if error.is_denial:
                 raise Denied(str(error)) from None
@@ -327,7 +330,7 @@ class ApiClient:
                     refusal = error_from_response(response.status, response.body)
                 elif response is not None:
                     reports[address] = report = json.loads(response.body)
-                    addresses = [each["http"] for each in report["members"]]
+                    addresses = [member["http"] for member in report["members"]]
                     if report["is_leader"]:
                         self._learn(response.headers)
                     if not is_patient:
@@ -456,7 +459,7 @@ class ApiClient:
 
     def _is_deposed(self, link: _Link) -> bool:
         """Return whether the other masters follow another leader, as if this one is frozen."""
-        other = self._connect([each for each in self._http if each != link.address])
+        other = self._connect([address for address in self._http if address != link.address])
         if other is None:
             return False
         other.connection.close()
@@ -509,7 +512,8 @@ class ApiClient:
                 Thread(target=probe, args=(untried.pop(0),), daemon=True).start()
                 pending += 1
             with suppress(Empty):
-                link = results.get(timeout=NEXT_ADDRESS_S if untried else None)
+                timeout_s = NEXT_ADDRESS_S if untried else None
+                link = results.get(timeout=timeout_s)
                 pending -= 1
                 if link is not None:
                     if pending:
@@ -556,10 +560,12 @@ class ApiClient:
         try:
             replies = await finder.poll(min(POLL_TIMEOUT_S, timeout_s))
         except leader_finder.NoLeader as error:
-            raise (Denied if error.is_refusal else NoLeader)(str(error)) from None
+            if error.is_refusal:
+                raise Denied(str(error)) from None
+            raise NoLeader(str(error)) from None
         finally:
             await finder.close()
-        return [each.http for reply in replies.values() if reply for each in reply.masters]
+        return [master.http for reply in replies.values() if reply for master in reply.masters]
 
     async def _find_leader(self, timeout_s: float) -> str:
         """Return the HTTP address of the leader, or of a follower if only they can reach it."""
@@ -595,7 +601,9 @@ class ApiClient:
             await finder.close()
 
     def _own_identity(self) -> "OwnIdentity | None":
-        return None if self._identity is None else load_identity(self._identity)
+        if self._identity is None:
+            return None
+        return load_identity(self._identity)
 
     def _learn(self, headers: Mapping[str, str]) -> None:
         """Remember the masters that a response names, and follow a rotation of the authority."""
@@ -604,7 +612,7 @@ class ApiClient:
         masters = self._headers[MASTERS_HEADER]
         authorities = self._headers[AUTHORITIES_HEADER]
         if masters and masters != known[MASTERS_HEADER]:
-            self._http = [each["http"] for each in json.loads(masters).values()]
+            self._http = [master["http"] for master in json.loads(masters).values()]
         is_due = time.monotonic() >= self._check_at_s
         if self._identity is None or not masters or (self._headers == known and not is_due):
             return
@@ -616,12 +624,14 @@ class ApiClient:
         if is_stale or named != {n: {k: m.get(k) for k in ("grpc", "http")} for n, m in stored}:
             save_masters(self._identity, named)
         is_rotated = bool(authorities) and not has_authorities(self._identity, authorities)
-        own = self._own_identity() if is_stale or is_rotated else None
-        if own is not None and (is_rotated or own.is_renewal_due()):
+        if not is_stale and not is_rotated:
+            return
+        identity = self._own_identity()
+        if identity is not None and (is_rotated or identity.is_renewal_due()):
             from trimast.auth.renewal import renew_now
 
             with suppress(NoLeader):  # The request has succeeded, and a later one renews.
-                _run_in_thread(renew_now(own), self._timeout_s)
+                _run_in_thread(renew_now(identity), self._timeout_s)
 
 
 def _time_left_s(deadline_s: float) -> float:
@@ -630,11 +640,11 @@ def _time_left_s(deadline_s: float) -> float:
 
 def _leaders_failed(leaders: list[str], *, is_known: bool) -> ClusterError:
     names = " and ".join(dict.fromkeys(leaders))  # One may have been restarted in between.
-    outcome = "nothing was done" if is_known else "it is unknown whether it was carried out"
-    return (NoLeader if is_known else OutcomeUnknown)(
-        f"{names} failed during this request, and {outcome}; check the logs for the cause before "
-        "you retry"
-    )
+    failure = f"{names} failed during this request"
+    remedy = "check the logs for the cause before you retry"
+    if is_known:
+        return NoLeader(f"{failure}, and nothing was done; {remedy}")
+    return OutcomeUnknown(f"{failure}, and it is unknown whether it was carried out; {remedy}")
 
 
 def _close_late(results: "SimpleQueue[_Link | None]", pending: int) -> None:

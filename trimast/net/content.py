@@ -66,7 +66,8 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
     errors: list[grpc.aio.AioRpcError] = []
     try:
         while waiting:
-            wait_s = OTHERS_S if 2 * len(stored) > len(channels) else None
+            has_majority = 2 * len(stored) > len(channels)
+            wait_s = OTHERS_S if has_majority else None
             done, waiting = await asyncio.wait(
                 waiting, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED
             )
@@ -125,7 +126,10 @@ async def read_content(
         codes = download.codes
         may_arrive = NOT_COPIED_YET in codes or grpc.StatusCode.DEADLINE_EXCEEDED in codes
         is_denied = grpc.StatusCode.NOT_FOUND in codes and not may_arrive
-        denials = denials + 1 if is_denied else 0
+        if is_denied:
+            denials += 1
+        else:
+            denials = 0
         if codes == {grpc.StatusCode.NOT_FOUND} or denials >= DENIALS_MAX:
             raise ContentMissing(f"no master has it: {download}")
         await asyncio.sleep(ROUND_S)
@@ -143,7 +147,9 @@ async def copy_content(masters: Mapping[str, grpc.aio.Channel], name: str) -> As
         yield data
     if not download.is_complete:
         is_lost = download.codes <= {grpc.StatusCode.NOT_FOUND, NOT_COPIED_YET}
-        raise (ContentMissing if is_lost else ContentUnavailable)(str(download))
+        if is_lost:
+            raise ContentMissing(str(download))
+        raise ContentUnavailable(str(download))
 
 
 class _Download:
@@ -162,7 +168,8 @@ class _Download:
 
     async def ask(self, masters: Mapping[str, grpc.aio.Channel]) -> AsyncIterator[bytes]:
         """Yield the rest of the file, as far as these masters provide it."""
-        self._errors, self.codes = {}, set()
+        self._errors = {}
+        self.codes = set()
         for master, channel in masters.items():
             request = content_pb2.GetContentRequest(name=self._name, offset=self._offset)
             call = content_pb2_grpc.ContentStub(channel).Get(request)
@@ -176,8 +183,10 @@ class _Download:
                 self.codes.add(grpc.StatusCode.DEADLINE_EXCEEDED)
                 self._timeout_s *= 2
             except grpc.aio.AioRpcError as error:
-                is_away = error.code() is grpc.StatusCode.UNAVAILABLE
-                self._errors[master] = "it cannot be reached" if is_away else str(error.details())
+                if error.code() is grpc.StatusCode.UNAVAILABLE:
+                    self._errors[master] = "it cannot be reached"
+                else:
+                    self._errors[master] = str(error.details())
                 self.codes.add(error.code())
             else:
                 self.is_complete = True

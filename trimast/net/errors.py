@@ -31,7 +31,9 @@ def reason_of(error: OSError) -> str:
         return f"the name cannot be resolved ({error.strerror}); correct it, or use an IP address"
     if error.errno in _REMEDIES:
         return _REMEDIES[error.errno]
-    return os.strerror(error.errno).lower() if error.errno else str(error)
+    if error.errno:
+        return os.strerror(error.errno).lower()
+    return str(error)
 
 
 NO_EFFECT: Final = "the request had no effect"
@@ -69,7 +71,11 @@ class ErrorCode(StrEnum):
             429: cls.OVERLOADED,
             503: cls.UNAVAILABLE,
         }
-        return usual.get(status, cls.INVALID if status < 500 else cls.INTERNAL)
+        if status in usual:
+            return usual[status]
+        if status < 500:
+            return cls.INVALID
+        return cls.INTERNAL
 
 
 class ClusterError(Exception):
@@ -122,14 +128,14 @@ def error_from_response(status: int, body: bytes) -> ClusterError:
     """Return the exception for an error response."""
     try:
         document = json.loads(body)
-        message, code = str(document["error"]), ErrorCode(document["code"])
+        message = str(document["error"])
+        code = ErrorCode(document["code"])
     except (ValueError, KeyError, TypeError):
         message = body.decode(errors="replace").strip()[:1_000] or f"HTTP status {status}"
         code = ErrorCode.for_status(status)
     classes = (InvalidRequest, NotFound, Denied, Conflict, NoLeader, OutcomeUnknown)
     kinds = {kind.code: kind for kind in classes}
-    error = (Denied if code is ErrorCode.UNAUTHENTICATED else kinds.get(code, ClusterError))(
-        message
-    )
+    kinds[ErrorCode.UNAUTHENTICATED] = Denied
+    error = kinds.get(code, ClusterError)(message)
     error.code = code
     return error

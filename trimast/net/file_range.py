@@ -14,6 +14,9 @@ class FileRange(NamedTuple):
 
     def clip(self, size: int, dropped: int = 0) -> tuple[int, int]:
         """Return the start and the end of this range within the `size` bytes that were kept."""
-        wanted = size - self.length if self.offset is None else self.offset - dropped
+        if self.offset is None:
+            wanted = size - self.length
+        else:
+            wanted = self.offset - dropped
         begin = min(max(0, wanted), size)
         return begin, min(begin + self.length, size)

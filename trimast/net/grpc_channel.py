@@ -52,15 +52,15 @@ def open_channel(
             Without either, the connection is not encrypted.
         overrides: Options that replace those in `CHANNEL_OPTIONS`.
     """
-    own = identity or identity_for(address)
+    identity = identity or identity_for(address)
     options: tuple[tuple[str, int | str], ...] = (
         *{**dict(CHANNEL_OPTIONS), **(overrides or {})}.items(),
     )
-    if own is None:
+    if identity is None:
         return grpc.aio.insecure_channel(address, options=options)
     # Machines may change their addresses, so the certificates of masters have a common name.
     options = (*options, ("grpc.ssl_target_name_override", MASTER_HOST))
-    return grpc.aio.secure_channel(address, own.channel_credentials(), options=options)
+    return grpc.aio.secure_channel(address, identity.channel_credentials(), options=options)
 
 
 ReplyT = TypeVar("ReplyT")

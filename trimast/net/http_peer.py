@@ -102,4 +102,6 @@ def detail_in(body: bytes) -> str:
         document: Any = json.loads(text)
     except ValueError:
         return text
-    return str(document.get("error", text)) if isinstance(document, dict) else text
+    if isinstance(document, dict):
+        return str(document.get("error", text))
+    return text

@@ -82,8 +82,9 @@ class ConnectionGuard:
 
     def _least_used(self) -> asyncio.BaseProtocol:
         # The newest connection never sent a request either, but must get time to do so.
-        candidates = self._unused if len(self._unused) > 1 or not self._idle else self._idle
-        return next(iter(candidates))
+        if len(self._unused) > 1 or not self._idle:
+            return next(iter(self._unused))
+        return next(iter(self._idle))
 
     def _drop(self, connection: asyncio.BaseProtocol) -> None:
         log.debug("unused_connection_closed", connections=len(self._transports))

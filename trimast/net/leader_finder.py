@@ -107,10 +107,14 @@ class NoLeader(Exception):
         """Describe the responses or, if it is their cause, the error of this user's certificate."""
         details = "; ".join(f"{address} {response.text}" for address, response in responses.items())
         self.is_refusal = _are_refusals(responses)
-        what = "no master serves this user" if self.is_refusal else "no master leads"
+        if self.is_refusal:
+            what = "no master serves this user"
+        else:
+            what = "no master leads"
         text = f"{what}: {details or 'no master has been asked'}"
         if certificate is not None and not _has(ResponseKind.SERVES, responses):
-            self.is_refusal, text = certificate.kind is ResponseKind.REFUSES, certificate.text
+            self.is_refusal = certificate.kind is ResponseKind.REFUSES
+            text = certificate.text
         super().__init__(text)
         self.responses = {address: response.text for address, response in responses.items()}
 
@@ -194,64 +198,72 @@ class LeaderFinder:
             self._forget_former_masters(reply)
         self._learn(reply)
 
-    async def _sync_identity(self, own: "OwnIdentity", reply: cluster_pb2.GetLeaderReply) -> None:
+    async def _sync_identity(
+        self, credentials: "OwnIdentity", reply: cluster_pb2.GetLeaderReply
+    ) -> None:
         """Remember the masters, and trust the same authorities as they do."""
-        masters = {each.id: {"grpc": each.grpc, "http": each.http} for each in reply.masters}
-        save_masters(own.directory, {name: each for name, each in masters.items() if each["grpc"]})
-        if reply.authorities and reply.authorities != sha256(own.authorities_pem).digest():
-            own.refresh()
-            if reply.authorities != sha256(own.authorities_pem).digest():
+        masters = {
+            master.id: {"grpc": master.grpc, "http": master.http} for master in reply.masters
+        }
+        save_masters(
+            credentials.directory,
+            {name: addresses for name, addresses in masters.items() if addresses["grpc"]},
+        )
+        if reply.authorities and reply.authorities != sha256(credentials.authorities_pem).digest():
+            credentials.refresh()
+            if reply.authorities != sha256(credentials.authorities_pem).digest():
                 from trimast.auth.renewal import renew_now
 
-                await renew_now(own)
+                await renew_now(credentials)
 
     async def _use_renewed_certificate(self) -> None:
         """Switch to new channels after a renewal. The old ones stay open for their calls."""
-        own = self.identity
-        if own is None:
+        credentials = self.identity
+        if credentials is None:
             return
         if not self.agent:  # Other commands of this user may have followed a rotation.
-            own.refresh()
-        if not own.is_valid():
-            await self._renew(own)
-        self._switch_channels(own)
+            credentials.refresh()
+        if not credentials.is_valid():
+            await self._renew(credentials)
+        self._switch_channels(credentials)
 
-    async def _renew(self, own: "OwnIdentity") -> None:
+    async def _renew(self, credentials: "OwnIdentity") -> None:
         """Renew the certificate. A failure is remembered if it explains why no master responds."""
         from trimast.auth.enrollment import CannotEnroll, KeyRefused, UnknownAuthority
         from trimast.auth.renewal import renew_certificate
 
         self._certificate_error = None
-        whose = f"the certificate of {own.identity.kind} {own.identity.name}"
-        state = "is refused" if own.is_valid() else "has expired"
+        whose = f"the certificate of {credentials.identity.kind} {credentials.identity.name}"
+        state = "is refused" if credentials.is_valid() else "has expired"
         remedy = "run `trimast join` with a new token"
-        if own.identity.kind is IdentityKind.USER:
+        if credentials.identity.kind is IdentityKind.USER:
             remedy = "log in again with a new token: trimast login"
         try:
-            await renew_certificate(own)
+            await renew_certificate(credentials)
         except (KeyRefused, UnknownAuthority) as error:
-            reason = (
-                error if isinstance(error, KeyRefused) else "the masters have another authority"
-            )
+            if isinstance(error, KeyRefused):
+                reason = str(error)
+            else:
+                reason = "the masters have another authority"
             text = f"{whose} {state}, and cannot be renewed ({reason}); {remedy}"
             self._certificate_error = MasterResponse(ResponseKind.REFUSES, text)
         except (CannotEnroll, OSError) as error:
-            if not own.is_valid():
+            if not credentials.is_valid():
                 text = f"{whose} {state}, and could not be renewed: {error}"
                 self._certificate_error = MasterResponse(ResponseKind.FAILS, text)
         else:
-            stored = (master["grpc"] for master in masters_in(own.directory).values())
+            stored = (master["grpc"] for master in masters_in(credentials.directory).values())
             self._known = list(dict.fromkeys([*self._known, *stored]))
-            self._switch_channels(own)
+            self._switch_channels(credentials)
 
     def _may_be_refused(self) -> bool:
         """Return whether TLS may have refused the certificate, which looks like a closed port."""
         kinds = {response.kind for response in self._responses.values()}
         return ResponseKind.FAILS in kinds and ResponseKind.SERVES not in kinds
 
-    def _switch_channels(self, own: "OwnIdentity") -> None:
-        if own.version != self._version:
-            self._version = own.version
+    def _switch_channels(self, credentials: "OwnIdentity") -> None:
+        if credentials.version != self._version:
+            self._version = credentials.version
             self._replaced += self._channels.values()
             self._channels.clear()
             self._stubs.clear()
@@ -275,12 +287,16 @@ class LeaderFinder:
         """
         self._certificate_error = None
         await self._use_renewed_certificate()
-        end_ms = None if timeout_s is None else monotonic_ms() + round(timeout_s * 1000)
+        end_ms: int | None = None
+        if timeout_s is not None:
+            end_ms = monotonic_ms() + round(timeout_s * 1000)
         rounds = 0
         renewal: asyncio.Task[None] | None = None
         try:
             while True:
-                left_s = None if end_ms is None else (end_ms - monotonic_ms()) / 1000
+                left_s: float | None = None
+                if end_ms is not None:
+                    left_s = (end_ms - monotonic_ms()) / 1000
                 if left_s is not None and left_s <= 0 and rounds:
                     raise self.no_leader()
                 if self.identity is not None:
@@ -296,11 +312,12 @@ class LeaderFinder:
                     return leader
                 if rounds and not self.agent and self.no_leader().is_refusal:
                     raise self.no_leader()
-                own, is_idle = self.identity, renewal is None or renewal.done()
+                credentials = self.identity
+                is_idle = renewal is None or renewal.done()
                 # Agents renew on their own schedule: a thousand must not do so at once.
                 is_due = not self.agent and rounds % RENEW_EVERY_ROUNDS == 0
-                if own is not None and is_due and is_idle and self._may_be_refused():
-                    renewal = asyncio.create_task(self._renew(own))
+                if credentials is not None and is_due and is_idle and self._may_be_refused():
+                    renewal = asyncio.create_task(self._renew(credentials))
                 wait_s = self._wait_ms(rounds) / 1000
                 await asyncio.sleep(_at_most(wait_s, left_s))
                 rounds += 1
@@ -322,18 +339,18 @@ class LeaderFinder:
         """
         await self._use_renewed_certificate()
         replies = await self._poll_once(timeout_s, stragglers_s)
-        own = self.identity
-        if own is not None and self._certificate_error is None and self._may_be_refused():
-            version = own.version
+        credentials = self.identity
+        if credentials is not None and self._certificate_error is None and self._may_be_refused():
+            version = credentials.version
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._renew(own), timeout_s)
-            if own.version != version:
+                await asyncio.wait_for(self._renew(credentials), timeout_s)
+            if credentials.version != version:
                 replies = await self._poll_once(timeout_s, stragglers_s)
         if not any(replies.values()) and (self._certificate_error or self.no_leader().is_refusal):
             raise self.no_leader()
         leaders = [reply for reply in replies.values() if reply is not None and reply.leading]
-        if own is not None and leaders:
-            await self._sync_identity(own, max(leaders, key=lambda reply: reply.epoch))
+        if credentials is not None and leaders:
+            await self._sync_identity(credentials, max(leaders, key=lambda reply: reply.epoch))
         return replies
 
     async def _poll_once(
@@ -358,7 +375,11 @@ class LeaderFinder:
         finally:
             for task in waiting:
                 task.cancel()
-        return {a: None if task in waiting else task.result() for a, task in asked.items()}
+        replies: dict[str, cluster_pb2.GetLeaderReply | None] = dict.fromkeys(asked)
+        for address, task in asked.items():
+            if task not in waiting:
+                replies[address] = task.result()
+        return replies
 
     async def close(self) -> None:
         channels = [*self._channels.values(), *self._replaced]
@@ -390,7 +411,9 @@ class LeaderFinder:
         return [a for a, channel in self._channels.items() if channel.get_state() is ready]
 
     def _addresses_to_query(self, rounds: int) -> list[str]:
-        return (self.connected() if rounds < CONNECTED_ROUNDS else []) or self._known
+        if rounds < CONNECTED_ROUNDS:
+            return self.connected() or self._known
+        return self._known
 
     async def _query_all(
         self, addresses: list[str], timeout_s: float, epoch_min: int, stragglers_s: float
@@ -509,12 +532,12 @@ def _leader_of(
     # The address that answered is one that surely works from here.
     address = next(address for address, asking in asked.items() if asking is task)
     return LeaderAddress(
-        MasterId(reply.master_id),
-        address,
-        reply.leader_http,
-        reply.epoch,
-        reply.registration_backlog,
-        tuple(
+        master_id=MasterId(reply.master_id),
+        grpc=address,
+        http=reply.leader_http,
+        epoch=reply.epoch,
+        backlog=reply.registration_backlog,
+        followers=tuple(
             FollowerAddress(master.grpc, master.http)
             for master in reply.masters
             if master.id != reply.master_id
@@ -525,9 +548,14 @@ def _leader_of(
 def _describe_reply(reply: cluster_pb2.GetLeaderReply) -> str:
     if reply.leading:
         return f"is {reply.master_id} and claims to lead epoch {reply.epoch}"
-    known = f"{reply.leader_id} to lead" if reply.leader_id else "no leader"
+    if reply.leader_id:
+        known = f"{reply.leader_id} to lead"
+    else:
+        known = "no leader"
     return f"is {reply.master_id} and knows {known} (term {reply.term})"
 
 
 def _at_most(wanted_s: float, left_s: float | None) -> float:
-    return wanted_s if left_s is None else max(0.001, min(wanted_s, left_s))
+    if left_s is None:
+        return wanted_s
+    return max(0.001, min(wanted_s, left_s))

@@ -60,5 +60,5 @@ def find_address_towards(hosts: Iterable[str]) -> str | None:
 def _resolve(host: str, port: int) -> tuple[socket.AddressFamily, Any]:
     """Return the family and the socket address of a host, preferring IPv4. Raises OSError."""
     found = socket.getaddrinfo(host or "0.0.0.0", port, type=socket.SOCK_STREAM)
-    family, _, _, _, address = min(found, key=lambda each: each[0] != socket.AF_INET)
+    family, _, _, _, address = min(found, key=lambda info: info[0] != socket.AF_INET)
     return family, address

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache, wraps
-from itertools import chain, count
+from itertools import count
 from typing import Any, Final, ParamSpec, TypeVar
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
@@ -92,11 +92,13 @@ def _strict_twin(root: Descriptor) -> type[Message]:
         twin = file.message_type.add(name=f"M{number}")
         for field in filter(_may_have_text, kind.fields):
             copy = twin.field.add(name=f"f{field.number}", number=field.number)
-            copy.type, copy.label = copy.TYPE_STRING, copy.LABEL_OPTIONAL
+            copy.type = copy.TYPE_STRING
+            copy.label = copy.LABEL_OPTIONAL
             if field.message_type is not None:
                 if field.message_type not in kinds:
                     kinds.append(field.message_type)
-                copy.type, copy.type_name = copy.TYPE_MESSAGE, f"M{kinds.index(field.message_type)}"
+                copy.type = copy.TYPE_MESSAGE
+                copy.type_name = f"M{kinds.index(field.message_type)}"
     pool = DescriptorPool()
     pool.Add(file)
     return GetMessageClass(pool.FindMessageTypeByName("M0"))
@@ -112,7 +114,9 @@ def _first_invalid(message: Message, visited: Iterator[int]) -> tuple[str, ...] 
         raise BadMessage(f"it has more than {MESSAGES_MAX} messages in it")
     plan = _plan_of(message.DESCRIPTOR)
     for field, value in message.ListFields():
-        for part in plan[field](value) if field in plan else ():
+        if field not in plan:
+            continue
+        for part in plan[field](value):
             if type(part) is bytes:
                 return (field.name,)
             if type(part) is not str and (path := _first_invalid(part, visited)):
@@ -128,9 +132,18 @@ def _plan_of(kind: Descriptor) -> Mapping[FieldDescriptor, _Parts]:
 def _parts_of(field: FieldDescriptor) -> _Parts:
     entry = field.message_type
     if entry is None or not entry.GetOptions().map_entry:
-        return iter if field.is_repeated else lambda value: (value,)
+        if field.is_repeated:
+            return iter
+        return lambda value: (value,)
     in_keys, in_values = map(_may_have_text, entry.fields)
-    return lambda found: chain(found if in_keys else (), found.values() if in_values else ())
+
+    def parts_of_map(entries: Any) -> Iterator[Any]:
+        if in_keys:
+            yield from entries
+        if in_values:
+            yield from entries.values()
+
+    return parts_of_map
 
 
 MessageT = TypeVar("MessageT", bound=Message)

@@ -126,7 +126,9 @@ class CrossSiteGuard:
         if "jsonp" in request.query:
             # Any web page can load a script from here, and JSONP passes the response to its
             # function.
-            return None if self._may_use_jsonp(request) else NO_JSONP
+            if self._may_use_jsonp(request):
+                return None
+            return NO_JSONP
         if is_cross_site(request.method, request.headers) and not self._is_trusted(request):
             return OTHER_SITE
         return None

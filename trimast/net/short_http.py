@@ -44,8 +44,9 @@ class ShortConnection:
         self._address = address
         self.authorization = ""
         host, port = split_host_port(address)
+        encoding = "ascii" if host.isascii() else "idna"
         # Pass bytes, since Python imports `encodings.idna` for a string.
-        name: Any = host.encode("ascii" if host.isascii() else "idna")
+        name: Any = host.encode(encoding)
         self._socket = socket.create_connection((name, port), timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is not None:
