@@ -111,7 +111,10 @@ _current: ContextVar[tuple[AccessLog, str] | None] = ContextVar("access_log", de
 def current_peer() -> str:
     """Return the IP address of the current client, or "" if it is unknown."""
     current = _current.get()
-    return "" if current is None else current[1]
+    if current is None:
+        return ""
+    _, peer = current
+    return peer
 
 
 def set_forwarded_peer(peer: str) -> None:

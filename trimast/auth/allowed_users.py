@@ -93,8 +93,9 @@ class PortOwners:
         host, port = split_host_port(address)
         if not is_loopback(host):
             return None
-        for each in _LOCALHOST if host == "localhost" else (host,):
-            uids = self._owners.uids_at((each, port), with_connections=is_connected)
+        local_hosts = _LOCALHOST if host == "localhost" else (host,)
+        for local_host in local_hosts:
+            uids = self._owners.uids_at((local_host, port), with_connections=is_connected)
             for uid in uids - self._trusted:
                 user = name_of(uid)
                 return f"belongs to {user}; if it is a master of yours, add --allow-users {user}"

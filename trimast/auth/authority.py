@@ -44,7 +44,9 @@ def lifetime_days(kind: IdentityKind, grant: Grant | None) -> int:
     renew them. Revocation does not depend on expiry: see `IdentityRecord`.
     """
     is_viewer = kind is IdentityKind.USER and grant is not None and grant.level is Level.VIEWER
-    return AUTHORITY_DAYS if is_viewer else DAYS[kind]
+    if is_viewer:
+        return AUTHORITY_DAYS
+    return DAYS[kind]
 
 
 class NoAuthority(ValueError):
@@ -103,8 +105,9 @@ class Authority:
             key = serialization.load_pem_private_key(
                 key_pem, password=None, unsafe_skip_rsa_key_validation=True
             )
-            has_issuers = b"BEGIN CERTIFICATE" in key_pem
-            issuers = x509.load_pem_x509_certificates(key_pem) if has_issuers else []
+            issuers: list[x509.Certificate] = []
+            if b"BEGIN CERTIFICATE" in key_pem:
+                issuers = x509.load_pem_x509_certificates(key_pem)
         except (ValueError, TypeError) as error:
             raise NoAuthority(str(error)) from error
         if not isinstance(key, SigningKey):
@@ -129,7 +132,7 @@ class Authority:
     @property
     def not_after(self) -> datetime:
         """The time at which the first certificate of the chain expires."""
-        return min(each.not_valid_after_utc for each in self._chain)
+        return min(certificate.not_valid_after_utc for certificate in self._chain)
 
     def select_host_names(self, hosts: Iterable[str]) -> list[x509.GeneralName]:
         """Return the names for those hosts that the name constraints of the chain permit.
@@ -138,7 +141,7 @@ class Authority:
         """
         names = filter(None, map(_to_host_name, hosts))
         limits = list(filter(None, (extension_of(c, x509.NameConstraints) for c in self._chain)))
-        return [name for name in names if all(_is_permitted(name, each) for each in limits)]
+        return [name for name in names if all(_is_permitted(name, limit) for limit in limits)]
 
     def issue(self, identity: Identity, *, now: datetime, days: int) -> Issued:
         """Create a key and its certificate."""
@@ -186,14 +189,14 @@ class Authority:
             .add_extension(self._key_identifier(), critical=False)
             .sign(self._key, hashes.SHA256())
         )
-        intermediates = [each for each in self._chain if each.issuer != each.subject]
+        intermediates = [link for link in self._chain if link.issuer != link.subject]
         return _to_pem([certificate, *intermediates])
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
-        own = extension_of(self._certificate, x509.SubjectKeyIdentifier)
-        if own is None:
+        identifier = extension_of(self._certificate, x509.SubjectKeyIdentifier)
+        if identifier is None:
             return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
-        return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
+        return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
@@ -226,7 +229,9 @@ def is_generated(certificate_pem: bytes) -> bool:
 
 
 def _to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
-    return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
+    return b"".join(
+        certificate.public_bytes(serialization.Encoding.PEM) for certificate in certificates
+    )
 
 
 def _to_host_name(host: str) -> x509.GeneralName | None:
@@ -235,15 +240,21 @@ def _to_host_name(host: str) -> x509.GeneralName | None:
         address = ip_address(host.strip("[]").partition("%")[0])
     except ValueError:
         name = host.lower().rstrip(".")
-        return x509.DNSName(name) if _DNS_NAME.fullmatch(name) else None
-    return None if address.is_unspecified else x509.IPAddress(address)
+        if not _DNS_NAME.fullmatch(name):
+            return None
+        return x509.DNSName(name)
+    if address.is_unspecified:
+        return None
+    return x509.IPAddress(address)
 
 
 def _is_permitted(name: x509.GeneralName, constraints: x509.NameConstraints) -> bool:
     """Apply name constraints to an address or DNS name. Source: RFC 5280, section 4.2.1.10."""
 
     def match(subtrees: Iterable[x509.GeneralName] | None) -> list[bool]:
-        return [_is_within(name, each) for each in subtrees or () if type(each) is type(name)]
+        return [
+            _is_within(name, subtree) for subtree in subtrees or () if type(subtree) is type(name)
+        ]
 
     permitted = match(constraints.permitted_subtrees)
     return (not permitted or any(permitted)) and not any(match(constraints.excluded_subtrees))

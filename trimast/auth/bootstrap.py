@@ -78,7 +78,10 @@ def bootstrap_identities(
     identities: list[IdentityRecord] = []
 
     def issue(kind: IdentityKind, name: str, directory: Path, addresses: str = "") -> None:
-        grant = Grant(clients[name][1]) if kind is IdentityKind.USER else None
+        grant: Grant | None = None
+        if kind is IdentityKind.USER:
+            _, user_level = clients[name]
+            grant = Grant(user_level)
         valid_days = lifetime_days(kind, grant)
         if days and grant is not None and grant.level is Level.ADMIN:
             valid_days = days
@@ -105,12 +108,12 @@ def bootstrap_identities(
     [admin] = (name for name, (_, level) in clients.items() if level is Level.ADMIN)
     viewers = tuple(name for name in clients if name != admin)
     access = InitialAccess(
-        AuthorityRecord(certificate, sealed_key),
-        tuple(identities),
-        admin,
-        tokens,
-        viewers,
-        recipient,
+        authority=AuthorityRecord(certificate, sealed_key),
+        identities=tuple(identities),
+        admin=admin,
+        tokens=tokens,
+        viewers=viewers,
+        recovery_recipient=recipient,
     )
     for directory, _ in masters.values():
         write_private(directory / SEAL_FILE, seal.key)
@@ -169,7 +172,10 @@ def provision_cluster(
     key = new_recovery_key()
     now = datetime.now(UTC)
     authority = authority or Authority.create(cluster, now=now, days=AUTHORITY_DAYS)
-    token_expiry = now + timedelta(days=token_days) if token_days else authority.not_after
+    if token_days:
+        token_expiry = now + timedelta(days=token_days)
+    else:
+        token_expiry = authority.not_after
     with TemporaryDirectory() as temporary:
         identities = {name: (Path(temporary, name), where) for name, where in masters.items()}
         token = bootstrap_identities(

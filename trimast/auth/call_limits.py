@@ -61,7 +61,9 @@ def is_limited(principal: Principal) -> bool:
 
 def usable_limit(principal: Principal, limit: int) -> int:
     """Return how much of a shared limit the principal may use; the rest is for operators."""
-    return _without_reserve(limit) if is_limited(principal) else limit
+    if is_limited(principal):
+        return _without_reserve(limit)
+    return limit
 
 
 def _without_reserve(limit: int) -> int:

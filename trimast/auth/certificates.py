@@ -45,10 +45,16 @@ def check_files(
     _check_key(key, certificate, chain[0])
     facts = facts_of(chain[0])
     if facts.identity != own:
-        whose = "no member of a Trimast cluster" if facts.identity is None else facts.identity
+        whose = "no member of a Trimast cluster"
+        if facts.identity is not None:
+            whose = str(facts.identity)
         raise TlsFilesRefused(f"{certificate} belongs to {whose}, and this is {own}")
     _check_validity(certificate, facts, now)
-    issuers = [each for each in authorities if any(is_issued_by(link, each) for link in chain)]
+    issuers = [
+        authority
+        for authority in authorities
+        if any(is_issued_by(link, authority) for link in chain)
+    ]
     if not issuers:
         raise TlsFilesRefused(f"{certificate} was not issued by the authority in {ca}")
     for issuer in issuers:

@@ -29,14 +29,15 @@ def client_grant_to_proto(client: str, grant: Grant | None) -> access_pb2.UserGr
 
 def client_grant_from_proto(message: access_pb2.UserGrant) -> tuple[str, Grant | None]:
     """Convert a user's grant, or raise ValueError."""
-    has_grant = message.HasField("grant")
-    return message.client, grant_from_proto(message.grant) if has_grant else None
+    if not message.HasField("grant"):
+        return message.client, None
+    return message.client, grant_from_proto(message.grant)
 
 
 def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
     identities = (
-        access_pb2.IdentityRecord(kind=each.kind, name=each.name, keys=each.keys)
-        for each in rules.identities
+        access_pb2.IdentityRecord(kind=identity.kind, name=identity.name, keys=identity.keys)
+        for identity in rules.identities
     )
     return agent_link_pb2.AccessRules(
         version=rules.version,
@@ -66,8 +67,8 @@ def split_access_rules(rules: agent_link_pb2.AccessRules) -> list[agent_link_pb2
 def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:
     """Convert access rules, or raise ValueError."""
     identities = (
-        KnownIdentity(IdentityKind(each.kind), each.name, tuple(each.keys))
-        for each in message.identities
+        KnownIdentity(IdentityKind(identity.kind), identity.name, tuple(identity.keys))
+        for identity in message.identities
     )
     grants = map(client_grant_from_proto, message.grants)
     return AccessRules(

@@ -44,10 +44,10 @@ _REPLY_BYTES_MAX: Final = 65_536
 class _Endpoints(NamedTuple):
     """Both ends of a connection, seen from one socket. Addresses are packed."""
 
-    own: bytes
-    own_port: int
-    other: bytes
-    other_port: int
+    local: bytes
+    local_port: int
+    remote: bytes
+    remote_port: int
 
 
 class _Socket(NamedTuple):
@@ -67,13 +67,13 @@ class ConnectionOwners:
     def uses_netlink(self) -> bool:
         return self._netlink is not None
 
-    def uid(self, theirs: SocketAddress, ours: SocketAddress) -> int | None:
-        """Return the uid of the socket at `theirs` that is connected to `ours`, or None.
+    def uid(self, client: SocketAddress, server: SocketAddress) -> int | None:
+        """Return the uid of the socket at `client` that is connected to `server`, or None.
 
         The kernel reports uid 0 for a socket that no process holds, which must not be mistaken for
         root. Such a socket has been closed or has not been accepted yet, and so it has no inode.
         """
-        ends = _Endpoints(_packed(theirs[0]), theirs[1], _packed(ours[0]), ours[1])
+        ends = _Endpoints(_packed(client[0]), client[1], _packed(server[0]), server[1])
         found = self._find(ends)
         if found is None or found.state not in _READABLE or found.inode == 0:
             return None
@@ -87,11 +87,12 @@ class ConnectionOwners:
                 connections of the machine, which takes milliseconds.
         """
         states = {_LISTEN, _ESTABLISHED} if with_connections else {_LISTEN}
-        own = {_packed(address[0]), bytes(4), bytes(16)}
+        # A socket that is bound to 0.0.0.0 or :: may receive the connection, too.
+        addresses = {_packed(address[0]), bytes(4), bytes(16)}
         return {
             found.uid
             for found in self._at_port(address[1], states)
-            if found.ends.own in own and found.state in states and found.inode
+            if found.ends.local in addresses and found.state in states and found.inode
         }
 
     def _at_port(self, port: int, states: set[int]) -> list[_Socket]:
@@ -104,13 +105,13 @@ class ConnectionOwners:
         if self._netlink is not None:
             with suppress(OSError):
                 return self._netlink.find(ends)
-        at_port = _at_port_in_proc(ends.own_port)
+        at_port = _at_port_in_proc(ends.local_port)
         return next((found for found in at_port if found.ends == ends), None)
 
 
-def is_over_loopback(theirs: SocketAddress) -> bool:
+def is_over_loopback(client: SocketAddress) -> bool:
     """Return whether the peer has a loopback address."""
-    address = _packed(theirs[0])
+    address = _packed(client[0])
     return address == _LOOPBACK_IPV6 or (
         len(address) == _IPV4_BYTES and address[0] == _LOOPBACK_IPV4
     )
@@ -152,21 +153,26 @@ class _Netlink:
                 socket.create_server(("127.0.0.1", 0)) as server,
                 socket.create_connection(server.getsockname()) as client,
             ):
-                own, other = client.getsockname(), server.getsockname()
+                local = client.getsockname()
+                remote = server.getsockname()
                 found = opened.find(
-                    _Endpoints(_packed(own[0]), own[1], _packed(other[0]), other[1])
+                    _Endpoints(_packed(local[0]), local[1], _packed(remote[0]), remote[1])
                 )
         except OSError:
             return None
-        return opened if found is not None else None
+        if found is None:
+            return None
+        return opened
 
     def find(self, ends: _Endpoints) -> _Socket | None:
         """Return the socket with these endpoints, or None. Raise OSError without a reply."""
-        family = socket.AF_INET if len(ends.own) == _IPV4_BYTES else socket.AF_INET6
+        family = socket.AF_INET if len(ends.local) == _IPV4_BYTES else socket.AF_INET6
         self._send_request(family, _ANY, ends, flags=0)
         # Where there is no such connection, the kernel replies with a socket that listens there.
         found = next(self._replies(), None)
-        return found if found is not None and found.ends == ends else None
+        if found is not None and found.ends == ends:
+            return found
+        return None
 
     def at_port(self, port: int, states: Iterable[int]) -> list[_Socket]:
         """Return all sockets with this local port. Raise OSError without a reply."""
@@ -182,9 +188,9 @@ class _Netlink:
         request = b"".join(
             (
                 _REQUEST.pack(family, socket.IPPROTO_TCP, 0, states),
-                _PORTS.pack(ends.own_port, ends.other_port),
-                ends.own.ljust(16, b"\0"),
-                ends.other.ljust(16, b"\0"),
+                _PORTS.pack(ends.local_port, ends.remote_port),
+                ends.local.ljust(16, b"\0"),
+                ends.remote.ljust(16, b"\0"),
                 _INTERFACE_AND_COOKIE,
             )
         )
@@ -208,14 +214,18 @@ class _Netlink:
 
 
 def _socket_in(reply: bytes, at: int) -> _Socket:
-    family, state, ports, own, other, uid, inode = _REPLY.unpack_from(reply, at)
-    own_port, other_port = _PORTS.unpack(ports)
-    ends = _Endpoints(_address_in(family, own), own_port, _address_in(family, other), other_port)
+    family, state, ports, local, remote, uid, inode = _REPLY.unpack_from(reply, at)
+    local_port, remote_port = _PORTS.unpack(ports)
+    ends = _Endpoints(
+        _address_in(family, local), local_port, _address_in(family, remote), remote_port
+    )
     return _Socket(ends, state, uid, inode)
 
 
 def _address_in(family: int, padded: bytes) -> bytes:
-    return padded[:_IPV4_BYTES] if family == socket.AF_INET else _unmapped(padded)
+    if family == socket.AF_INET:
+        return padded[:_IPV4_BYTES]
+    return _unmapped(padded)
 
 
 def _at_port_in_proc(port: int) -> Iterator[_Socket]:
@@ -224,13 +234,13 @@ def _at_port_in_proc(port: int) -> Iterator[_Socket]:
     for name in ("tcp", "tcp6"):
         with suppress(OSError), Path("/proc/net", name).open(encoding="ascii") as table:
             for line in table:
-                if wanted in line and (found := _socket_in_line(line)).ends.own_port == port:
+                if wanted in line and (found := _socket_in_line(line)).ends.local_port == port:
                     yield found
 
 
 def _socket_in_line(line: str) -> _Socket:
-    _, own, other, state, _, _, _, uid, _, inode, *_ = line.split()
-    ends = _Endpoints(*_parse_proc_address(own), *_parse_proc_address(other))
+    _, local, remote, state, _, _, _, uid, _, inode, *_ = line.split()
+    ends = _Endpoints(*_parse_proc_address(local), *_parse_proc_address(remote))
     return _Socket(ends, int(state, 16), int(uid), int(inode))
 
 

@@ -78,10 +78,10 @@ def load_or_create_key(directory: Path) -> ec.EllipticCurvePrivateKey:
         key = None
     if isinstance(key, ec.EllipticCurvePrivateKey):
         return key
-    made = new_key()
+    created_key = new_key()
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    write_private(path, key_to_pem(made))
-    return made
+    write_private(path, key_to_pem(created_key))
+    return created_key
 
 
 async def join(
@@ -175,7 +175,8 @@ async def _request_from_any(
                 raise
             except (CannotEnroll, aiohttp.ClientError, OSError, TimeoutError) as error:
                 failures[address] = error
-                grace_s = RETRY_S if isinstance(error, LeaderUnknown) else grace_s
+                if isinstance(error, LeaderUnknown):
+                    grace_s = RETRY_S
     finally:
         for task in pending:
             task.cancel()
@@ -195,7 +196,10 @@ def is_named_by(token: JoinToken, authorities_pem: bytes) -> bool:
         found = x509.load_pem_x509_certificates(authorities_pem)
     except ValueError:
         return False
-    return any(key_digest(each.public_key())[:DIGEST_BYTES] == token.authority for each in found)
+    return any(
+        key_digest(certificate.public_key())[:DIGEST_BYTES] == token.authority
+        for certificate in found
+    )
 
 
 async def _get_authorities(address: str, context: ssl.SSLContext) -> bytes:
@@ -238,12 +242,12 @@ async def _request_certificate(
             kind = _ERRORS.get(status, EnrollmentRefused)
             raise kind(str(document.get("error", text[:200])))
         return Enrolled(
-            document["authorities"].encode("ascii"),
-            document["certificate"].encode("ascii"),
-            document["masters"],
-            bytes.fromhex(document.get("registry_key", "")),
-            document.get("authority", "").encode("ascii"),
-            document.get("level", ""),
+            authorities_pem=document["authorities"].encode("ascii"),
+            certificate_pem=document["certificate"].encode("ascii"),
+            masters=document["masters"],
+            registry_key=bytes.fromhex(document.get("registry_key", "")),
+            authority=document.get("authority", "").encode("ascii"),
+            level=document.get("level", ""),
         )
     except (ValueError, KeyError, TypeError, AttributeError):
         raise CannotEnroll(f"answered {status}: {text[:200]}") from None

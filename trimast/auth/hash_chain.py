@@ -141,7 +141,9 @@ class ChainedFile:
         except OSError:
             pass  # The file does not exist yet, or the first write will report the error.
         last = next(self._newest_lines(), None)
-        return "" if last is None else _digest(last)
+        if last is None:
+            return ""
+        return _digest(last)
 
     def newest(self) -> Mapping[str, Any] | None:
         """Return the newest readable record on disk, or None."""
@@ -174,7 +176,9 @@ class ChainedFile:
         """
         self._flush()
         found = (line for line in self._lines() if not by or _by(line) == by)
-        return iter(deque(found, last)) if last else found
+        if last:
+            return iter(deque(found, last))
+        return found
 
     def _lines(self) -> Iterator[bytes]:
         for path in (self._old, self._path):

@@ -74,7 +74,8 @@ class Routes:
         for route in app.router.routes():
             assert route.resource is not None
             path = _PLACEHOLDERS.sub("x", route.resource.canonical)
-            self.permission_of(route, "GET" if route.method == "*" else route.method, path)
+            method = "GET" if route.method == "*" else route.method
+            self.permission_of(route, method, path)
 
 
 class HttpAccess:
@@ -125,11 +126,10 @@ class HttpAccess:
         except Unidentified as reason:
             return _unidentified(str(reason))
         owner = self._owner_of(request)
-        error = (
-            principal.validate_any_permission(verb)
-            if owner is None
-            else principal.validate_permission(verb, owner)
-        )
+        if owner is None:
+            error = principal.validate_any_permission(verb)
+        else:
+            error = principal.validate_permission(verb, owner)
         with acting_for(principal):
             if error is not None:
                 if principal.validate_any_permission(verb) is None and self._is_missing(request):
@@ -150,11 +150,8 @@ class HttpAccess:
         if credential is None:
             raise Unidentified(_UNKNOWN)
         principal = credential()
-        if (
-            certificate is not None
-            and principal.kind is IdentityKind.MASTER
-            and ON_BEHALF_OF in request.headers
-        ):
+        is_master = certificate is not None and principal.kind is IdentityKind.MASTER
+        if is_master and ON_BEHALF_OF in request.headers:
             set_forwarded_peer(request.headers.get(ASKED_FROM, ""))
             credential = self._forwarded_credential(request, credential)
             principal = credential()
@@ -204,7 +201,9 @@ def on_behalf_of(client: str) -> dict[str, str]:
 def _subject_of(request: web.Request) -> str:
     """Describe the request for the access log. Of the query, only `path` is included."""
     path = request.query.get("path", "")
-    return f"{request.path}{' ' * bool(path)}{path}"
+    if path:
+        return f"{request.path} {path}"
+    return request.path
 
 
 def _unidentified(reason: str) -> web.Response:

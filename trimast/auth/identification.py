@@ -56,7 +56,10 @@ class Identifier:
         parsed = _parse(certificate)
         identity = parsed.identity
         if identity is None or identity.cluster != self._cluster:
-            whose = "no cluster" if identity is None else f"cluster {identity.cluster}"
+            if identity is None:
+                whose = "no cluster"
+            else:
+                whose = f"cluster {identity.cluster}"
             raise Unidentified(f"the certificate belongs to {whose}, and this is {self._cluster}")
         if self._now() >= parsed.not_after:
             raise Unidentified(
@@ -82,7 +85,9 @@ class Identifier:
             now = self.principal(certificate)
         except Unidentified as reason:
             return str(reason)
-        return None if now == before else f"the permissions of {now.name} have changed"
+        if now != before:
+            return f"the permissions of {now.name} have changed"
+        return None
 
     def principal_named(self, kind: IdentityKind, name: str) -> Principal:
         """Return the principal of an identity that the caller has authenticated."""

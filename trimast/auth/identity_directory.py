@@ -45,7 +45,7 @@ def write_identity(
 def write_masters(directory: Path, masters: Addresses) -> None:
     """Store the addresses of the masters, and remember those that they replace. Raises OSError."""
     now = {address for master in masters.values() for address in master.values()}
-    before = [each.get("grpc", "") for each in masters_in(directory).values()]
+    before = [master.get("grpc", "") for master in masters_in(directory).values()]
     if gone := [address for address in before if address not in now]:
         former = list(dict.fromkeys([*gone, *former_masters_in(directory)]))[:FORMER_MASTERS_MAX]
         write_private(directory / FORMER_MASTERS_FILE, "\n".join(former).encode())
@@ -127,11 +127,11 @@ def read_authorities(directory: Path) -> bytes:
 
 def trusts_any_of(directory: Path, authorities_pem: bytes) -> bool:
     """Return whether the directory shares an authority with this bundle, as within one cluster."""
-    own, other = (
+    trusted, offered = (
         set(map(bytes.strip, pem.split(b"-----END CERTIFICATE-----")))
         for pem in (read_authorities(directory), authorities_pem)
     )
-    return any(own & other)
+    return any(trusted & offered)
 
 
 def masters_in(directory: Path) -> dict[str, dict[str, str]]:
@@ -141,7 +141,9 @@ def masters_in(directory: Path) -> dict[str, dict[str, str]]:
     except (OSError, ValueError):
         return {}
     is_valid = isinstance(masters, dict) and all(isinstance(m, dict) for m in masters.values())
-    return masters if is_valid else {}
+    if not is_valid:
+        return {}
+    return masters
 
 
 CA_FILE: Final = "ca.pem"

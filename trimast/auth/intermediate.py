@@ -66,8 +66,8 @@ def _parse_key(key_pem: bytes) -> SigningKey:
 def _parse_certificates(chain_pem: bytes) -> list[x509.Certificate]:
     try:
         certificates = x509.load_pem_x509_certificates(chain_pem)
-        for each in certificates:
-            _ = each.extensions, each.public_key()  # Both are parsed on first use.
+        for cert in certificates:
+            _ = cert.extensions, cert.public_key()  # Both are parsed on first use.
     except (
         ValueError,
         UnsupportedAlgorithm,
@@ -81,11 +81,11 @@ def _parse_certificates(chain_pem: bytes) -> list[x509.Certificate]:
 
 def _order_chain(certificates: list[x509.Certificate], key: SigningKey) -> list[x509.Certificate]:
     """Return the certificate of the key, followed by its issuers."""
-    chain = [each for each in certificates if each.public_key() == key.public_key()][:1]
+    chain = [cert for cert in certificates if cert.public_key() == key.public_key()][:1]
     if not chain:
         raise NoAuthority("the key does not match the certificate; pass the key of this CA")
-    while rest := [each for each in certificates if each not in chain]:
-        issuer = next((each for each in rest if is_issued_by(chain[-1], each)), None)
+    while rest := [cert for cert in certificates if cert not in chain]:
+        issuer = next((cert for cert in rest if is_issued_by(chain[-1], cert)), None)
         if issuer is None:
             raise NoAuthority(
                 f"{_name_of(rest[0])} is not the issuer of {_name_of(chain[-1])}; the certificate "

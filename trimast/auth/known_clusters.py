@@ -60,7 +60,9 @@ class KnownCluster:
 
 def default_machine_directory() -> Path:
     """Return the directory in which `trimast init` and `trimast join` set up processes."""
-    return Path("/var/lib/trimast") if os.geteuid() == 0 else Path.home() / ".local/share/trimast"
+    if os.geteuid() == 0:
+        return Path("/var/lib/trimast")
+    return Path.home() / ".local/share/trimast"
 
 
 def known_clusters() -> list[KnownCluster]:
@@ -74,8 +76,8 @@ def known_clusters() -> list[KnownCluster]:
         found = sorted(((path.stat().st_mtime, path.parent) for path in certificates), reverse=True)
     except PermissionError:
         found = []
-    known = [KnownCluster(each.name, each) for _, each in found if _LINK_MARK not in each.name]
-    linked = [each.resolve().parent for _, each in found if _LINK_MARK in each.name]
+    known = [KnownCluster(login.name, login) for _, login in found if _LINK_MARK not in login.name]
+    linked = [link.resolve().parent for _, link in found if _LINK_MARK in link.name]
     for master in filter(None, map(master_in, [*linked, default_machine_directory() / "master"])):
         same = next((i for i, other in enumerate(known) if _is_same_cluster(master, other)), None)
         if same is None:
@@ -94,12 +96,14 @@ def master_in(directory: Path) -> KnownCluster | None:
         return None
     try:
         settings = read_settings(directory / "settings.toml", "master")
-        own = masters_in(identity).get(settings.get("id", ""), {})
-        if not own or not settings.get("advertise"):
-            return KnownCluster(settings["cluster"], identity, own.get("grpc", ""))
+        addresses = masters_in(identity).get(settings.get("id", ""), {})
+        if not addresses or not settings.get("advertise"):
+            return KnownCluster(settings["cluster"], identity, addresses.get("grpc", ""))
         host = local_host(settings["host"])
-        grpc, http = (join_host_port(host, split_host_port(own[p])[1]) for p in ("grpc", "http"))
-        return KnownCluster(settings["cluster"], identity, grpc, {own["http"]: http})
+        grpc, http = (
+            join_host_port(host, split_host_port(addresses[p])[1]) for p in ("grpc", "http")
+        )
+        return KnownCluster(settings["cluster"], identity, grpc, {addresses["http"]: http})
     except (OSError, ValueError, KeyError):
         return None
 
@@ -138,9 +142,9 @@ def set_login_aside(cluster: str) -> Path | None:
     return login.rename(mkdtemp(prefix=f"{cluster}-", dir=replaced))
 
 
-def _is_same_cluster(one: KnownCluster, other: KnownCluster) -> bool:
-    return one.name == other.name and trusts_any_of(
-        one.directory, read_authorities(other.directory)
+def _is_same_cluster(cluster: KnownCluster, other: KnownCluster) -> bool:
+    return cluster.name == other.name and trusts_any_of(
+        cluster.directory, read_authorities(other.directory)
     )
 
 
@@ -150,8 +154,8 @@ def _is_superseded(login: KnownCluster, master: KnownCluster) -> bool:
     Such a login was not used during a rotation of the authority, and no master accepts it.
     """
     known, current = (
-        {addresses.get("grpc") for addresses in masters_in(each.directory).values()}
-        for each in (login, master)
+        {addresses.get("grpc") for addresses in masters_in(cluster.directory).values()}
+        for cluster in (login, master)
     )
     return login.name == master.name and bool(known) and known <= current
 
@@ -162,7 +166,9 @@ def identity_for(address: str) -> "OwnIdentity | None":
     Return None if the address belongs to no known cluster; the connection is then unencrypted.
     """
     directory = directory_for(address)
-    return None if directory is None else load_identity(directory)
+    if directory is None:
+        return None
+    return load_identity(directory)
 
 
 def directory_for(address: str) -> Path | None:

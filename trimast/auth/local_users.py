@@ -49,10 +49,10 @@ class LocalUsers:
         for port in ("grpc", "http", "raft"):
             self._refused.labels(port)
 
-    def refusal(self, port: str, theirs: SocketAddress, ours: SocketAddress) -> str | None:
+    def refusal(self, port: str, client: SocketAddress, server: SocketAddress) -> str | None:
         """Return why the client's Unix user is rejected, or None."""
         try:
-            self.principal(port, theirs, ours)
+            self.principal(port, client, server)
         except Unidentified as reason:
             return str(reason)
         return None
@@ -65,19 +65,19 @@ class LocalUsers:
             return str(reason)
         return None
 
-    def principal(self, port: str, theirs: SocketAddress, ours: SocketAddress) -> Principal:
+    def principal(self, port: str, client: SocketAddress, server: SocketAddress) -> Principal:
         """Return the client's Unix user. Refusals are counted and logged.
 
         Args:
             port: The label for logs and metrics: "grpc", "http" or "raft".
-            theirs, ours: The two ends of the connection.
+            client, server: The two ends of the connection.
 
         Raises:
             Unidentified: This user is not allowed.
         """
-        if not is_over_loopback(theirs):
+        if not is_over_loopback(client):
             return ANYBODY
-        uid = self._owners.uid(theirs, ours)
+        uid = self._owners.uid(client, server)
         if uid is not None and uid in self._served:
             return _principal_of(uid)
         self._count_refusal(port, uid)
@@ -88,10 +88,10 @@ class LocalUsers:
 
     def principal_on(self, port: str, transport: asyncio.BaseTransport | None) -> Principal:
         """Return the `principal` of an asyncio transport. Raise Unidentified if it is closed."""
-        theirs = None if transport is None else transport.get_extra_info("peername")
-        if transport is None or theirs is None:
+        client = None if transport is None else transport.get_extra_info("peername")
+        if transport is None or client is None:
             raise Unidentified("the connection is closed")
-        return self.principal(port, theirs[:2], transport.get_extra_info("sockname")[:2])
+        return self.principal(port, client[:2], transport.get_extra_info("sockname")[:2])
 
     def _count_refusal(self, port: str, uid: int | None) -> None:
         """Log the first refusal at once, and later ones together every 10 s."""
@@ -101,10 +101,13 @@ class LocalUsers:
         if now_ms - self._logged_ms.get(port, -LOG_EVERY_MS) < LOG_EVERY_MS:
             return
         self._logged_ms[port] = now_ms
+        last_user = "unknown: the connection is closed"
+        if uid is not None:
+            last_user = name_of(uid)
         log.warning(
             "user_refused",
             port=port,
-            last_user="unknown: the connection is closed" if uid is None else name_of(uid),
+            last_user=last_user,
             refused=self._unlogged.pop(port),
             remedy="--allow-users, if this user may command the cluster",
         )

@@ -143,7 +143,9 @@ class OwnIdentity:
 
     def client_context(self, *, pins_keys: bool = False) -> ssl.SSLContext:
         """Return a client context. Connect with the server name that `HttpPeer` chooses."""
-        return self._pinning_context if pins_keys else self._client_context
+        if pins_keys:
+            return self._pinning_context
+        return self._client_context
 
     def _new_server_context(self) -> ssl.SSLContext:
         context = self._new_context(ssl.PROTOCOL_TLS_SERVER)
@@ -193,7 +195,7 @@ class OwnIdentity:
         )
         self._public_key = read.public_key()
         self._is_of_signing_authority = is_issued_by(read, trusted[0])
-        self._authority_not_after = min(each.not_valid_after_utc for each in trusted)
+        self._authority_not_after = min(authority.not_valid_after_utc for authority in trusted)
         self._authorities = authorities
         self._certificate = certificate
         self._key = key

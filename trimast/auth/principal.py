@@ -38,7 +38,9 @@ class Principal:
     @property
     def uploader(self) -> str:
         """The name under which the masters store this client's files; "" without certificates."""
-        return "" if self.kind is None or self.has_password else self.by
+        if self.kind is None or self.has_password:
+            return ""
+        return self.by
 
     @property
     def by(self) -> str:
@@ -57,8 +59,9 @@ class Principal:
 
     def validate_any_permission(self, verb: Verb) -> str | None:
         """Return an error if the client may not perform this action on any object, or None."""
-        extent = Extent.NONE if self.grant is None else self.grant.extent(verb)
-        return self.validate_permission(verb) if extent is Extent.NONE else None
+        if self.grant is None or self.grant.extent(verb) is Extent.NONE:
+            return self.validate_permission(verb)
+        return None
 
 
 def unrestricted(name: str) -> Principal:
