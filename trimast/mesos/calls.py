@@ -117,7 +117,9 @@ def accepted_type(request: web.Request) -> str:
 
 
 def encoded(message: Message, content_type: str) -> bytes:
-    return message_to_json(message) if content_type == JSON else message.SerializeToString()
+    if content_type == JSON:
+        return message_to_json(message)
+    return message.SerializeToString()
 
 
 def in_slices(message: Message, steps: Steps, content_type: str) -> Iterator[bytes]:

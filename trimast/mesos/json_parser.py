@@ -101,8 +101,12 @@ def _put_of(field: FieldDescriptor) -> _Put:
     if kind is not None and kind.GetOptions().map_entry:
         return _put_map(field.name, kind)
     if kind is not None:
-        return _put_messages(field.name) if field.is_repeated else _put_message(field.name)
-    return _put_scalars(field) if field.is_repeated else _put_scalar(field)
+        if field.is_repeated:
+            return _put_messages(field.name)
+        return _put_message(field.name)
+    if field.is_repeated:
+        return _put_scalars(field)
+    return _put_scalar(field)
 
 
 def _put_scalar(field: FieldDescriptor) -> _Put:
@@ -123,9 +127,9 @@ def _put_scalars(field: FieldDescriptor) -> _Put:
 
     def put(message: Any, item: Any, _depth: int) -> None:
         values = getattr(message, name)
-        for index, one in enumerate(_as_list(item)):
+        for index, element in enumerate(_as_list(item)):
             try:
-                value = read(one)
+                value = read(element)
             except FieldError as error:
                 raise error.within(index) from None
             if value is not DROPPED:
@@ -146,9 +150,9 @@ def _put_message(name: str) -> _Put:
 def _put_messages(name: str) -> _Put:
     def put(message: Any, item: Any, depth: int) -> None:
         parts = getattr(message, name)
-        for index, one in enumerate(_as_list(item)):
+        for index, element in enumerate(_as_list(item)):
             try:
-                _fill(parts.add(), _as_object(one), depth + 1)
+                _fill(parts.add(), _as_object(element), depth + 1)
             except FieldError as error:
                 raise error.within(index) from None
 
@@ -162,14 +166,14 @@ def _put_map(name: str, entry: Descriptor) -> _Put:
 
     def put(message: Any, item: Any, depth: int) -> None:
         entries = getattr(message, name)
-        for key, one in _as_object(item).items():
-            if one is None:
+        for key, value in _as_object(item).items():
+            if value is None:
                 continue
             try:
                 if read_value is None:
-                    _fill(entries[read_key(key)], _as_object(one), depth + 1)
+                    _fill(entries[read_key(key)], _as_object(value), depth + 1)
                 else:
-                    entries[read_key(key)] = read_value(one)
+                    entries[read_key(key)] = read_value(value)
             except FieldError as error:
                 raise error.within(key) from None
 
@@ -180,7 +184,7 @@ def _as_list(item: Any) -> list[Any]:
     """Return the item as a list. A single value counts as a list, and nulls are ignored."""
     if not isinstance(item, list):
         return [item]
-    return [one for one in item if one is not None]
+    return [element for element in item if element is not None]
 
 
 def _as_object(item: Any) -> dict[str, Any]:
@@ -207,7 +211,10 @@ class FieldError(Exception):
     """An invalid value. Its path is added while the error propagates."""
 
     def __init__(self, text: str, path: str = "") -> None:
-        super().__init__(f"{path}: {text}" if path else text)
+        if path:
+            super().__init__(f"{path}: {text}")
+        else:
+            super().__init__(text)
         self._text = text
         self._path = path
 
@@ -220,7 +227,10 @@ class FieldError(Exception):
 
     def within(self, step: str | int) -> "FieldError":
         """Return the same error with one more path component."""
-        outer = f"[{step}]" if isinstance(step, int) else step[:_SHOWN_CHARS_MAX]
+        if isinstance(step, int):
+            outer = f"[{step}]"
+        else:
+            outer = step[:_SHOWN_CHARS_MAX]
         joint = "" if not self._path or self._path.startswith("[") else "."
         return FieldError(self._text, f"{outer}{joint}{self._path}")
 

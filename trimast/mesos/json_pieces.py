@@ -30,7 +30,10 @@ def _list_pieces(items: Iterator[Any]) -> Pieces:
         yield before
         yield from json_pieces(item)
         before = ","
-    yield "[]" if before == "[" else "]"
+    if before == "[":
+        yield "[]"
+    else:
+        yield "]"
 
 
 def _object_pieces(members: dict[str, Any]) -> Pieces:

@@ -70,7 +70,10 @@ def json_pieces(message: Message, whole_bytes: int = 4096) -> Iterator[str]:
         yield f'{before}"{name}":'
         before = ","
         if field.message_type is None or field.message_type.GetOptions().map_entry:
-            yield _to_json(value if convert is None else convert(value))
+            if convert is None:
+                yield _to_json(value)
+            else:
+                yield _to_json(convert(value))
         elif field.is_repeated:
             yield from _list_pieces(value, whole_bytes)
         else:
@@ -79,7 +82,10 @@ def json_pieces(message: Message, whole_bytes: int = 4096) -> Iterator[str]:
         if name not in set_names:
             yield f'{before}"{name}":{_to_json(value)}'
             before = ","
-    yield "{}" if before == "{" else "}"
+    if before == "{":
+        yield "{}"
+    else:
+        yield "}"
 
 
 def _list_pieces(messages: Iterable[Message], whole_bytes: int) -> Iterator[str]:
@@ -119,19 +125,21 @@ def _shows_default(field: FieldDescriptor) -> bool:
 
 def _default_of(field: FieldDescriptor) -> Any:
     convert = _convert_one_of(field)
-    return field.default_value if convert is None else convert(field.default_value)
+    if convert is None:
+        return field.default_value
+    return convert(field.default_value)
 
 
 def _convert_of(field: FieldDescriptor) -> _Convert | None:
     kind = field.message_type
     if kind is not None and kind.GetOptions().map_entry:
         return _map_convert(kind.fields_by_name["value"])
-    one = _convert_one_of(field)
+    convert_element = _convert_one_of(field)
     if not field.is_repeated:
-        return one
-    if one is None:
+        return convert_element
+    if convert_element is None:
         return list
-    convert = one
+    convert = convert_element
     return lambda values: [convert(value) for value in values]
 
 
@@ -141,7 +149,9 @@ def _map_convert(value_field: FieldDescriptor) -> _Convert:
 
 
 def _key_text(key: object) -> str:
-    return str(key).lower() if isinstance(key, bool) else str(key)
+    if isinstance(key, bool):
+        return str(key).lower()
+    return str(key)
 
 
 def _convert_one_of(field: FieldDescriptor) -> _Convert | None:
@@ -161,4 +171,8 @@ def _number(value: float) -> float | str:
     """Return the number, or its protobuf name if JSON cannot represent it."""
     if math.isfinite(value):
         return value
-    return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+    if math.isnan(value):
+        return "NaN"
+    if value > 0:
+        return "Infinity"
+    return "-Infinity"

@@ -54,8 +54,9 @@ def resource_documents(resources: Resources, role: str = "") -> list[dict[str, A
         rows.append(_row(kind_of(text), "RANGES", "ranges", ranges))
     for text, items in resources.sets:
         rows.append(_row(kind_of(text), "SET", "set", {"item": list(items)}))
-    for row in rows if role else ():
-        row["allocation_info"] = {"role": role}
+    if role:
+        for row in rows:
+            row["allocation_info"] = {"role": role}
     return rows
 
 
@@ -106,8 +107,10 @@ def status_document(update: StatusUpdate) -> dict[str, Any]:
 
 def container_status_document(status: ContainerStatus) -> dict[str, Any]:
     address = status.ip_address
-    protocol = "IPv6" if ":" in address else "IPv4"
-    addresses = [{"protocol": protocol, "ip_address": address}] if address else []
+    addresses: list[dict[str, str]] = []
+    if address:
+        protocol = "IPv6" if ":" in address else "IPv4"
+        addresses.append({"protocol": protocol, "ip_address": address})
     return {
         "container_id": {"value": status.container_id},
         "network_infos": [{"ip_addresses": addresses}],
@@ -120,9 +123,7 @@ def description_document(info: TaskInfo) -> dict[str, Any]:
     if user := user_named_by(info):
         document["user"] = user
     if info.limits:
-        document["limits"] = {
-            name: "Infinity" if milli is None else milli / 1000 for name, milli in info.limits
-        }
+        document["limits"] = {name: _limit_to_json(milli) for name, milli in info.limits}
     if info.labels:
         document["labels"] = labels_document(info.labels)
     if info.discovery is not None:
@@ -132,6 +133,12 @@ def description_document(info: TaskInfo) -> dict[str, Any]:
     if info.health_check is not None:
         document["health_check"] = message_document(listed_health_check(info.health_check))
     return document
+
+
+def _limit_to_json(milli: int | None) -> float | str:
+    if milli is None:
+        return "Infinity"
+    return milli / 1000
 
 
 def labels_document(labels: Iterable[tuple[str, str]]) -> list[dict[str, str]]:

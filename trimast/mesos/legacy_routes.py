@@ -183,7 +183,9 @@ def flags_of(config: Any, hidden: frozenset[str] = frozenset()) -> dict[str, str
 
 def _text(value: object) -> str:
     if isinstance(value, bool):
-        return "true" if value else "false"
+        return str(value).lower()
     if isinstance(value, tuple):
         return ",".join(map(str, value))
-    return "" if value is None else str(value)
+    if value is None:
+        return ""
+    return str(value)

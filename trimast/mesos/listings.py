@@ -50,8 +50,9 @@ def listed_status(update: StatusUpdate) -> mesos_pb2.TaskStatus:
 
 def user_named_by(info: TaskInfo) -> str:
     """Return the Unix user in the task's or executor's command, or "" for the framework's."""
-    of_executor = None if info.executor is None else info.executor.command
-    return (of_executor or info.command).user
+    if info.executor is not None and info.executor.command is not None:
+        return info.executor.command.user
+    return info.command.user
 
 
 def put_description(message: mesos_pb2.Task, info: TaskInfo) -> None:
@@ -90,10 +91,13 @@ _RANGES: Final = re.compile(rf"\[{_SPAN}(,{_SPAN})*\]")
 
 def attributes_document(attributes: Iterable[Attribute]) -> dict[str, str | float]:
     """Return the attributes in the format of the pre-v1 endpoints."""
-    return {
-        each.name: float(each.text) if _NUMBER.fullmatch(each.text) else each.text
-        for each in attributes
-    }
+    document: dict[str, str | float] = {}
+    for attribute in attributes:
+        if _NUMBER.fullmatch(attribute.text):
+            document[attribute.name] = float(attribute.text)
+        else:
+            document[attribute.name] = attribute.text
+    return document
 
 
 def fit_attributes(attributes: Iterable[mesos_pb2.Attribute]) -> None:

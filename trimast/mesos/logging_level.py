@@ -44,7 +44,10 @@ class LoggingLevel:
         else:
             self._end.cancel()
         self.level = level
-        set_level(logging.DEBUG if level else self._usual)
+        if level:
+            set_level(logging.DEBUG)
+        else:
+            set_level(self._usual)
         self._end = asyncio.get_running_loop().call_later(duration_s, self._restore)
 
     def _restore(self) -> None:

@@ -26,10 +26,13 @@ def system_metrics() -> dict[str, float]:
 def system_stats() -> dict[str, float]:
     """Return the system metrics as `/system/stats` names them; only loads have a fraction."""
     metrics = system_metrics()
-    return {
-        name: metrics[metric] if "load" in name else int(metrics[metric])
-        for name, metric in _SYSTEM_STATS.items()
-    }
+    stats: dict[str, float] = {}
+    for name, metric in _SYSTEM_STATS.items():
+        if "load" in name:
+            stats[name] = metrics[metric]
+        else:
+            stats[name] = int(metrics[metric])
+    return stats
 
 
 def resource_metrics(
@@ -38,6 +41,7 @@ def resource_metrics(
     """Return the resource metrics for a process named "master" or "slave"."""
     yield f"{process}/{name}_total", total
     yield f"{process}/{name}_used", used
-    yield f"{process}/{name}_percent", used / total if total else 0.0
+    used_fraction = used / total if total else 0.0
+    yield f"{process}/{name}_percent", used_fraction
     for of in ("total", "used", "percent"):  # There are no revocable resources.
         yield f"{process}/{name}_revocable_{of}", 0.0

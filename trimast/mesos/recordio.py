@@ -53,9 +53,10 @@ class RecordReader:
     def _read_length(self, begin: int) -> int:
         """Return the start of the record if its length prefix is complete."""
         end = self._rest.find(b"\n", begin, begin + _DIGITS_MAX + 1)
-        digits = bytes(
-            self._rest[begin : begin + _DIGITS_MAX + 1] if end < 0 else self._rest[begin:end]
-        )
+        if end < 0:
+            digits = bytes(self._rest[begin : begin + _DIGITS_MAX + 1])
+        else:
+            digits = bytes(self._rest[begin:end])
         is_open = end < 0 and len(digits) <= _DIGITS_MAX
         if is_open and (not digits or digits.isdigit()):
             return begin

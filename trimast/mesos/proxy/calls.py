@@ -63,10 +63,12 @@ class CallQueue:
         """Refuse the calls that are left. TEARDOWN succeeds if the framework has been removed."""
         while self._waiting:
             call, response = self._waiting.popleft()
-            refusal = CallResponse(403, "Framework is not subscribed")
-            if not response.done():
-                is_done = is_removed and call.type == Call.TEARDOWN
-                response.set_result(CallResponse() if is_done else refusal)
+            if response.done():
+                continue
+            if is_removed and call.type == Call.TEARDOWN:
+                response.set_result(CallResponse())
+            else:
+                response.set_result(CallResponse(403, "Framework is not subscribed"))
         self._is_first_sent = False
 
     def put(self, call: Call) -> asyncio.Future[CallResponse]:

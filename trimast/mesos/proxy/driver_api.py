@@ -56,21 +56,21 @@ class Driver:
     """A scheduler driver that receives events over HTTP.
 
     Args:
-        own: the IP address and port at which the driver reached this process. It accepts events
+        local: the IP address and port at which the driver reached this process. It accepts events
             only from that address.
     """
 
     def __init__(
-        self, session: aiohttp.ClientSession, address: DriverAddress, own: tuple[str, int]
+        self, session: aiohttp.ClientSession, address: DriverAddress, local: tuple[str, int]
     ) -> None:
         self._session = session
         self._url = URL(f"http://{address.http}/{address.name}/{EVENT}", encoded=True)
-        self._own = own
+        self._local = local
         self.name = address.name
 
     async def send_event(self, event: Event) -> None:
         """Send an event to the driver. Raises ClientGone."""
-        ip, port = self._own
+        ip, port = self._local
         for offer in event.offers.offers:
             # The driver sends executor messages to this address, and the proxy forwards them.
             offer.url.address.ip = ip
@@ -171,12 +171,12 @@ class DriverApi:
         assert self._session is not None
         assert request.transport is not None
         session = self._session
-        own = request.transport.get_extra_info("sockname")[:2]
+        local = request.transport.get_extra_info("sockname")[:2]
 
         def connect(call: Call) -> Awaitable[LeaderStream]:
             return subscribe(session, self._masters(), call)
 
-        framework = Framework(call, Driver(session, address, own), connect)
+        framework = Framework(call, Driver(session, address, local), connect)
         self._frameworks[address] = framework
         log.info(
             "driver_connected", driver=address.name, framework=call.subscribe.framework_info.name

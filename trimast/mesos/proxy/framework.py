@@ -176,5 +176,7 @@ def update_subscription(subscribe: Call.Subscribe, call: Call) -> None:
 
 def _affected_roles(info: FrameworkInfo, named: set[str]) -> set[str]:
     """Return the roles that a call affects: all by default, none if it names a foreign role."""
-    own = {*framework_info_from_proto(info).roles}
-    return (named or own) if named <= own else set()
+    subscribed = {*framework_info_from_proto(info).roles}
+    if not named.issubset(subscribed):
+        return set()
+    return named or subscribed

@@ -58,11 +58,11 @@ class V1Api:
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         stream_id = request.headers.get(STREAM_ID)
-        framework = None if stream_id is None else self._frameworks.get(stream_id)
-        if framework is not None:
-            return await self._submit_call(framework, await read_call(request, Call))
         if stream_id is not None:
-            return await self._forward(request)
+            framework = self._frameworks.get(stream_id)
+            if framework is None:
+                return await self._forward(request)
+            return await self._submit_call(framework, await read_call(request, Call))
         call = await read_call(request, Call)
         if call.type != Call.SUBSCRIBE:
             raise Refusal(400, f"All non-subscribe calls should include the '{STREAM_ID}' header")
@@ -78,8 +78,9 @@ class V1Api:
 
     async def _subscribe(self, request: web.Request, call: Call) -> web.StreamResponse:
         """Stream events until the framework is removed or its client disconnects."""
-        given = request.headers
-        headers = {_CREDENTIALS: given[_CREDENTIALS]} if _CREDENTIALS in given else {}
+        headers: dict[str, str] = {}
+        if _CREDENTIALS in request.headers:
+            headers[_CREDENTIALS] = request.headers[_CREDENTIALS]
         content_type = accepted_type(request)
 
         def connect(call: Call) -> Awaitable[LeaderStream]:

@@ -27,7 +27,9 @@ class Nodes:
 
     def changed_at(self, path: str) -> int:
         """Return the epoch in which the node or its children last changed."""
-        return 0 if path == "/" else self.epoch
+        if path == "/":
+            return 0
+        return self.epoch
 
 
 def nodes_for(epoch: int, leader: bytes) -> Nodes:

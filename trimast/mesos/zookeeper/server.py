@@ -245,11 +245,17 @@ class Session:
         for path in list(self._nodes):
             if (path in before.data) != (path in now.data):
                 del self._nodes[path]
-                events[Event.CREATED if path in now.data else Event.DELETED, path] = None
+                if path in now.data:
+                    events[Event.CREATED, path] = None
+                else:
+                    events[Event.DELETED, path] = None
         for path in list(self._parents):
             if path not in now.data or before.children(path) != now.children(path):
                 del self._parents[path]
-                kind = Event.CHILDREN_CHANGED if path in now.data else Event.DELETED
+                if path in now.data:
+                    kind = Event.CHILDREN_CHANGED
+                else:
+                    kind = Event.DELETED
                 events[kind, path] = None
         return [wire.event(kind, path) for kind, path in events]
 
@@ -258,8 +264,10 @@ class Session:
         is_watched = reading.flag()
         is_there = path in nodes.data
         if is_watched and (is_there or kind is Request.EXISTS):
-            is_of_children = kind in {Request.GET_CHILDREN, Request.GET_CHILDREN_2}
-            self._watch(self._parents if is_of_children else self._nodes, path)
+            if kind in {Request.GET_CHILDREN, Request.GET_CHILDREN_2}:
+                self._watch(self._parents, path)
+            else:
+                self._watch(self._nodes, path)
         if not is_there:
             return Error.NO_NODE, b""
         stat = wire.stat(nodes, path)

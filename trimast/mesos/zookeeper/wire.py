@@ -67,7 +67,9 @@ def message(body: bytes) -> bytes:
 def connected(session_id: int, timeout_ms: int, *, knows_read_only: bool) -> bytes:
     """Return the response to the first request of a connection."""
     answer = _int32(0) + _int32(timeout_ms) + session_id.to_bytes(8) + buffer(PASSWORD)
-    return answer + b"\0" if knows_read_only else answer
+    if knows_read_only:
+        return answer + b"\0"
+    return answer
 
 
 def reply(xid: int, zxid: int, error: int = 0, body: bytes = b"") -> bytes:
