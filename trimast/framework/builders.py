@@ -45,34 +45,30 @@ def command_task(
             in PORT, PORT1, PORT2, …
         discovery: describes the task to service discovery systems such as Mesos-DNS.
     """
-    own = {variable_of(position): str(port) for position, port in enumerate(ports)}
-    variables = tuple({**own, **(environment or {})}.items())
+    port_variables = {variable_of(position): str(port) for position, port in enumerate(ports)}
+    variables = tuple({**port_variables, **(environment or {})}.items())
     if isinstance(command, str):
-        what = CommandInfo(command, environment=variables, uris=tuple(uris))
+        command_info = CommandInfo(command, environment=variables, uris=tuple(uris))
     else:
-        what = CommandInfo(
+        command_info = CommandInfo(
             command[0],
             shell=False,
             arguments=tuple(command),
             environment=variables,
             uris=tuple(uris),
         )
+    scalars = {"cpus": round(cpus * 1000), "mem": round(mem_mib * 1000)}
+    if disk_mib:
+        scalars["disk"] = round(disk_mib * 1000)
     return TaskInfo(
         task_id=TaskId(task_id),
         name=name or task_id,
         agent_id=AgentId(""),
-        resources=Resources.of(
-            {
-                "cpus": round(cpus * 1000),
-                "mem": round(mem_mib * 1000),
-                **({"disk": round(disk_mib * 1000)} if disk_mib else {}),
-            }
-        )
-        + as_resources(ports),
-        command=what,
+        resources=Resources.of(scalars) + as_resources(ports),
+        command=command_info,
         kill_grace_ms=kill_grace_ms,
         limits=tuple(
-            (resource, None if limit == math.inf else round(limit * 1000))
+            (resource, _limit_to_milli(limit))
             for resource, limit in (("cpus", cpus_limit), ("mem", mem_limit_mib))
             if limit is not None
         ),
@@ -82,6 +78,13 @@ def command_task(
         container=container,
         discovery=discovery,
     )
+
+
+def _limit_to_milli(limit: float) -> int | None:
+    """Return a limit in thousandths, or None if it is unlimited."""
+    if limit == math.inf:
+        return None
+    return round(limit * 1000)
 
 
 def executor(

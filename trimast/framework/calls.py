@@ -34,7 +34,7 @@ def subscribe(framework_id: FrameworkId, info: FrameworkInfo, *, suppressed: boo
 
 def accept(framework_id: FrameworkId, launch: Launch) -> Call:
     call = _call(framework_id, Call.ACCEPT)
-    call.accept.offer_ids.extend(mesos_pb2.OfferID(value=each) for each in launch.offer_ids)
+    call.accept.offer_ids.extend(mesos_pb2.OfferID(value=offer_id) for offer_id in launch.offer_ids)
     call.accept.filters.refuse_seconds = launch.refuse_ms / 1000
     call.accept.operations.extend(map(operation_to_proto, launch.operations))
     messages = map(task_info_to_proto, launch.tasks)

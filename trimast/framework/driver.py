@@ -91,20 +91,20 @@ class SchedulerDriver:
         )
         self._state.asks_for_all = framework_id is not None
         self._launch_sender = LaunchSender(
-            self._info,
-            self._state,
-            self._tasks,
-            self._operations,
-            self._settings,
-            self._inbox.put_own,
+            framework=self._info,
+            state=self._state,
+            tasks=self._tasks,
+            operations=self._operations,
+            settings=self._settings,
+            report=self._inbox.put_own,
         )
         self._delivery = Delivery(
-            self,
-            scheduler,
-            self._state,
-            self._tasks,
-            self._operations,
-            self._launch_sender,
+            driver=self,
+            scheduler=scheduler,
+            state=self._state,
+            tasks=self._tasks,
+            operations=self._operations,
+            launch_sender=self._launch_sender,
             acknowledges=acknowledge,
         )
         self._streams = 0
@@ -159,26 +159,36 @@ class SchedulerDriver:
             ValueError: there is no offer, the offers are from several agents, or a string is not
                 valid UTF-8.
         """
-        offers = (offers,) if isinstance(offers, Offer) else tuple(offers)
+        if isinstance(offers, Offer):
+            offers = (offers,)
+        offers = tuple(offers)
         agents = {offer.agent_id for offer in offers}
         if len(agents) != 1:
             raise ValueError(
                 f"a launch needs offers from exactly one agent, not from {len(agents)}"
             )
         [agent_id] = agents
-        placed = (task if task.agent_id else replace(task, agent_id=agent_id) for task in tasks)
+        placed = (_with_default_agent(task, agent_id) for task in tasks)
         if isinstance(group, str):
             group = ExecutorInfo(ExecutorId(group), ExecutorKind.DEFAULT)
         offer_ids = tuple(dict.fromkeys(offer.offer_id for offer in offers))
         self._launch_sender.launch(
-            Launch(offer_ids, agent_id, tuple(placed), refuse_ms, group, tuple(operations))
+            Launch(
+                offer_ids=offer_ids,
+                agent_id=agent_id,
+                tasks=tuple(placed),
+                refuse_ms=refuse_ms,
+                group=group,
+                operations=tuple(operations),
+            )
         )
 
     def decline(
         self, offers: Offer | Iterable[Offer], *, refuse_ms: int = REFUSE_DEFAULT_MS
     ) -> None:
         """Decline offers. The same resources are not offered again for `refuse_ms`."""
-        offers = (offers,) if isinstance(offers, Offer) else offers
+        if isinstance(offers, Offer):
+            offers = (offers,)
         held = [o.offer_id for o in offers if self._state.offers.pop(o.offer_id, None)]
         self._state.decline(held, refuse_ms)
 
@@ -304,11 +314,15 @@ class SchedulerDriver:
             self.stop()
         # Wait even after a cancellation such as Ctrl-C, so that no task is left running.
         await asyncio.wait([self._running])
-        is_own = isinstance(error, Exception)
+        has_body_failed = isinstance(error, Exception)
         try:
-            await self._group.__aexit__(*((None,) * 3 if is_own else (kind, error, traceback)))
+            if has_body_failed:
+                # The task group would wrap the caller's exception in an ExceptionGroup.
+                await self._group.__aexit__(None, None, None)
+            else:
+                await self._group.__aexit__(kind, error, traceback)
         except BaseExceptionGroup as failures:
-            if not is_own:
+            if not has_body_failed:
                 raise failures.exceptions[0] from None
 
     async def _stay_subscribed(self, finder: LeaderFinder) -> None:
@@ -375,8 +389,8 @@ class SchedulerDriver:
 async def _leave_for_next_leader(
     stream: Subscription, finder: LeaderFinder, leader: LeaderAddress
 ) -> None:
-    later = await next_leader(finder, stream.heartbeats, leader)
-    stream.close(f"{later.master_id} is now the leader")
+    successor = await next_leader(finder, stream.heartbeats, leader)
+    stream.close(f"{successor.master_id} is now the leader")
 
 
 async def _wait_briefly(waiting: Awaitable[object]) -> None:
@@ -384,9 +398,16 @@ async def _wait_briefly(waiting: Awaitable[object]) -> None:
         await asyncio.wait_for(waiting, CLOSING_TIMEOUT_S)
 
 
+def _with_default_agent(task: TaskInfo, agent_id: AgentId) -> TaskInfo:
+    if task.agent_id:
+        return task
+    return replace(task, agent_id=agent_id)
+
+
 def _addresses(masters: str | Iterable[str]) -> list[str]:
-    parts = masters.split(",") if isinstance(masters, str) else masters
-    addresses = [part.strip() for part in parts if part.strip()]
+    if isinstance(masters, str):
+        masters = masters.split(",")
+    addresses = [address.strip() for address in masters if address.strip()]
     if not addresses:
         raise ValueError("name at least one master, like 127.0.0.1:5052")
     return addresses

@@ -105,9 +105,9 @@ class ExecutorDriver:
 
     def __init__(self, executor: Executor, environment: Mapping[str, str] | None = None) -> None:
         self._executor = executor
-        self._environment = ExecutorEnvironment.of(
-            os.environ if environment is None else environment
-        )
+        if environment is None:
+            environment = os.environ
+        self._environment = ExecutorEnvironment.of(environment)
         self._unacknowledged: dict[bytes, mesos_pb2.TaskStatus] = {}
         self._unsent: dict[bytes, None] = {}
         self._tasks: dict[str, mesos_pb2.TaskInfo] = {}
@@ -215,9 +215,8 @@ class ExecutorDriver:
             self._is_subscribed = False
             if was_subscribed:
                 lost_ms = monotonic_ms()
-            if monotonic_ms() - lost_ms > (
-                AGENT_RECOVERY_TIMEOUT_MS if self._environment.is_checkpointed else 0
-            ):
+            timeout_ms = AGENT_RECOVERY_TIMEOUT_MS if self._environment.is_checkpointed else 0
+            if monotonic_ms() - lost_ms > timeout_ms:
                 raise NoAgent("the agent did not come back in time")
             await asyncio.sleep(RETRY_S)
 
@@ -272,8 +271,9 @@ class ExecutorDriver:
 
     async def _kill(self, kill: Event.Kill) -> None:
         policy = kill.kill_policy
-        has_grace = policy.HasField("grace_period")
-        grace_ms = policy.grace_period.nanoseconds // _MS_IN_NS if has_grace else None
+        grace_ms: int | None = None
+        if policy.HasField("grace_period"):
+            grace_ms = policy.grace_period.nanoseconds // _MS_IN_NS
         await maybe_await(self._executor.kill(self, TaskId(kill.task_id.value), grace_ms))
 
     def _acknowledged(self, acknowledged: Event.Acknowledged) -> None:

@@ -193,12 +193,8 @@ class KnownTasks:
             if task.losses < LOSSES_MAX:
                 task.losses += 1
                 return Verdict.LAUNCH_LOST
-        if (
-            _is_reconciliation(update)
-            and _is_terminal(update)
-            and task.stream == stream
-            and not is_wanted
-        ):
+        is_terminal_response = _is_reconciliation(update) and _is_terminal(update)
+        if is_terminal_response and task.stream == stream and not is_wanted:
             # This responds to a query from before the launch, about an earlier task with this id.
             return Verdict.KNOWN
         is_own_reconciliation = task_id in self._unanswered and _is_reconciliation(update)
@@ -210,7 +206,9 @@ class KnownTasks:
             self._mark_terminated(update)
         else:
             task.state = update.state
-        return Verdict.DELIVER if is_new else Verdict.KNOWN
+        if is_new:
+            return Verdict.DELIVER
+        return Verdict.KNOWN
 
     def _take_unopened(self, update: StatusUpdate) -> Verdict:
         """Handle an update of a task that has terminated or that another process launched."""
@@ -219,7 +217,9 @@ class KnownTasks:
         self._asked_for.discard(update.task_id)
         self._unanswered.pop(update.task_id, None)
         if end is not None and (_is_terminal(update) or end not in MAY_RETURN):
-            return Verdict.DELIVER if is_wanted and _is_reconciliation(update) else Verdict.KNOWN
+            if is_wanted and _is_reconciliation(update):
+                return Verdict.DELIVER
+            return Verdict.KNOWN
         if _is_terminal(update):
             self._mark_terminated(update)
         else:

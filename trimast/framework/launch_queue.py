@@ -68,7 +68,8 @@ class LaunchSender:
         for offer_id in launch.offer_ids:
             self._state.offers.pop(offer_id, None)
         stream = self._state.live
-        self._tasks.launched(launch, stream.number if stream else 0)
+        stream_number = stream.number if stream else 0
+        self._tasks.launched(launch, stream_number)
         if not self._state.send(call):
             self._keep(launch)
 
@@ -128,7 +129,10 @@ class LaunchSender:
         self._drop(launch, f"no master has led for {self._settings.launch_wait_ms / 1000:g} s")
 
     def _drop(self, launch: Launch, message: str) -> None:
-        state = TaskState.DROPPED if self._framework.is_partition_aware else TaskState.LOST
+        if self._framework.is_partition_aware:
+            state = TaskState.DROPPED
+        else:
+            state = TaskState.LOST
         reason = StatusReason.MASTER_DISCONNECTED
         for task in self._without_killed(launch).tasks:
             self._report(

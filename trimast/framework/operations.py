@@ -24,7 +24,7 @@ def reserve(
     """
     amounts = _amounts(cpus=cpus, mem=mem_mib, disk=disk_mib)
     kind = Kind("", role, principal)
-    resources = rekeyed(amounts, lambda each: replace(kind, name=each.name))
+    resources = rekeyed(amounts, lambda unreserved: replace(kind, name=unreserved.name))
     return Operation(OperationKind.RESERVE, resources)
 
 

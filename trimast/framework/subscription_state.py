@@ -90,9 +90,10 @@ class SubscriptionState:
             self._reconcile_timer.cancel()
         lost = self.live
         self.live = None
-        for call in lost.unsent if lost else ():
-            if call.type == Call.ACKNOWLEDGE:
-                self.send_or_keep(call)
+        if lost:
+            for call in lost.unsent:
+                if call.type == Call.ACKNOWLEDGE:
+                    self.send_or_keep(call)
         invalidated = list(self.offers)
         self.offers = {}
         return invalidated
