@@ -35,13 +35,16 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
         level: one of LEVELS.
         to: The output stream; stderr by default. Logging never waits for the real stderr.
     """
+    renderer: structlog.typing.Processor = _render_text
+    if as_json:
+        renderer = structlog.processors.JSONRenderer(default=str)
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             structlog.processors.format_exc_info,
-            structlog.processors.JSONRenderer(default=str) if as_json else _render_text,
+            renderer,
         ],
         logger_factory=structlog.WriteLoggerFactory(cast("TextIO", _LossyWriter(to or sys.stderr))),
         cache_logger_on_first_use=False,
@@ -80,7 +83,10 @@ def set_level(number: int) -> None:
     """Change the level while the process runs."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(number))
     logging.getLogger().setLevel(number)
-    quiet = number if number == logging.DEBUG else max(number, logging.WARNING)
+    if number == logging.DEBUG:
+        quiet = number
+    else:
+        quiet = max(number, logging.WARNING)
     for name in _QUIET_LIBRARIES:
         logging.getLogger(name).setLevel(quiet)
 

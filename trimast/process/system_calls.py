@@ -73,7 +73,9 @@ def read_child_usage(pid: int) -> tuple[int, int]:
 @contextmanager
 def signal_self_after(number: int, seconds: int) -> Iterator[None]:
     """Let the kernel signal this process after a delay, even if it is stopped. Raises OSError."""
-    library = _LIBC if hasattr(_LIBC, "timer_create") else ctypes.CDLL("librt.so.1", use_errno=True)
+    library = _LIBC
+    if not hasattr(_LIBC, "timer_create"):
+        library = ctypes.CDLL("librt.so.1", use_errno=True)
     timer = ctypes.c_void_p()
     # A `struct sigevent` has a value, the signal, and SIGEV_SIGNAL, which is 0.
     event = ctypes.create_string_buffer(struct.pack("Pii", 0, number, 0), 64)
@@ -207,7 +209,9 @@ def _check(result: int) -> int:
 
 def _strings(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
     """Return a C array of the strings. Raise ValueError if one contains a null byte."""
-    encoded = os.fsencode("\0".join(texts)).split(b"\0") if texts else []
+    encoded: list[bytes] = []
+    if texts:
+        encoded = os.fsencode("\0".join(texts)).split(b"\0")
     if len(encoded) != len(texts):
         raise ValueError("embedded null byte")
     return (ctypes.c_char_p * (len(texts) + 1))(*encoded)

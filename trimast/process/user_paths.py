@@ -171,14 +171,16 @@ def open_step_by_step(root: int, parts: list[str], flags: int, mode: int) -> int
             child = os.open(part, _PATH_FLAGS, dir_fd=parent)
             os.close(parent)
             parent = child
-        return os.open(parts[-1] if parts else ".", flags | os.O_NOFOLLOW, mode, dir_fd=parent)
+        name = parts[-1] if parts else "."
+        return os.open(name, flags | os.O_NOFOLLOW, mode, dir_fd=parent)
     finally:
         os.close(parent)
 
 
 def _openat2(root: int, path: str, flags: int, mode: int) -> int:
-    creates = flags & os.O_CREAT
-    how = _OpenHow(flags, mode if creates else 0, _BENEATH | _NO_SYMLINKS | _NO_MAGICLINKS)
+    if not flags & os.O_CREAT:
+        mode = 0  # Unlike `open`, `openat2` rejects a mode that it has no use for.
+    how = _OpenHow(flags, mode, _BENEATH | _NO_SYMLINKS | _NO_MAGICLINKS)
     file: int = _libc.syscall(
         _OPENAT2, root, os.fsencode(path), ctypes.byref(how), ctypes.sizeof(how)
     )
