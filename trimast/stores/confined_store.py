@@ -15,8 +15,9 @@ from trimast.stores.result_store import (
 
 def open_confined(url: str) -> StoreReader:
     """Return a store in which no link leads out of a user's directory. Raises StoreError."""
-    is_directory = url.startswith(FILE_SCHEME)
-    return ConfinedReader(url.removeprefix(FILE_SCHEME)) if is_directory else open_bucket(url)
+    if url.startswith(FILE_SCHEME):
+        return ConfinedReader(url.removeprefix(FILE_SCHEME))
+    return open_bucket(url)
 
 
 class ConfinedReader(DirectoryReader):
@@ -25,12 +26,13 @@ class ConfinedReader(DirectoryReader):
     def _open(self, key: str) -> int:
         store = os.open(self._root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            own = os.stat(key.partition("/")[0], dir_fd=store, follow_symlinks=False)
+            user_directory = os.stat(key.partition("/")[0], dir_fd=store, follow_symlinks=False)
             file = open_beneath(store, key, os.O_RDONLY)
         finally:
             os.close(store)
         info = os.fstat(file)
-        if info.st_nlink > 1 and info.st_uid != own.st_uid and stat.S_ISREG(info.st_mode):
+        is_hard_link = info.st_nlink > 1 and stat.S_ISREG(info.st_mode)
+        if is_hard_link and info.st_uid != user_directory.st_uid:
             os.close(file)
             raise StoreError("it is a hard link to the file of another user")
         return file

@@ -102,7 +102,7 @@ def is_agent_asked(agent_state: str, *, is_stored: bool) -> bool:
 def find_file(manifest: Manifest, path: str) -> StoredFile:
     """Return the regular file at a path. Raises NotStored."""
     wanted = "/".join(_split(path))
-    file = next((each for each in manifest.files if each.path == wanted), None)
+    file = next((stored for stored in manifest.files if stored.path == wanted), None)
     if file is None:
         raise _not_stored(manifest, f"file {path}")
     if file.link:
@@ -114,10 +114,10 @@ def list_stored(manifest: Manifest, path: str) -> dict[str, StoredFile | None]:
     """Return the entries of a directory by name, with None for directories. Raises NotStored."""
     prefix = "".join(f"{part}/" for part in _split(path))
     entries = dict[str, StoredFile | None]()
-    for each in manifest.files:
-        if each.path.startswith(prefix):
-            name, slash, _ = each.path.removeprefix(prefix).partition("/")
-            entries[name] = None if slash else each
+    for file in manifest.files:
+        if file.path.startswith(prefix):
+            name, slash, _ = file.path.removeprefix(prefix).partition("/")
+            entries[name] = None if slash else file
     if prefix and not entries:
         raise _not_stored(manifest, f"directory {path}")
     return dict(sorted(entries.items()))
@@ -128,12 +128,16 @@ def _split(path: str) -> list[str]:
 
 
 def _not_stored(manifest: Manifest, what: str) -> NotStored:
-    remedy = "; only the files that --outputs names are stored" if manifest.outputs else ""
+    remedy = ""
+    if manifest.outputs:
+        remedy = "; only the files that --outputs names are stored"
     return NotStored(f"the attempt has no {what:.300}{remedy}", is_permanent=True)
 
 
 def encode_manifest(prefix: str, manifest: Manifest) -> bytes:
-    files = [{name: getattr(e, name) for name in StoredFile.__slots__} for e in manifest.files]
+    files = [
+        {name: getattr(file, name) for name in StoredFile.__slots__} for file in manifest.files
+    ]
     fields = {"version": 1, "prefix": prefix, "outputs": manifest.outputs, "files": files}
     return json.dumps({**fields, "sha256": _digest_of(fields)}).encode() + b"\n"
 
@@ -151,7 +155,7 @@ def read_manifest(store: StoreReader, prefix: str) -> Manifest:
             break
     try:
         manifest = json.loads(data)
-        files = [StoredFile(**each) for each in manifest["files"]]
+        files = [StoredFile(**entry) for entry in manifest["files"]]
         is_intact = manifest.pop("sha256") == _digest_of(manifest)
         if is_intact and manifest["prefix"] == prefix and all(map(_is_valid, files)):
             return Manifest(files, [*map(str, manifest["outputs"])])
@@ -193,8 +197,9 @@ def read_verified(store: StoreReader, prefix: str, file: StoredFile) -> Iterator
 
 def open_store(url: str) -> StoreReader:
     """Return a store for reading with the rights of this process. Raises StoreError."""
-    is_directory = url.startswith(FILE_SCHEME)
-    return DirectoryReader(url.removeprefix(FILE_SCHEME)) if is_directory else open_bucket(url)
+    if url.startswith(FILE_SCHEME):
+        return DirectoryReader(url.removeprefix(FILE_SCHEME))
+    return open_bucket(url)
 
 
 class DirectoryReader:
@@ -219,8 +224,8 @@ class DirectoryReader:
             message = "its directory does not exist on this machine; mount it"
             raise StoreError(message, is_permanent=True) from None
         except PermissionError:
-            own = f"{self._root}/{key.partition('/')[0]}"
-            message = f"permission denied; ask an operator for access to {own}"
+            user_directory = f"{self._root}/{key.partition('/')[0]}"
+            message = f"permission denied; ask an operator for access to {user_directory}"
             raise StoreError(message, is_permanent=True) from None
         except OSError as error:
             raise StoreError(str(error.strerror).lower()) from None
@@ -251,7 +256,7 @@ class Bucket:
             ) from None
         options = _CLIENT.copy()
         endpoints = (value for key, value in os.environ.items() if self._is_endpoint(key))
-        if any(each.startswith("http://") for each in endpoints):
+        if any(endpoint.startswith("http://") for endpoint in endpoints):
             options["allow_http"] = True
         with self._translate_errors(""):
             self._store = from_url(
@@ -313,4 +318,6 @@ def _summarize(text: str) -> str:
 
 def _name_of(key: str) -> str:
     """Return the name of an object for messages, which are the same for all instances."""
-    return "its manifest" if key.endswith(MANIFEST_SUFFIX) else key.split("/", 4)[-1]
+    if key.endswith(MANIFEST_SUFFIX):
+        return "its manifest"
+    return key.split("/", 4)[-1]
