@@ -43,13 +43,21 @@ def _find_instance(job_id: str) -> "jobs.Instance":
     return jobs.Instance(jobs.Job(name), int(number or 0))
 
 
+def _find_target(job_id: str) -> "jobs.Instance | jobs.Job":
+    """Return what a submitit id stands for: an instance of a job array, or else a whole job."""
+    instance = _find_instance(job_id)
+    if "_" in job_id:
+        return instance
+    return instance.job
+
+
 class TrimastWatcher(core.InfoWatcher):  # type: ignore[misc]
     """The source of job states. A job's id is NAME, or NAME_NUMBER in an array."""
 
     def get_state(self, job_id: str, mode: str = "standard") -> str:
-        instance = _find_instance(job_id)
+        target = _find_target(job_id)
         try:
-            return _STATES.get(instance.state if "_" in job_id else instance.job.state, "RUNNING")
+            return _STATES.get(target.state, "RUNNING")
         except jobs.NotFound:
             return "FORGOTTEN"
         except jobs.NoLeader as error:  # The job continues, and its result can still arrive.
@@ -66,10 +74,10 @@ class TrimastJob(core.Job):  # type: ignore[misc]
     watcher = TrimastWatcher()
 
     def cancel(self, check: bool = True) -> None:
-        instance = _find_instance(self.job_id)
+        target = _find_target(self.job_id)
         try:
             if not self.done():
-                (instance if "_" in self.job_id else instance.job).cancel()
+                target.cancel()
         except jobs.ClusterError:
             if check:
                 raise
@@ -86,7 +94,7 @@ class TrimastJob(core.Job):  # type: ignore[misc]
     def _describe_failure(self) -> str:
         instance = _find_instance(self.job_id)
         try:
-            attempts = (instance if "_" in self.job_id else instance.job).attempts
+            attempts = _find_target(self.job_id).attempts
             if not attempts and instance.state == "cancelled" and instance.job.state != "cancelled":
                 return "it was cancelled before it started"
             if not attempts:
@@ -95,7 +103,10 @@ class TrimastJob(core.Job):  # type: ignore[misc]
             return str(error)
         except TimeoutError:
             attempts = []
-        reasons = (filter(None, (x.reason, x.message, x.last_error_line)) for x in attempts)
+        reasons = (
+            filter(None, (attempt.reason, attempt.message, attempt.last_error_line))
+            for attempt in attempts
+        )
         return "; ".join(dict.fromkeys(map(": ".join, reasons))) or "it never started"
 
 
@@ -115,7 +126,9 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
 
     @classmethod
     def affinity(cls) -> int:
-        return 2 if jobs.has_cluster() else -1
+        if jobs.has_cluster():
+            return 2
+        return -1
 
     @classmethod
     def _valid_parameters(cls) -> set[str]:
@@ -135,7 +148,10 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
         fields = _to_job_fields(given)
         stem = re.sub("[^A-Za-z0-9]+", "-", given.get("name", "")).strip("-")[:40] or "submitit"
         name = f"{stem}-{os.urandom(5).hex()}"
-        ids = [f"{name}_{number}" for number in range(len(calls))] if calls[1:] else [name]
+        is_array = len(calls) > 1
+        ids = [name]
+        if is_array:
+            ids = [f"{name}_{number}" for number in range(len(calls))]
         for job_id, call in zip(ids, calls, strict=True):
             paths = utils.JobPaths(self.folder, job_id)
             _make_directory(paths.folder)
@@ -146,7 +162,7 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
             "SUBMITIT_EXECUTOR": "trimast",
             "SUBMITIT_FOLDER": str(self.folder),
             "SUBMITIT_PREEMPT_SIGNAL": TrimastJobEnvironment.USR_SIG,
-            "SUBMITIT_IS_ARRAY": "1" if calls[1:] else "",
+            "SUBMITIT_IS_ARRAY": "1" if is_array else "",
             "SUBMITIT_STDERR_TO_STDOUT": "1" if given.get("stderr_to_stdout") else "",
         }
         if any(hasattr(call.function, "checkpoint") for call in calls):
@@ -165,7 +181,9 @@ def _make_directory(path: Path) -> None:
         _make_directory(path.parent)
         path.mkdir(exist_ok=True)
         if not (mode := path.parent.stat().st_mode) & stat.S_ISVTX:
-            path.chmod(path.stat().st_mode | sum(x for x in (0o070, 0o007) if mode & x == x))
+            path.chmod(
+                path.stat().st_mode | sum(bits for bits in (0o070, 0o007) if mode & bits == bits)
+            )
 
 
 def _to_job_fields(given: dict[str, Any]) -> dict[str, Any]:
@@ -219,7 +237,8 @@ def _run_task() -> None:
     is_merged = os.environ["SUBMITIT_STDERR_TO_STDOUT"]
     try:
         paths.submitted_pickle.open("rb").close()
-        logs = paths.stdout.open("ab"), (paths.stdout if is_merged else paths.stderr).open("ab")
+        stderr_path = paths.stdout if is_merged else paths.stderr
+        logs = paths.stdout.open("ab"), stderr_path.open("ab")
     except OSError as error:
         need = f"the agents must share this directory, and uid {os.getuid()} must be able to write"
         sys.exit(f"{error.strerror}: {need}: {paths.folder}")
@@ -229,7 +248,10 @@ def _run_task() -> None:
         sys.exit("an earlier attempt has raised an exception")
     if len(outcomes) == len(results):
         return
-    for path in (paths.result_pickle, paths.submitted_pickle)[: 1 if task.global_rank else 2]:
+    pickles = [paths.result_pickle]
+    if not task.global_rank:
+        pickles.append(paths.submitted_pickle)
+    for path in pickles:
         Path(f"{path}.save_tmp").unlink(missing_ok=True)  # A killed attempt may have left it.
     os.write(1, os.fsencode(f"The output is in {paths.stdout}\n"))
     own_stderr = os.dup(2)

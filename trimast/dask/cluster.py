@@ -74,8 +74,10 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
         self._has_had_workers = False
         self._watchdog: subprocess.Popen[bytes] | None = None
         host = host or jobs.find_own_address(masters)
+        if ":" in host:  # It is an IPv6 address.
+            host = f"[{host}]"
         options = {
-            "host": f"[{host}]" if ":" in host else host,
+            "host": host,
             "protocol": "tls",
             "security": security,
             "dashboard": dashboard_address is not None,
@@ -83,11 +85,9 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
             **(scheduler_options or {}),
         }
         size = {"nthreads": worker_options["nthreads"], "memory": int(memory) * 2**20}
+        scheduler_class = RestoringScheduler if keep_scattered else Scheduler
         super().__init__(
-            scheduler={
-                "cls": RestoringScheduler if keep_scattered else Scheduler,
-                "options": options,
-            },
+            scheduler={"cls": scheduler_class, "options": options},
             worker={"cls": WorkerJob, "options": {"cluster": self, **size}},
             security=security,
             name=name,
@@ -172,22 +172,29 @@ class TrimastCluster(SpecCluster):  # type: ignore[misc]
 
     async def _retire(self, state: Any) -> None:
         """Move a worker's results, if necessary to its replacement, and then end its job."""
-        job = self.workers.pop(state.name, None) if state.name in self.worker_spec else None
+        job = None
+        if state.name in self.worker_spec:
+            job = self.workers.pop(state.name, None)
         if job is not None:
             job.status = Status.closing
         self._replace(state.name)
         while state.address in self.scheduler.workers and self.status == Status.running:
             if not self.worker_spec:
                 await self.scheduler.remove_worker(state.address, expected=True, stimulus_id="stop")
-            elif not state.has_what or self.plan & {each.name for each in self.scheduler.running}:
+            elif not state.has_what or self._is_planned_worker_running():
                 await self.scheduler.retire_workers([state.address], close_workers=True)
             await asyncio.sleep(0.2)
         if job is not None:
             await job.close()
 
+    def _is_planned_worker_running(self) -> bool:
+        return bool(self.plan & {worker.name for worker in self.scheduler.running})
+
     async def _check_jobs(self) -> None:
         """Handle drains, and jobs that have finished without a notice from the scheduler."""
-        known = {name: each.job for name, each in self.workers.items() if each.job is not None}
+        known = {
+            name: worker.job for name, worker in self.workers.items() if worker.job is not None
+        }
         if not known:
             return
         with suppress(jobs.ClusterError):  # The next check asks again.

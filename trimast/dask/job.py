@@ -97,7 +97,7 @@ def find_error(job: jobs.Job) -> str:
     try:
         job.wait(timeout=1)
     except jobs.JobFailed as error:
-        lines = [each.last_error_line for each in job.attempts[-1:] if each.exit_code]
+        lines = [attempt.last_error_line for attempt in job.attempts[-1:] if attempt.exit_code]
         return "; ".join([str(error), *(line for line in lines if line not in str(error))])
     except (TimeoutError, jobs.NotFound):
         pass

@@ -61,8 +61,8 @@ class KeepCount(Scheduler):
         fitting = [offer for offer in self._held if offer.resources.covers(needs)]
         if self._is_done or self._destroys or not fitting:
             return
-        made = create_volume(ROLE, VOLUME, "data", disk_mib=DISK_MIB)
-        driver.launch(fitting[0], [], operations=[reserve(ROLE, disk_mib=DISK_MIB), made])
+        create = create_volume(ROLE, VOLUME, "data", disk_mib=DISK_MIB)
+        driver.launch(fitting[0], [], operations=[reserve(ROLE, disk_mib=DISK_MIB), create])
         self._held.remove(fitting[0])
 
     def status_update(self, driver: SchedulerDriver, update: StatusUpdate) -> None:

@@ -138,8 +138,10 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
 
 def _find_states(names: list[str]) -> dict[str, str]:
     """Return the state of each job, which is "forgotten" if the cluster does not know it."""
+    if not names:
+        return {}
     try:
-        return jobs.states(names) if names else {}
+        return jobs.states(names)
     except jobs.NotFound:
         if len(names) == 1:
             return {names[0]: "forgotten"}

@@ -58,7 +58,7 @@ def step_to_fields(step: Any, settings: Any) -> dict[str, Any]:
     def choose(name: str) -> Any:
         # The resources of a group are sums, which makes no sense for a priority.
         members = step.jobs if step.is_group() else [step]
-        given = [each.resources.get(f"trimast_{name}") for each in members]
+        given = [member.resources.get(f"trimast_{name}") for member in members]
         order = int if name == "priority" else str
         return max((order(v) for v in given if v is not None), default=getattr(settings, name))
 
