@@ -1,6 +1,6 @@
 """Views of the attempts of a job: their records, and where their output is."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,7 +15,7 @@ from trimast.model.jobs.info import task_id_of
 INSTANCES_SHOWN: Final = 100
 LOCATED_MAX: Final = 5_000
 """The most instances in one response with locations."""
-_STATES: Final = {each[0]: each for each in ("done", "failed", "cancelled", "waiting", "running")}
+_STATES: Final = {name[0]: name for name in ("done", "failed", "cancelled", "waiting", "running")}
 _Group = tuple[str, Whereabouts]
 _NOWHERE: Final = (None, AgentId(""), False, False)
 
@@ -114,10 +114,14 @@ class InstanceStates:
             digits.translate(str.maketrans("01234567", f"d{waiting}ccffff")), "ascii"
         )
         instances = registry.jobs.instances.get(job.info.name, {})
-        for number in range(start, end) if size < len(instances) else instances:
-            if start <= number < end and (each := instances.get(number)):
-                is_running = each.is_running and not each.is_prefetched
-                letters[number - start] = ord("r" if is_running else waiting)
+        # Walk the smaller of the two collections.
+        numbers: Iterable[int] = range(start, end) if size < len(instances) else instances
+        for number in numbers:
+            if start <= number < end and (instance := instances.get(number)):
+                if instance.is_running and not instance.is_prefetched:
+                    letters[number - start] = ord("r")
+                else:
+                    letters[number - start] = ord(waiting)
         self.letters: Final = letters.decode()
 
     def of(self, number: int) -> str:
@@ -131,12 +135,14 @@ class InstanceStates:
 def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Iterator[AttemptRow]:
     """Return the attempts of these instances, in the range's order. Later commands do not show."""
     records = registry.jobs.attempts.of(job.info.name)
-    ends = (numbers[0], numbers[-1]) if numbers else (0, 0)
+    ends = (0, 0)
+    if numbers:
+        ends = (numbers[0], numbers[-1])
     states = InstanceStates(registry, job, min(ends), max(ends) + 1)
     earlier: dict[int, list[AttemptRow]] = {}
-    for each in records.earlier:
-        earlier.setdefault(each.number, []).append(
-            attempt_row(registry, job, each, is_deciding=False)
+    for attempt in records.earlier:
+        earlier.setdefault(attempt.number, []).append(
+            attempt_row(registry, job, attempt, is_deciding=False)
         )
 
     def iterate() -> Iterator[AttemptRow]:
@@ -154,41 +160,44 @@ def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Ite
 
 def deciding_attempt(registry: RegistryState, job: JobRecord, number: int) -> Attempt | None:
     is_decided = InstanceStates(registry, job, number, number + 1).is_decided(number)
-    return registry.jobs.attempts.latest(job.info.name, number) if is_decided else None
+    if not is_decided:
+        return None
+    return registry.jobs.attempts.latest(job.info.name, number)
 
 
 def first_successes(registry: RegistryState, job: JobRecord) -> list[Attempt]:
-    """Return the deciding attempts of those of the first `INSTANCES_SHOWN` that are done."""
+    """Return the deciding attempts of the done instances among the first `INSTANCES_SHOWN`."""
     end = min(job.next, INSTANCES_SHOWN)
     if not job.done:
         return []
     records = registry.jobs.attempts.of(job.info.name)
     states = InstanceStates(registry, job, 0, end)
     found = (records.latest(number) for number in range(end) if states.of(number) == "done")
-    return [each for each in found if each is not None]
+    return [attempt for attempt in found if attempt is not None]
 
 
 def attempt_row(
-    registry: RegistryState, job: JobRecord, each: Attempt, *, is_deciding: bool
+    registry: RegistryState, job: JobRecord, attempt: Attempt, *, is_deciding: bool
 ) -> AttemptRow:
+    is_measured = bool(attempt.cpu_ms or attempt.peak_memory_bytes)
     return AttemptRow(
-        each.number,
-        each.attempt,
-        task_id_of(job.info.name, each.number, each.attempt),
-        is_deciding,
-        each.reason,
-        each.agent_id,
-        each.ended_at_ms - each.run_ms,
-        each.ended_at_ms,
-        each.exit_code,
-        each.signal,
-        each.peak_memory_bytes or None,
-        each.cpu_ms if each.cpu_ms or each.peak_memory_bytes else None,
-        each.message,
-        each.last_error_line,
-        each.is_stored,
-        hostname_of(registry, each.agent_id),
-        each.is_failure,
+        number=attempt.number,
+        attempt=attempt.attempt,
+        task_id=task_id_of(job.info.name, attempt.number, attempt.attempt),
+        is_deciding=is_deciding,
+        reason=attempt.reason,
+        agent_id=attempt.agent_id,
+        started_at_ms=attempt.ended_at_ms - attempt.run_ms,
+        ended_at_ms=attempt.ended_at_ms,
+        exit_code=attempt.exit_code,
+        signal=attempt.signal,
+        peak_memory_bytes=attempt.peak_memory_bytes or None,
+        cpu_ms=attempt.cpu_ms if is_measured else None,
+        message=attempt.message,
+        last_error_line=attempt.last_error_line,
+        is_stored=attempt.is_stored,
+        hostname=hostname_of(registry, attempt.agent_id),
+        is_failure=attempt.is_failure,
     )
 
 
@@ -217,15 +226,28 @@ def locate_outputs(
 def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> OutputLocation:
     state, (attempt, agent_id, is_stored, has_output) = group
     agent = registry.agents.get(agent_id)
-    if agent is None:
-        agent_state = "removed" if agent_id else ""
-        http = ""
+    if agent is not None and agent.state is AgentState.ACTIVE:
+        agent_state = "active"
+    elif agent is not None:
+        agent_state = "unreachable"
+    elif agent_id:
+        agent_state = "removed"
     else:
-        agent_state = "active" if agent.state is AgentState.ACTIVE else "unreachable"
-        http = agent.info.http_address if agent.info.http_port else ""
+        agent_state = ""
+    http = ""
+    if agent is not None and agent.info.http_port:
+        http = agent.info.http_address
     key = registry.access.key_of_agent(agent_id)
     return OutputLocation(
-        state, attempt, agent_id, agent_state, http, is_stored, has_output, numbers, key
+        state=state,
+        attempt=attempt,
+        agent_id=agent_id,
+        agent_state=agent_state,
+        agent_http=http,
+        is_stored=is_stored,
+        has_output=has_output,
+        numbers=numbers,
+        agent_key=key,
     )
 
 
@@ -236,9 +258,9 @@ def locate_attempt(
 
     An attempt that a later one has superseded has the state cancelled.
     """
-    for each in locate_outputs(registry, job, number, number + 1):
-        if each.attempt is not None and attempt in (None, each.attempt):
-            return each
+    for location in locate_outputs(registry, job, number, number + 1):
+        if location.attempt is not None and attempt in (None, location.attempt):
+            return location
     for row in attempt_rows(registry, job, range(number, number + 1)):
         if row.attempt == attempt:
             has_output = row.reason is not EndReason.NEVER_STARTED

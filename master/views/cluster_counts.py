@@ -58,7 +58,9 @@ def total_resources(registry: RegistryState) -> dict[str, int]:
 
 def used_resources(registry: RegistryState) -> dict[str, int]:
     """Return the resources that tasks use on active agents."""
-    absent = (registry.used[each].amounts for each in registry.absent_among(registry.used.keys()))
+    absent = (
+        registry.used[agent_id].amounts for agent_id in registry.absent_among(registry.used.keys())
+    )
     return dict((registry.total_used() - total_scalars(absent)).scalars)
 
 
@@ -68,8 +70,9 @@ def offered_resources(leader: LeaderState) -> dict[str, int]:
 
 def agent_state(agent: AgentRecord) -> str:
     """Return the agent's state, or "draining" for an active agent that is being drained."""
-    is_draining = agent.drain is not None and agent.state is AgentState.ACTIVE
-    return "draining" if is_draining else agent.state.value
+    if agent.drain is not None and agent.state is AgentState.ACTIVE:
+        return "draining"
+    return agent.state.value
 
 
 def agent_state_of(leader: LeaderState | None) -> Callable[[AgentRecord], str]:

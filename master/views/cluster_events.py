@@ -92,13 +92,17 @@ def cluster_events(
         case StartInstances():
             started = [TaskAdded(task) for task in outcome.tasks]
             are_first = started and registry.number_holding_of(JOBS) == len(started)
-            return [FrameworkAdded(JOBS), *started] if are_first else [*started]
+            if are_first:
+                return [FrameworkAdded(JOBS), *started]
+            return [*started]
         case PrefetchInstances():
             return [TaskAdded(task) for task in outcome.tasks]
         case UpdateInstanceStatuses():
             updates = [TaskUpdated(update) for update in outcome.reports]
             are_last = outcome.freed_on and not registry.number_holding_of(JOBS)
-            return [*updates, FrameworkRemoved(JOBS)] if are_last else [*updates]
+            if are_last:
+                return [*updates, FrameworkRemoved(JOBS)]
+            return [*updates]
         case AdmitAgent():
             # The agent's tasks may have been shown as unreachable.
             return _all_updated(registry, command.agent_id, wall_ms)
@@ -108,7 +112,9 @@ def cluster_events(
         case AdmitFramework():
             framework_id = command.framework_id
             is_new = registry.frameworks[framework_id].subscription == 1
-            return [FrameworkAdded(framework_id) if is_new else FrameworkUpdated(framework_id)]
+            if is_new:
+                return [FrameworkAdded(framework_id)]
+            return [FrameworkUpdated(framework_id)]
         case MarkFrameworkDisconnected():
             return [FrameworkUpdated(command.framework_id)]
         case RemoveFramework():

@@ -65,10 +65,10 @@ def framework_details(
         for declined in state.allocator.filters.of(Participant(framework_id, role)).items()
     ]
     return FrameworkDetails(
-        framework_row(state.registry, framework, state.frameworks.stream_of),
-        framework.info.roles,
-        share * 1000 // WHOLE_CLUSTER,
-        [
+        framework=framework_row(state.registry, framework, state.frameworks.stream_of),
+        roles=framework.info.roles,
+        share_milli=share * 1000 // WHOLE_CLUSTER,
+        offers=[
             HeldOffer(
                 offer.agent_id,
                 str(offer.resources),
@@ -76,12 +76,12 @@ def framework_details(
             )
             for offer in offers[:ROWS_MAX]
         ],
-        len(offers),
-        [
+        offers_count=len(offers),
+        filters=[
             HeldOffer(agent_id, str(declined.resources), max(0, declined.until_ms - now_ms))
             for agent_id, declined in filters[:ROWS_MAX]
         ],
-        len(filters),
+        filters_count=len(filters),
     )
 
 
@@ -133,10 +133,10 @@ def volume_rows(registry: RegistryState, agent_id: AgentId) -> list[VolumeRow]:
     }
     return [
         VolumeRow(
-            record.volume.persistence_id,
-            record.volume.role,
-            sizes.get((record.volume.role, record.volume.persistence_id), 0),
-            "removing" if record.is_doomed else "kept",
+            id=record.volume.persistence_id,
+            role=record.volume.role,
+            disk_milli=sizes.get((record.volume.role, record.volume.persistence_id), 0),
+            state="removing" if record.is_doomed else "kept",
         )
         for record in registry.volumes.get(agent_id, ())
     ]

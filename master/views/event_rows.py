@@ -72,24 +72,31 @@ def select_events(
     for number, event in enumerate(events):
         if number % EVENTS_PER_STEP == 0:
             yield
-        index, position = event.index, position + 1 if event.index == index else 0
+        if event.index == index:
+            position += 1
+        else:
+            position = 0
+        index = event.index
         key = (event.framework_id, event.id)
-        its_group = _group_of(event)
+        event_group = _group_of(event)
         if event.subject is Subject.TASK and event.state == LAUNCHED:
             fences[key] = index
-        if subject not in (None, event.subject) or group not in ("", its_group):
+        if subject not in (None, event.subject) or group not in ("", event_group):
             continue
         if wanted and wanted not in _describe(event).lower():
             continue
         fence = fences.get(key, 0)
         listed = ListedEvent(*astuple(event))
-        if not (fold and its_group):
-            rows.append(EventRow(listed, position, fence, its_group))
+        if not (fold and event_group):
+            rows.append(EventRow(listed, position, fence, event_group))
             continue
-        if row := folded.get(its_group):
-            row.event, row.position, row.fence, row.count = listed, position, fence, row.count + 1
+        if row := folded.get(event_group):
+            row.event = listed
+            row.position = position
+            row.fence = fence
+            row.count += 1
         else:
-            row = folded[its_group] = EventRow(listed, position, fence, its_group)
+            row = folded[event_group] = EventRow(listed, position, fence, event_group)
         if event.subject is Subject.JOB:
             row.job_state = event.state
             continue

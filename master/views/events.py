@@ -162,8 +162,10 @@ _At = tuple[int, int]
 def _backoff_events(at: _At, registry: RegistryState, agent_id: AgentId) -> list[LogEvent]:
     """Return an event if the failure of this machine has just made its pool back off."""
     machine = registry.pool_machines.get(agent_id)
-    pool = None if machine is None else registry.pools[machine.pool]
-    if pool is None or pool.failed_at_ms != at[1] or not pool.error.startswith(f"{agent_id}:"):
+    if machine is None:
+        return []
+    pool = registry.pools[machine.pool]
+    if pool.failed_at_ms != at[1] or not pool.error.startswith(f"{agent_id}:"):
         return []
     state = "paused" if pool.is_paused else "backing off"
     return [LogEvent(*at, Subject.POOL, pool.info.name, state, pool.error[:DETAIL_MAX])]
@@ -194,7 +196,9 @@ def _describe_end(update: StatusUpdate) -> str:
         return f"Command exited with status {update.exit_code}"
     if update.reason is not None:
         return update.reason.name.lower().replace("_", " ")
-    return "" if update.signal is None else f"signal {update.signal}"
+    if update.signal is not None:
+        return f"signal {update.signal}"
+    return ""
 
 
 def _killing(at: _At, task: TaskRecord, reason: str) -> LogEvent:
@@ -210,13 +214,16 @@ def _job_event(at: _At, command: SubmitJob | ControlJob | FinishUpdate | RunCron
     if isinstance(command, ControlJob):
         reason = command.reason[:DETAIL_MAX]
         return LogEvent(*at, Subject.JOB, command.job, command.action.value, reason)
-    count = f"{command.info.count} instance{'s' * (command.info.count != 1)}"
+    count = f"{command.info.count} instance"
+    if command.info.count != 1:
+        count += "s"
     return LogEvent(*at, Subject.JOB, command.info.name, "submitted", count)
 
 
 def _admitted(at: _At, agent: AgentRecord) -> LogEvent:
-    more = f", not trusted with {agent.distrusted}" if agent.distrusted else ""
-    detail = f"{agent.info.hostname}{more}"
+    detail = agent.info.hostname
+    if agent.distrusted:
+        detail += f", not trusted with {agent.distrusted}"
     return LogEvent(*at, Subject.AGENT, agent.agent_id, "active", detail[:DETAIL_MAX])
 
 
@@ -232,7 +239,7 @@ def _agent_event(
             detail = ""
         case RecordBrokenGpus():
             state = "GPUs broken" if command.gpus else "GPUs repaired"
-            detail = ",".join(each.gpu for each in command.gpus)
+            detail = ",".join(broken.gpu for broken in command.gpus)
         case ConvertResources():
             state = command.operation.kind.value
             detail = str(command.operation.resources)
@@ -311,7 +318,9 @@ class EventRing:
         """Return the cursor before the last `count` events, or more if they share an entry."""
         if count >= len(self._events):
             return self.complete_after
-        return self._events[-count - 1].index if count else self.newest
+        if not count:
+            return self.newest
+        return self._events[-count - 1].index
 
 
 class ClusterHistory:

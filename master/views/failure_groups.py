@@ -100,52 +100,66 @@ class FailureCounter:
         """Count an attempt. `ending` is the last item of its `Span`."""
         tally = self._by_ending.get(ending)
         if tally is None or (is_deciding and not tally.count):
-            attempt = ending if isinstance(ending, Attempt) else self._records.latest(number)
+            attempt: Attempt | None
+            if isinstance(ending, Attempt):
+                attempt = ending
+            else:
+                attempt = self._records.latest(number)
             assert attempt is not None
             tally = self._by_cause.setdefault(cause_of(attempt), _Tally(attempt))
             self._by_ending[ending] = tally
-            tally.example = tally.example if tally.count else attempt
+            if not tally.count:
+                tally.example = attempt
         if is_deciding or tally.example.is_failure:
             tally.agents[agent_id] += 1
-            tally.count += is_deciding
-            tally.retried += not is_deciding
+            if is_deciding:
+                tally.count += 1
+            else:
+                tally.retried += 1
         if is_deciding and len(tally.numbers) < NUMBERS_SHOWN:
             tally.numbers.append(number)
 
     def groups(self, registry: RegistryState, job: JobRecord) -> list[FailureGroup]:
         """Return the largest groups, largest first."""
-        tallies = [each for each in self._by_cause.values() if each.agents]
-        tallies.sort(key=lambda each: (-each.count, -each.retried))
-        return [_group(registry, job, each) for each in tallies[:GROUPS_MAX]]
+        tallies = [tally for tally in self._by_cause.values() if tally.agents]
+        tallies.sort(key=lambda tally: (-tally.count, -tally.retried))
+        return [_group(registry, job, tally) for tally in tallies[:GROUPS_MAX]]
 
 
 def _group(registry: RegistryState, job: JobRecord, tally: _Tally) -> FailureGroup:
     example = tally.example
-    most = tally.agents.most_common(AGENTS_SHOWN)
+    top_agents = tally.agents.most_common(AGENTS_SHOWN)
     return FailureGroup(
-        tally.count,
-        tally.retried,
-        example.reason,
-        example.exit_code,
-        example.signal,
-        example.message,
-        example.last_error_line,
-        example.number,
-        example.attempt,
-        item_of(job, example.number),
-        tally.numbers,
-        [AgentCount(each, hostname_of(registry, each), count) for each, count in most],
-        len(tally.agents),
+        count=tally.count,
+        retried=tally.retried,
+        reason=example.reason,
+        exit_code=example.exit_code,
+        signal=example.signal,
+        message=example.message,
+        last_error_line=example.last_error_line,
+        number=example.number,
+        attempt=example.attempt,
+        item=item_of(job, example.number),
+        numbers=tally.numbers,
+        agents=[
+            AgentCount(agent_id, hostname_of(registry, agent_id), count)
+            for agent_id, count in top_agents
+        ],
+        agent_count=len(tally.agents),
     )
 
 
 def item_of(job: JobRecord, number: int) -> str:
-    return job.info.items[number] if number < len(job.info.items) else ""
+    if number < len(job.info.items):
+        return job.info.items[number]
+    return ""
 
 
 def hostname_of(registry: RegistryState, agent_id: AgentId) -> str:
     agent = registry.agents.get(agent_id)
-    return "" if agent is None else agent.info.hostname
+    if agent is None:
+        return ""
+    return agent.info.hostname
 
 
 def select_like(

@@ -29,7 +29,9 @@ class FinishedTask(NamedTuple):
     def state(self) -> TaskState:
         if self.attempt.is_success:
             return TaskState.FINISHED
-        return TaskState.FAILED if self.attempt.is_failure else TaskState.KILLED
+        if self.attempt.is_failure:
+            return TaskState.FAILED
+        return TaskState.KILLED
 
     def to_row(self) -> TaskRow:
         job, attempt = self
@@ -57,7 +59,7 @@ def find_finished_task(registry: RegistryState, task_id: str, fence: int) -> Fin
         return None
     if job is None or 0 < fence < job.index:
         return None
-    return next((each for each in seek_tasks(registry, job, task_id) if each.id == task_id), None)
+    return next((task for task in seek_tasks(registry, job, task_id) if task.id == task_id), None)
 
 
 def seek_tasks(
@@ -80,19 +82,28 @@ def seek_tasks(
         return
     records = registry.jobs.attempts.of(job.info.name)
     earlier: dict[int, list[Attempt]] = {}
-    for each in records.earlier:
-        earlier.setdefault(each.number, []).append(each)
+    for attempt in records.earlier:
+        earlier.setdefault(attempt.number, []).append(attempt)
     if first is not None:
-        low, high = (0, first + 1) if reverse else (first, job.next)
-        ranges = [range(max(low, each.start), min(high, each.stop)) for each in ranges]
-    numbers: Iterable[int] = chain(*(map(reversed, ranges[::-1]) if reverse else ranges))
+        if reverse:
+            window = range(first + 1)
+        else:
+            window = range(first, job.next)
+        ranges = [
+            range(max(window.start, part.start), min(window.stop, part.stop)) for part in ranges
+        ]
+    numbers: Iterable[int]
+    if reverse:
+        numbers = chain(*map(reversed, ranges[::-1]))
+    else:
+        numbers = chain(*ranges)
     if state not in (None, TaskState.FINISHED):
         letters = InstanceStates(registry, job, 0, job.next).letters
-        numbers = (each for each in numbers if letters[each] != "d" or each in earlier)
+        numbers = (number for number in numbers if letters[number] != "d" or number in earlier)
     for number in numbers:
         attempts = [*earlier.get(number, ()), *filter(None, [records.latest(number)])]
-        for each in sorted(attempts, key=lambda each: each.attempt, reverse=reverse):
-            yield FinishedTask(job, each)
+        for attempt in sorted(attempts, key=lambda attempt: attempt.attempt, reverse=reverse):
+            yield FinishedTask(job, attempt)
 
 
 def _find_candidates(job: JobRecord, search: str) -> list[range]:
@@ -107,5 +118,9 @@ def _find_candidates(job: JobRecord, search: str) -> list[range]:
     if not size or not re.fullmatch("[0-9]{1,9}", digits):
         return []
     number = int(digits)
-    scales = [1] if dot or not int(digits) else [10**n for n in range(9)]
+    if dot or not number:
+        scales = [1]
+    else:
+        # More digits may follow: "12" also matches 120 to 129, 1200 to 1299, and so on.
+        scales = [10**n for n in range(9)]
     return [range(number * n, min(end, (number + 1) * n)) for n in scales if number * n < end]

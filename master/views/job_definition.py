@@ -23,12 +23,25 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
     scale = job.info.scale
     amounts = {name: milli / 1000 for name, milli in task.resources.amounts.scalars}
     cpus, memory, gpus = (amounts.pop(name, 0) for name in ("cpus", "mem", "gpus"))
-    image, mappings = (
-        (task.container.image, task.container.port_mappings) if task.container else (None, ())
-    )
-    grace_ms = None if task.kill_grace_ms == KILL_GRACE_S * 1000 else task.kill_grace_ms
+    image = task.container.image if task.container else None
+    mappings = task.container.port_mappings if task.container else ()
+    grace_ms = None
+    if task.kill_grace_ms != KILL_GRACE_S * 1000:
+        grace_ms = task.kill_grace_ms
+    command_fields: dict[str, Any] = {}
+    if may_read_output:
+        command_fields = _describe_command(info)
+    volumes: list[str] = []
+    if image:
+        for volume in image.volumes:
+            suffix = ":ro" if volume.read_only else ""
+            volumes.append(f"{volume.host_path}:{volume.container_path}{suffix}")
+    dependencies: list[str] = []
+    for dependency in info.after:
+        suffix = ":any" if dependency.may_fail else ""
+        dependencies.append(dependency.job + suffix)
     fields = {
-        **(_describe_command(info) if may_read_output else {}),
+        **command_fields,
         "image": image and image.name,
         "user": task.command.user,
         "role": info.role,
@@ -38,12 +51,12 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         "oom_policy": info.oom_policy is not OomPolicy.KILL and info.oom_policy,
         "gpus": round(gpus),
         "resources": amounts,
-        "ports": info.ports - sum(not each.host_port for each in mappings),
-        "publish": [f"{e.host_port or ''}:{e.container_port}".lstrip(":") for e in mappings],
-        "volumes": [
-            f"{each.host_path}:{each.container_path}{':ro' * each.read_only}"
-            for each in (image.volumes if image else ())
+        "ports": info.ports - sum(1 for mapping in mappings if not mapping.host_port),
+        "publish": [
+            f"{mapping.host_port or ''}:{mapping.container_port}".lstrip(":")
+            for mapping in mappings
         ],
+        "volumes": volumes,
         "count": info.count,
         "calls": info.calls,
         "max_parallel": info.max_parallel < info.count and info.max_parallel,
@@ -61,14 +74,17 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         "priority": info.priority,
         "strategy": info.strategy,
         "constraints": list(map(str, info.constraints)),
-        "after": [each.job + ":any" * each.may_fail for each in info.after],
+        "after": dependencies,
         "input_from": info.input_from,
         "outputs": may_read_output and info.outputs,
         "results": info.store,
         "labels": dict(task.labels),
     }
-    limits = {"max_failed": info.max_failed} if info.max_failed < COUNT_MAX else {}
-    return {name: value for name, value in fields.items() if value} | limits
+    definition: dict[str, Any] = {name: value for name, value in fields.items() if value}
+    # This field bypasses the filter above, because 0 is a limit too.
+    if info.max_failed < COUNT_MAX:
+        definition["max_failed"] = info.max_failed
+    return definition
 
 
 def _describe_command(info: JobInfo) -> dict[str, Any]:
@@ -76,10 +92,10 @@ def _describe_command(info: JobInfo) -> dict[str, Any]:
     check = info.template.health_check
     probe = check and check.check.probe
     health = probe and {"http": probe.path, "command": probe.command and probe.command.value}
+    command_key = "command" if command.value else "args"
+    command_line = command.value if command.shell else list(command.arguments)
     return {
-        "command" if command.value else "args": command.value
-        if command.shell
-        else list(command.arguments),
+        command_key: command_line,
         "cwd": info.cwd,
         "env": sorted(name for name, _ in command.environment),
         "secrets": [
@@ -87,5 +103,5 @@ def _describe_command(info: JobInfo) -> dict[str, Any]:
             for use in info.secrets
         ],
         "items": [item[:CHARS_MAX] for item in info.items[:ITEMS_SHOWN]],
-        "health": health and ({key: each for key, each in health.items() if each} or "tcp"),
+        "health": health and ({key: value for key, value in health.items() if value} or "tcp"),
     }

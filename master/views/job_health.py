@@ -107,6 +107,9 @@ def _find_failed_runs(
     failed = list(takewhile(lambda run: run.failed, decided))
     if not failed:
         return None
-    count = "the last run" if len(failed) == 1 else f"the last {len(failed)} runs"
+    if len(failed) == 1:
+        count = "the last run"
+    else:
+        count = f"the last {len(failed)} runs"
     reason = f"{count} failed; {failed[0].info.name}: {failed[0].failures[-1].message}"
     return FailingJob(job.info.name, job.owner, FailureKind.CRON, reason, failed[0].info.name)

@@ -189,8 +189,10 @@ class _Totals:
         self.shortest_ms = min(self.shortest_ms, *times)
         if len(self.slowest) < STRAGGLERS_MAX or max(times) > self.slowest[0][0]:
             for span in (s for s in decided if s[7] is None):
-                push = heappush if len(self.slowest) < STRAGGLERS_MAX else heappushpop
-                push(self.slowest, (span[4], *span[:3]))
+                if len(self.slowest) < STRAGGLERS_MAX:
+                    heappush(self.slowest, (span[4], *span[:3]))
+                else:
+                    heappushpop(self.slowest, (span[4], *span[:3]))
 
 
 def report_job(
@@ -210,39 +212,55 @@ def report_job(
     running: list[TaskRecord] = []
     for number, instance in instances:
         task = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
-        running += [task] if task is not None and letters[number] == "r" else []
+        if task is not None and letters[number] == "r":
+            running.append(task)
         yield
     totals = _Totals()
     failures = FailureCounter(records)
     stride = -(-max(1, job.done) // SAMPLES_MAX)
     if earlier := list(map(span_of, records.earlier)):
         totals.add(earlier, (), stride)
-    for span in (each for each in earlier if each[7] is not None):
-        failures.add(span[0], span[2], span[7], is_deciding=False)
+    for number, _, agent_id, _, _, _, _, ending in earlier:
+        if ending is not None:
+            failures.add(number, agent_id, ending, is_deciding=False)
     for spans in records.spans():
         if spans:
             totals.add(spans, [s for s in spans if letters[s[0]] in "df"], stride)
-        for span in [each for each in spans if each[7] is not None]:
-            failures.add(span[0], span[2], span[7], is_deciding=letters[span[0]] == "f")
+        for number, _, agent_id, _, _, _, _, ending in spans:
+            if ending is not None:
+                failures.add(number, agent_id, ending, is_deciding=letters[number] == "f")
         yield
     groups = failures.groups(registry, job)
     ages = [max(0, now_ms - started_at_ms(task)) for task in running]
     yield
+    if job.info.is_service:
+        grid_letters = letters[: job.info.count]
+    else:
+        grid_letters = letters
     return JobReport(
-        now_ms,
-        groups,
-        _describe_durations(registry, totals, list(zip(ages, running, strict=True))),
-        _describe_timing(job, totals, ages, letters.count("w"), calls, now_ms),
-        _describe_sizing(job, totals, groups),
-        _build_grid(letters[: job.info.count] if job.info.is_service else letters),
+        at_ms=now_ms,
+        failure_groups=groups,
+        durations=_describe_durations(registry, totals, list(zip(ages, running, strict=True))),
+        timing=_describe_timing(
+            job=job,
+            totals=totals,
+            ages_ms=ages,
+            waiting=letters.count("w"),
+            calls=calls,
+            now_ms=now_ms,
+        ),
+        sizing=_describe_sizing(job, totals, groups),
+        grid=_build_grid(grid_letters),
     )
 
 
 def started_at_ms(task: TaskRecord) -> int:
     """Return when a task was first reported as running, or else when it was launched."""
-    times = (each.timestamp_ms for each in task.statuses if each.state is TaskState.RUNNING)
-    is_checked = task.info.health_check is not None  # Then each result is a newer report.
-    return task.launched_at_ms if is_checked else max(task.launched_at_ms, next(times, 0))
+    if task.info.health_check is not None:
+        # Each result of the check is a newer report, so the reports do not show the start.
+        return task.launched_at_ms
+    times = (status.timestamp_ms for status in task.statuses if status.state is TaskState.RUNNING)
+    return max(task.launched_at_ms, next(times, 0))
 
 
 def _describe_durations(
@@ -256,19 +274,35 @@ def _describe_durations(
     longest = round(max(totals.slowest)[0])
     width = max(1, -(-(longest + 1 - shortest) // BINS))
     bounds = list(range(shortest, longest + width + 1, width))
-    ranks = [round(bisect_left(sample, each - 0.5) * totals.done / len(sample)) for each in bounds]
-    slowest = [(*each, False) for each in totals.slowest]
-    for age_ms, task in nlargest(STRAGGLERS_MAX, running, key=lambda each: each[0]):
+    ranks = [
+        round(bisect_left(sample, bound - 0.5) * totals.done / len(sample)) for bound in bounds
+    ]
+    slowest = [(*finished, False) for finished in totals.slowest]
+    for age_ms, task in nlargest(STRAGGLERS_MAX, running, key=lambda pair: pair[0]):
         instance = task.instance_id
         slowest.append((age_ms, instance.number, instance.attempt, task.agent_id, True))
     stragglers = [
-        Straggler(number, attempt, agent, hostname_of(registry, agent), round(run_ms), is_running)
+        Straggler(
+            number=number,
+            attempt=attempt,
+            agent_id=agent,
+            hostname=hostname_of(registry, agent),
+            run_ms=round(run_ms),
+            is_running=is_running,
+        )
         for run_ms, number, attempt, agent, is_running in nlargest(STRAGGLERS_MAX, slowest)
         if run_ms >= max(2 * median, median + 1_000)
     ]
     bins = [high - low for low, high in pairwise(ranks)]
     return Durations(
-        totals.done, shortest, round(median), round(p95), longest, bounds, bins, stragglers
+        count=totals.done,
+        min_ms=shortest,
+        median_ms=round(median),
+        p95_ms=round(p95),
+        max_ms=longest,
+        bounds_ms=bounds,
+        bins=bins,
+        stragglers=stragglers,
     )
 
 
@@ -286,7 +320,10 @@ def _describe_timing(
     left_ms = None
     if calls is not None:
         finished = calls.done + calls.failed
-        rate = finished / max(1, end_ms - first_ms) if finished else None
+        if finished:
+            rate = finished / max(1, end_ms - first_ms)
+        else:
+            rate = None
         left_ms = rate and max(0, job.info.calls - finished) / rate
     elif rate is not None:
         left_ms = _estimate_left_ms(totals, rate, ages_ms, waiting, now_ms)
@@ -294,10 +331,10 @@ def _describe_timing(
     if job.ended_at_ms or job.cancelled or job.held or job.info.is_service or is_stalled:
         left_ms = None
     return Timing(
-        max(0, round(first_ms) - job.submitted_at_ms),
-        max(0, end_ms - job.submitted_at_ms),
-        rate and float(f"{rate * 1000:.3g}"),
-        None if left_ms is None else round(left_ms),
+        queued_ms=max(0, round(first_ms) - job.submitted_at_ms),
+        elapsed_ms=max(0, end_ms - job.submitted_at_ms),
+        per_second=rate and float(f"{rate * 1000:.3g}"),
+        left_ms=None if left_ms is None else round(left_ms),
     )
 
 
@@ -328,21 +365,27 @@ def _estimate_left_ms(
         return max(0, (waiting + len(ages_ms)) / rate - since_ms)
     free_at_ms = sorted(max(0, mean_ms - age_ms) for age_ms in ages_ms)
     rounds, extra = divmod(waiting, len(ages_ms))
-    return rounds * mean_ms + (free_at_ms[extra - 1] + mean_ms if extra else free_at_ms[-1])
+    if extra:
+        last_round_ms = free_at_ms[extra - 1] + mean_ms
+    else:
+        last_round_ms = free_at_ms[-1]
+    return rounds * mean_ms + last_round_ms
 
 
 def _describe_sizing(job: JobRecord, totals: _Totals, groups: Sequence[FailureGroup]) -> Sizing:
     amounts = job.info.template.resources.amounts
     cpus = amounts.scalar_milli("cpus") / 1000
     memory_mib = amounts.scalar_milli("mem") / 1000
-    used = round(totals.cpu_ms / totals.measured_ms, 2) if totals.measured_ms else None
+    used: float | None = None
+    if totals.measured_ms:
+        used = round(totals.cpu_ms / totals.measured_ms, 2)
     peak_mib = totals.peak_bytes / _MIB
     hints = list[str]()
     enough = _round_up_mib(1.25 * peak_mib)
     compared = (
         f"requested {_format_mib(memory_mib)} of memory, used at most {_format_mib(peak_mib)}"
     )
-    if any(each.reason is EndReason.OUT_OF_MEMORY for each in groups):
+    if any(group.reason is EndReason.OUT_OF_MEMORY for group in groups):
         more = _round_up_mib(2 * max(peak_mib, memory_mib))
         hints.append(f"attempts were killed for lack of memory; try --memory {more}")
     elif totals.done and peak_mib and 1.25 * peak_mib + 128 <= memory_mib >= 2 * peak_mib:
@@ -351,8 +394,9 @@ def _describe_sizing(job: JobRecord, totals: _Totals, groups: Sequence[FailureGr
         hints.append(f"{compared}; reserve it with --memory {enough}")
     # Starting a process dominates the CPU time of very short attempts.
     if used is not None and totals.done and totals.decided_ms >= SLOT_MODEL_MS * totals.decided:
-        compared = f"requested {cpus:g} CPU{'s' * (cpus != 1)}, used {used:g} on average"
-        fitting = math.ceil(used - 0.1) if used > 0.6 else max(1, math.ceil(used * 12.5)) / 10
+        unit = "CPU" if cpus == 1 else "CPUs"
+        compared = f"requested {cpus:g} {unit}, used {used:g} on average"
+        fitting = _round_up_cpus(used)
         if cpus >= 0.5 and fitting <= cpus / 2:
             hints.append(f"{compared}; --cpus {fitting:g} would be enough")
         elif used > max(1.5 * cpus, cpus + 0.3):
@@ -360,15 +404,26 @@ def _describe_sizing(job: JobRecord, totals: _Totals, groups: Sequence[FailureGr
     return Sizing(cpus, used, round(memory_mib * _MIB), round(totals.peak_bytes) or None, hints)
 
 
+def _round_up_cpus(used: float) -> float:
+    """Return a value for `--cpus`: whole CPUs, or for light use tenths with 25% to spare."""
+    if used > 0.6:
+        return math.ceil(used - 0.1)
+    return max(1, math.ceil(used * 12.5)) / 10
+
+
 def _format_mib(mib: float) -> str:
-    return f"{mib / 1024:.1f} GiB".replace(".0", "") if mib >= 1024 else f"{max(1, round(mib))} MiB"
+    if mib >= 1024:
+        return f"{mib / 1024:.1f} GiB".replace(".0", "")
+    return f"{max(1, round(mib))} MiB"
 
 
 def _round_up_mib(mib: float) -> str:
     """Return a size for `--memory`, in steps of an eighth of the next power of two."""
     step = max(32, 2 ** math.ceil(math.log2(max(1, mib))) // 8)
     rounded = math.ceil(mib / step) * step
-    return f"{rounded}M" if rounded % 1024 else f"{rounded // 1024}G"
+    if rounded % 1024:
+        return f"{rounded}M"
+    return f"{rounded // 1024}G"
 
 
 def _build_grid(letters: str) -> Grid:
@@ -376,4 +431,6 @@ def _build_grid(letters: str) -> Grid:
     if per_cell == 1:
         return Grid(1, letters)
     parts = (letters[begin : begin + per_cell] for begin in range(0, len(letters), per_cell))
-    return Grid(per_cell, "".join(next(each for each in "frwcd" if each in part) for part in parts))
+    # A cell shows the first of failed, running, waiting, cancelled and done that it contains.
+    cells = (next(letter for letter in "frwcd" if letter in part) for part in parts)
+    return Grid(per_cell, "".join(cells))

@@ -1,7 +1,6 @@
 """Views of jobs: the rows of listings, details, explanations and warnings."""
 
 import dataclasses
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -16,7 +15,6 @@ from trimast.master.leader.jobs.explanations import (
     explain_cron_job,
     explain_too_few_agents,
     explain_unschedulable,
-    format_clock,
 )
 from trimast.master.leader.jobs.feasibility import (
     Obstacle,
@@ -35,7 +33,6 @@ from trimast.master.registry.jobs.attempts import Attempt
 from trimast.master.registry.jobs.dependencies import pending_dependencies
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.reports import is_awaited
-from trimast.master.registry.ownership import owner_of_framework, owner_of_job
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import (
@@ -50,13 +47,13 @@ from trimast.master.views.failure_groups import hostname_of, item_of
 from trimast.master.views.job_health import find_failure
 from trimast.master.views.job_report import started_at_ms
 from trimast.master.views.pools import can_pools_run, explain_pools
+from trimast.master.views.resource_holders import holder_of
 from trimast.master.views.rollouts import Rollout, describe_rollout
 from trimast.master.views.service_addresses import InstanceAddress, address_of, serving_task
-from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, ports_of, task_id_of
-from trimast.model.resources import Resources, milli_text
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, JobInfo, ports_of, task_id_of
+from trimast.model.resources import milli_text
 from trimast.model.status import FailureKind
-from trimast.model.task import TaskInfo
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,8 +228,11 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
 def _describe_state(registry: RegistryState, job: JobRecord) -> str:
     failure = find_failure(registry, job, now_ms=None)
     cron = job.info.cron
-    schedule = "" if cron is None else f"runs at {cron.schedule} ({cron.time_zone})"
-    reasons = (schedule, "" if failure is None else failure.reason)
+    reasons: list[str] = []
+    if cron is not None:
+        reasons.append(f"runs at {cron.schedule} ({cron.time_zone})")
+    if failure is not None:
+        reasons.append(failure.reason)
     return job.cancelled or job.held or "; ".join(filter(None, reasons))
 
 
@@ -243,8 +243,8 @@ def _number_healthy(registry: RegistryState, job: JobRecord) -> int:
 
 def _number_outdated(registry: RegistryState, job: JobRecord) -> int:
     instances = registry.jobs.instances.get(job.info.name, {}).values()
-    running = (each for each in instances if each.is_running or each.outgoing)
-    return sum((each.outgoing or each).version != job.version for each in running)
+    running = (instance for instance in instances if instance.is_running or instance.outgoing)
+    return sum((instance.outgoing or instance).version != job.version for instance in running)
 
 
 def open_instances(
@@ -262,11 +262,9 @@ def open_instances(
     if only in found:
         return [_open_row(registry, job, only, found[only])]
     is_new = bool(job.unstarted) and job.is_unstarted(only) and not job.cancelled
-    return (
-        [InstanceRow(only, TaskId(""), "waiting", AgentId(""), item=item_of(job, only))]
-        if is_new
-        else []
-    )
+    if not is_new:
+        return []
+    return [InstanceRow(only, TaskId(""), "waiting", AgentId(""), item=item_of(job, only))]
 
 
 def instance_row(registry: RegistryState, job: JobRecord, number: int) -> InstanceRow:
@@ -280,18 +278,18 @@ def instance_row(registry: RegistryState, job: JobRecord, number: int) -> Instan
         state = "cancelled"
     exit_code = 0 if state == "done" else None
     item = item_of(job, number)
-    return InstanceRow(number, TaskId(""), state, AgentId(""), "", exit_code, item=item)
+    return InstanceRow(number, TaskId(""), state, AgentId(""), exit_code=exit_code, item=item)
 
 
 def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> InstanceRow:
     return InstanceRow(
-        attempt.number,
-        task_id_of(job.info.name, attempt.number, attempt.attempt),
-        "done" if attempt.is_success else "failed",
-        attempt.agent_id,
-        "" if attempt.is_success else attempt.message,
-        attempt.shell_status,
-        _http_of(registry, attempt.agent_id),
+        number=attempt.number,
+        task_id=task_id_of(job.info.name, attempt.number, attempt.attempt),
+        state="done" if attempt.is_success else "failed",
+        agent_id=attempt.agent_id,
+        message="" if attempt.is_success else attempt.message,
+        exit_code=attempt.shell_status,
+        agent_http=_http_of(registry, attempt.agent_id),
         agent_key=registry.access.key_of_agent(attempt.agent_id),
         last_error_line=attempt.last_error_line,
         hostname=hostname_of(registry, attempt.agent_id),
@@ -306,9 +304,12 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
 def count_calls(state: LeaderState | None, job: JobRecord) -> Calls | None:
     if not job.info.calls:
         return None
-    samples = () if state is None else samples_of(state, job.info.name)
-    counts = [job.calls, *(each.calls for each in samples)]
-    return Calls(job.info.calls, sum(e.done for e in counts), sum(e.failed for e in counts))
+    counts = [job.calls]
+    if state is not None:
+        counts.extend(sample.calls for sample in samples_of(state, job.info.name))
+    done = sum(calls.done for calls in counts)
+    failed = sum(calls.failed for calls in counts)
+    return Calls(job.info.calls, done, failed)
 
 
 @dataclass(frozen=True, slots=True)
@@ -332,8 +333,11 @@ def _describe_schedule(state: LeaderState, job: JobRecord) -> Schedule | None:
     if job.schedule is None:
         return None
     runs = filter(None, map(state.registry.jobs.find, reversed(job.schedule.runs)))
+    next_run_ms: int | None = None
+    if not job.held and not job.cancelled:
+        next_run_ms = state.jobs.next_run_ms.get(job.info.name) or None
     return Schedule(
-        None if job.held or job.cancelled else state.jobs.next_run_ms.get(job.info.name) or None,
+        next_run_ms,
         [job_row(state.registry, run, state) for run in runs],
         job.schedule.skip_reason,
         job.schedule.skipped_ms or None,
@@ -385,20 +389,25 @@ def job_details(
     """
     registry = state.registry
     failures = job.failures
-    successes = first_successes(registry, job) if only is None else []
-    if only is not None:
+    if only is None:
+        successes = first_successes(registry, job)
+    else:
         decided = tuple(filter(None, [deciding_attempt(registry, job, only)]))
-        failures = tuple(each for each in decided if not each.is_success)
-        successes = [each for each in decided if each.is_success]
-    number = 0 if job.info.count == 1 and only is None else only
-    attempts = [] if number is None else attempt_rows(registry, job, range(number, number + 1))
+        failures = tuple(attempt for attempt in decided if not attempt.is_success)
+        successes = [attempt for attempt in decided if attempt.is_success]
+    number = only
+    if job.info.count == 1 and only is None:
+        number = 0
+    attempts: Iterable[AttemptRow] = []
+    if number is not None:
+        attempts = attempt_rows(registry, job, range(number, number + 1))
     return dataclasses.replace(
         brief_details(state, job, now_ms),
         instances=open_instances(registry, job, only),
-        failures=[_decided_row(registry, job, each) for each in failures],
-        successes=[_decided_row(registry, job, each) for each in successes],
+        failures=[_decided_row(registry, job, attempt) for attempt in failures],
+        successes=[_decided_row(registry, job, attempt) for attempt in successes],
         attempts=list(attempts),
-        addresses=[each.first for each in addresses if only in (None, each.number)],
+        addresses=[address.first for address in addresses if only in (None, address.number)],
     )
 
 
@@ -432,7 +441,16 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
         retrying = len(jobs.waiting.get(name, ()))
         running = jobs.number_running(name)
         queue = _queue_before(state, job)
-        lines = list(explain(job, running, retrying, rooms, queue, partial(holder_of, state)))
+        lines = list(
+            explain(
+                job=job,
+                running=running,
+                retrying=retrying,
+                rooms=rooms,
+                queue=queue,
+                holder_of=partial(holder_of, state),
+            )
+        )
     if surging := len(jobs.surging.get(name, ())):
         lines.append(
             f"  {surging} of the old instances keep running until their replacements are up"
@@ -442,8 +460,9 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
         lines.append("  " + ": ".join(filter(None, (bounds, history.summary))))
     failure = find_failure(state.registry, job, now_ms=None)
     if failure is not None and failure.kind is not FailureKind.UPDATE:  # `explain` covers updates.
-        shown = failure if with_messages else failure.without_message()
-        lines.insert(1, f"  {shown.reason}")
+        if not with_messages:
+            failure = failure.without_message()
+        lines.insert(1, f"  {failure.reason}")
     return lines
 
 
@@ -459,15 +478,20 @@ def warnings_about(state: LeaderState, name: JobName) -> list[str]:
             # An agent that is away at the moment may be able to run it.
             rooms = _all_rooms(state, job.info)
             lines = explain_unschedulable(job.info, rooms)
-            return [*lines, *explain_pools(state, job.info)] if lines or not rooms else []
+            if lines or not rooms:
+                return [*lines, *explain_pools(state, job.info)]
+            return []
         case _:
             return _warn_about_replicas(state, job.info)
 
 
 def _warn_about_replicas(state: LeaderState, job: JobInfo) -> list[str]:
     """Explain why a service can never run all of its instances at the same time."""
+    if not job.is_service:
+        return []
+    # A gang needs room for all of its instances at once, which is the question here.
     whole = replace(job, is_gang=True)
-    obstacle = find_lasting_obstacle(Snapshot(state, whole)) if job.is_service else None
+    obstacle = find_lasting_obstacle(Snapshot(state, whole))
     if obstacle is Obstacle.QUOTA_TOO_SMALL:
         return [f"not all instances can run: {line}" for line in _explain_quotas(state, whole)]
     if obstacle is Obstacle.NO_AGENT and not can_pools_run(state, job, job.count):
@@ -511,19 +535,27 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         and (-other.info.priority, other.index) < (-job.info.priority, job.index)
     ]
     reservation = state.jobs.reservations.by_job.get(job.info.name)
+    reserved_agents: tuple[AgentId, ...] = ()
+    if reservation is not None:
+        reserved_agents = tuple(sorted(reservation.agents))
+    wake_at_ms: int | None = None
+    if job.info.name not in state.jobs.queue:
+        wake_at_ms = state.jobs.wake_at_ms.get(job.info.name)
+    avoided_agents, avoided_until_ms = _avoided_agents(state, job)
     return Queue(
-        len(ahead),
-        sum(other.unstarted for other in ahead),
-        tuple(pending_dependencies(jobs, job)),
-        () if reservation is None else tuple(sorted(reservation.agents)),
-        None if job.info.name in state.jobs.queue else state.jobs.wake_at_ms.get(job.info.name),
-        job.info.name in state.jobs.without_room,
-        state.registry.number_unreachable(job.info.name),
-        _replaced_at_ms(state, job),
-        tuple(_explain_quotas(state, job.info)),
-        number_to_restart(state, job),
-        len(jobs.prefetched.get(job.info.name, ())),
-        *_avoided_agents(state, job),
+        jobs_ahead=len(ahead),
+        instances_ahead=sum(other.unstarted for other in ahead),
+        waits_for=tuple(pending_dependencies(jobs, job)),
+        reserved=reserved_agents,
+        next_try_ms=wake_at_ms,
+        update_waits=job.info.name in state.jobs.without_room,
+        unreachable=state.registry.number_unreachable(job.info.name),
+        replaced_at_ms=_replaced_at_ms(state, job),
+        limits=tuple(_explain_quotas(state, job.info)),
+        to_restart=number_to_restart(state, job),
+        prefetched=len(jobs.prefetched.get(job.info.name, ())),
+        avoided=avoided_agents,
+        avoided_until_ms=avoided_until_ms,
         is_braked=_is_braked(state, job),
         pools=tuple(explain_pools(state, job.info)),
         can_grow=can_pools_run(state, job.info, job.info.min_started),
@@ -531,14 +563,15 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
 
 
 def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[AgentId], int]:
-    """Return the agents that all waiting instances avoid, and when the first of them gives in."""
+    """Return the agents that all waiting instances avoid, and when the first avoidance expires."""
     jobs = state.registry.jobs
     name = job.info.name
     waiting = [jobs.instances[name][n] for n in islice(jobs.waiting.get(name, ()), WAITING_CHECKED)]
-    until_ms = min((avoids_until_ms(state, job.info, each) for each in waiting), default=0)
+    until_ms = min((avoids_until_ms(state, job.info, instance) for instance in waiting), default=0)
     if job.unstarted or job.info.is_gang or not until_ms:
         return frozenset(), 0
-    return frozenset(waiting[0].avoid).intersection(*(each.avoid for each in waiting)), until_ms
+    avoided = frozenset(waiting[0].avoid).intersection(*(instance.avoid for instance in waiting))
+    return avoided, until_ms
 
 
 def _is_braked(state: LeaderState, job: JobRecord) -> bool:
@@ -587,7 +620,10 @@ def _open_row(
             item=item_of(job, number),
             failures=instance.failures,
         )
-    state = "stopping" if instance.stopping else str(registry.state_of(task)).lower()
+    if instance.stopping:
+        state = "stopping"
+    else:
+        state = str(registry.state_of(task)).lower()
     if state == "running" and task.info.health_check is not None:
         state = _health_of(task)
     message = task.latest.message if task.latest is not None else ""
@@ -616,8 +652,11 @@ def _open_row(
 
 def _health_of(task: TaskRecord) -> str:
     """Return the task's health. It counts as starting until its first check has a result."""
-    healthy = None if task.latest is None else task.latest.healthy
-    return {None: "starting", True: "running", False: "unhealthy"}[healthy]
+    if task.latest is None or task.latest.healthy is None:
+        return "starting"
+    if task.latest.healthy:
+        return "running"
+    return "unhealthy"
 
 
 def _http_of(registry: RegistryState, agent_id: AgentId) -> str:
@@ -625,47 +664,3 @@ def _http_of(registry: RegistryState, agent_id: AgentId) -> str:
     if agent is None or not agent.info.http_port:
         return ""
     return agent.info.http_address
-
-
-def holder_of(state: LeaderState, agent_id: AgentId, resource: str) -> str:
-    """Describe the largest holder of a resource on an agent, or return "" if there is none.
-
-    The description names the framework or job, its owner, and since when it holds the resource.
-    """
-    held: Counter[str] = Counter()
-    since_ms: dict[str, int] = {}
-
-    def add(holder: str, resources: Resources, from_ms: int) -> None:
-        if milli := resources.amounts.scalar_milli(resource):
-            held[holder] += milli
-            since_ms[holder] = min(from_ms, since_ms.get(holder, from_ms))
-
-    for opened in state.ledger.opened_on(agent_id):
-        name = _describe_framework(state.registry, opened.offer.framework_id)
-        add(f"offered to {name}", opened.offer.resources, state.wall_ms(opened.made_ms))
-    for task in state.registry.tasks_of_agent(agent_id):
-        if not task.state.is_terminal:
-            name = _describe_task_owner(state.registry, task.framework_id, task.info)
-            add(f"used by {name}", task.info.resources, task.launched_at_ms)
-    if not held:
-        return ""
-    [(largest, _)] = held.most_common(1)
-    others = f", and {len(held) - 1} more" if len(held) > 1 else ""
-    return f"{largest} since {format_clock(since_ms[largest])}{others}"
-
-
-def _describe_task_owner(registry: RegistryState, framework_id: FrameworkId, task: TaskInfo) -> str:
-    if framework_id != JOBS:
-        return _describe_framework(registry, framework_id)
-    job = InstanceId.parse(task.task_id).job
-    return f"job {job}{_owner_suffix(owner_of_job(registry, job))}"
-
-
-def _describe_framework(registry: RegistryState, framework_id: FrameworkId) -> str:
-    known = registry.frameworks.get(framework_id)
-    name = framework_id if known is None else f"{known.info.name} ({framework_id})"
-    return f"framework {name}{_owner_suffix(owner_of_framework(registry, framework_id))}"
-
-
-def _owner_suffix(owner: str) -> str:
-    return f" of {owner}" if owner else ""

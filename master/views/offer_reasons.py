@@ -66,7 +66,9 @@ def _verdict_for(
     free = offerable(state, agent_id)
     if not is_worth_offering(free):
         is_reserved = is_worth_offering(usable_free(state, agent_id))
-        return Verdict.RESERVED_FOR_JOB if is_reserved else Verdict.FULL
+        if is_reserved:
+            return Verdict.RESERVED_FOR_JOB
+        return Verdict.FULL
     visible = visible_to(free, participant.role)
     if not is_worth_offering(visible):
         return Verdict.RESERVED
@@ -79,8 +81,12 @@ def _verdict_for(
         if was_ignored:
             return Verdict.IGNORED
         has_declined = agent_id in allocator.filters.of(participant)
-        return Verdict.DECLINED if has_declined else Verdict.SHARED
-    return Verdict.OPEN if allocator.pacer.allows(participant, agent_id) else Verdict.PACED
+        if has_declined:
+            return Verdict.DECLINED
+        return Verdict.SHARED
+    if not allocator.pacer.allows(participant, agent_id):
+        return Verdict.PACED
+    return Verdict.OPEN
 
 
 def reasons(
@@ -94,12 +100,16 @@ def reasons(
     """
     if framework_id not in state.frameworks.stream_of:
         due_ms = state.frameworks.removed_at_ms.get(framework_id)
-        left_ms = (due_ms or 0) - state.listening_ms(now_ms)
-        end = "" if due_ms is None else f" until it is removed in {_seconds(left_ms)}"
+        end = ""
+        if due_ms is not None:
+            left_ms = due_ms - state.listening_ms(now_ms)
+            end = f" until it is removed in {_seconds(left_ms)}"
         return [f"It is not connected, so it gets no offers. Its tasks continue{end}."]
     if not state.registry.frameworks[framework_id].info.roles:
         return ["It has no role, and gets no offers until it names one."]
-    if not any(each.framework_id == framework_id for each in state.allocator.order.wanting):
+    if not any(
+        participant.framework_id == framework_id for participant in state.allocator.order.wanting
+    ):
         return ["It has suppressed offers, and gets none until it revives them."]
     if not agents:
         return ["There are no agents."]

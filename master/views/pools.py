@@ -65,35 +65,47 @@ class PoolRow:
 
 def pool_row(pool: PoolRecord, machines: list[PoolMachine], state: LeaderState | None) -> PoolRow:
     info = pool.info
-    status = "paused" if pool.is_paused else "backing_off" if pool.failures else "ready"
+    if state is not None and state.registry.restore.is_held:
+        status = "held"
+    elif pool.is_paused:
+        status = "paused"
+    elif pool.failures:
+        status = "backing_off"
+    else:
+        status = "ready"
     return PoolRow(
-        info.name,
-        "held" if state is not None and state.registry.restore.is_held else status,
-        pool.error,
-        info.hook,
-        str(info.resources),
-        format_attributes(info.attributes),
-        info.min,
-        info.max,
-        duration_text(info.delay_ms),
-        duration_text(info.idle_ms),
-        duration_text(info.boot_timeout_ms),
-        duration_text(info.hook_timeout_ms),
-        duration_text(info.keep_results_ms),
-        [name for name, _ in info.env],
-        [_machine_row(each, state) for each in machines if each.pool == info.name],
+        name=info.name,
+        state=status,
+        error=pool.error,
+        hook=info.hook,
+        resources=str(info.resources),
+        attributes=format_attributes(info.attributes),
+        min=info.min,
+        max=info.max,
+        delay=duration_text(info.delay_ms),
+        idle=duration_text(info.idle_ms),
+        boot_timeout=duration_text(info.boot_timeout_ms),
+        hook_timeout=duration_text(info.hook_timeout_ms),
+        keep_results=duration_text(info.keep_results_ms),
+        env=[name for name, _ in info.env],
+        machines=[
+            _machine_row(machine, state) for machine in machines if machine.pool == info.name
+        ],
     )
 
 
 def _machine_row(machine: PoolMachine, state: LeaderState | None) -> MachineRow:
-    jobs = [] if state is None else find_kept_results(state, machine)
-    detail = f"kept for the only copy of results of {list_jobs(jobs)}" if jobs else machine.reason
+    detail = machine.reason
+    if state is not None and (jobs := find_kept_results(state, machine)):
+        detail = f"kept for the only copy of results of {list_jobs(jobs)}"
     return MachineRow(machine.id, machine.stage, machine.changed_at_ms, detail)
 
 
 def find_kept_results(state: LeaderState, machine: PoolMachine) -> list[str]:
     """Return the jobs whose results keep an idle machine from being released."""
-    return [] if machine.stage.is_leaving else state.pools.kept.get(machine.id, ([], 0))[0]
+    if machine.stage.is_leaving:
+        return []
+    return state.pools.kept.get(machine.id, ([], 0))[0]
 
 
 def can_pools_run(state: LeaderState, job: JobInfo, count: int) -> bool:
@@ -102,7 +114,7 @@ def can_pools_run(state: LeaderState, job: JobInfo, count: int) -> bool:
     if not pools:
         return False
     others = count_possible(state, job, without=state.registry.pool_machines)
-    return others + sum(pool.info.max * each for pool, each in pools) >= count
+    return others + sum(pool.info.max * per_machine for pool, per_machine in pools) >= count
 
 
 def explain_pools(state: LeaderState, job: JobInfo) -> Iterator[str]:
@@ -120,13 +132,17 @@ def explain_pools(state: LeaderState, job: JobInfo) -> Iterator[str]:
     wall_ms = state.wall_ms(memory.now_ms)
     since_ms = memory.demand.since_ms.get(job.name)
     found = map(registry.pool_machines.get, memory.demand.awaited.get(job.name, ()))
-    awaited = [each for each in found if each is not None and each.stage.is_pending]
+    awaited = [machine for machine in found if machine is not None and machine.stage.is_pending]
     if awaited:
-        ago_s = max(0, wall_ms - min(each.requested_at_ms for each in awaited)) // 1000
-        names = ", ".join(sorted({each.pool for each in awaited}))
+        ago_s = max(0, wall_ms - min(machine.requested_at_ms for machine in awaited)) // 1000
+        names = ", ".join(sorted({machine.pool for machine in awaited}))
         machines = pluralize(len(awaited), "machine")
         yield f"waiting for {machines}, requested {ago_s} s ago from pool {names}"
-    sizes = Counter(e.pool for e in registry.pool_machines.values() if e.stage != Stage.RELEASED)
+    sizes = Counter(
+        machine.pool
+        for machine in registry.pool_machines.values()
+        if machine.stage != Stage.RELEASED
+    )
     for pool, _ in find_pools(state, job):
         name = pool.info.name
         delay_ms = pool.info.delay_ms

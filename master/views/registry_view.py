@@ -27,7 +27,12 @@ from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
 JOBS_FRAMEWORK: Final = FrameworkRecord(
-    JOBS, FrameworkInfo("Trimast jobs", checkpoint=True), FrameworkState.ACTIVE, 1, 0, 0
+    framework_id=JOBS,
+    info=FrameworkInfo("Trimast jobs", checkpoint=True),
+    state=FrameworkState.ACTIVE,
+    subscription=1,
+    admitted_at_ms=0,
+    changed_at_ms=0,
 )
 """The framework that owns the tasks of jobs, while there are any."""
 
@@ -64,7 +69,9 @@ class RegistryView:
         """Return all resources of the agent, including its reservations."""
         reserved = self.reserved.get(agent.agent_id)
         total = agent.info.resources
-        return total if reserved is None else total - plain(reserved) + reserved
+        if reserved is None:
+            return total
+        return total - plain(reserved) + reserved
 
     def used_on(self, agent: AgentRecord) -> Resources:
         return self.used.get(agent.agent_id, NOTHING)
@@ -96,7 +103,9 @@ def take_view(leader: LeaderState) -> RegistryView:
         held={framework_id: dict(held) for framework_id, held in registry.held.items()},
         reserved=dict(registry.reserved),
         offers=[opened.offer for opened in leader.ledger.open_offers.values()],
-        operations=[each for of in registry.operations.values() for each in of.values()],
+        operations=[
+            operation for by_id in registry.operations.values() for operation in by_id.values()
+        ],
         linked=frozenset(
             agent_id
             for agent_id, link in leader.agents.link_of.items()
@@ -134,8 +143,10 @@ def group(view: RegistryView) -> Generator[Any, None, Groups]:
     """Group the tasks and offers of a view. Yield "" periodically to let other work run."""
     groups = Groups()
     for number, task in enumerate(view.tasks, 1):
-        is_unreachable = view.state_of(task) is TaskState.UNREACHABLE
-        (groups.unreachable if is_unreachable else groups.active)[task.framework_id].append(task)
+        if view.state_of(task) is TaskState.UNREACHABLE:
+            groups.unreachable[task.framework_id].append(task)
+        else:
+            groups.active[task.framework_id].append(task)
         if number % BATCH_SIZE == 0:
             yield ""
     for number, task in enumerate(view.completed_tasks, 1):
@@ -150,7 +161,10 @@ def group(view: RegistryView) -> Generator[Any, None, Groups]:
 def reachability_status(task: TaskRecord, agent: AgentRecord | None, wall_ms: int) -> StatusUpdate:
     """Return the status of a live task whose agent has become unreachable or has returned."""
     state = visible_state(task.state, agent)
-    is_unreachable = state is TaskState.UNREACHABLE
+    if state is TaskState.UNREACHABLE:
+        reason = StatusReason.AGENT_REMOVED
+    else:
+        reason = StatusReason.AGENT_REREGISTERED
     return StatusUpdate(
         framework_id=task.framework_id,
         task_id=task.info.task_id,
@@ -158,7 +172,7 @@ def reachability_status(task: TaskRecord, agent: AgentRecord | None, wall_ms: in
         state=state,
         source=StatusSource.MASTER,
         timestamp_ms=wall_ms,
-        reason=StatusReason.AGENT_REMOVED if is_unreachable else StatusReason.AGENT_REREGISTERED,
+        reason=reason,
         unreachable_ms=unreachable_since_ms(agent),
     )
 

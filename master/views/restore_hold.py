@@ -49,7 +49,10 @@ def hold_rows(state: LeaderState) -> Iterator[HoldRow]:
     for link in list(state.agents.links.values()):
         for key in list(link.unknown_tasks):
             newer[_job_of(key)] += 1
-            owner = "job " + _job_of(key) if _job_of(key) else f"framework {key.framework_id}"
+            if _job_of(key):
+                owner = "job " + _job_of(key)
+            else:
+                owner = f"framework {key.framework_id}"
             detail = f"of {owner}, runs on {link.agent_id}, and was started after the backup"
             yield HoldRow(HoldAction.KILL, "task", key.task_id, detail)
         for key in list(link.missing_tasks):
@@ -91,7 +94,9 @@ def _agent_rows(state: LeaderState) -> Iterator[HoldRow]:
 
 def _job_of(key: TaskKey) -> str:
     """Return the name of the task's job, or "" for the task of a framework."""
-    return key.task_id.rsplit(".", 2)[0] if key.framework_id == JOBS else ""
+    if key.framework_id != JOBS:
+        return ""
+    return key.task_id.rsplit(".", 2)[0]
 
 
 def _job_row(state: LeaderState, job: JobRecord, newer: int, missing: int) -> HoldRow:
@@ -106,7 +111,12 @@ def _job_row(state: LeaderState, job: JobRecord, newer: int, missing: int) -> Ho
     if info.cron is not None:
         detail = f"continues at its next time ({info.cron.schedule}); missed runs are skipped"
         return HoldRow(HoldAction.RESUME, "cron job", name, detail)
-    kind = "service" if info.is_service else "cron run" if job.is_run else "job"
+    if info.is_service:
+        kind = "service"
+    elif job.is_run:
+        kind = "cron run"
+    else:
+        kind = "job"
     starts = job.unstarted + len(state.registry.jobs.waiting.get(name, ()))
     if missing:
         starts = info.count  # A gang restarts completely.

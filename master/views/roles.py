@@ -118,17 +118,24 @@ def _used(registry: RegistryState, leader: LeaderState | None) -> Mapping[Partic
         for framework_id, held in registry.held.items()
         for role, amount in held.items()
     }
-    for account in leader.ledger.accounts.touched() if leader is not None else ():
-        for holder, lost in account.lost.items() if account.lost else ():
+    if leader is None:
+        return used
+    for account in leader.ledger.accounts.touched():
+        if not account.lost:
+            continue
+        for holder, lost in account.lost.items():
             # The tasks may have terminated without the leader having handled it yet.
-            used[holder] = (before := used.get(holder, NOTHING)) - before.common(lost)
+            before = used.get(holder, NOTHING)
+            used[holder] = before - before.common(lost)
     return used
 
 
 def _offered(leader: LeaderState | None) -> Mapping[str, list[Resources]]:
     """Return the offered resources by role."""
+    if leader is None:
+        return {}
     found: dict[str, list[Resources]] = {}
-    for opened in leader.ledger.open_offers.values() if leader is not None else ():
+    for opened in leader.ledger.open_offers.values():
         found.setdefault(opened.offer.role, []).append(opened.offer.resources)
     return found
 
@@ -220,8 +227,10 @@ def _count_ports(ports: Counter[str], resources: Resources, role: str = "") -> N
     """Add the ports to `role` or, if it is "", to the role that each is reserved for."""
     for name, spans in resources.ranges:
         owner = role or kind_of(name).role
-        for each in (owner, *ancestor_roles(owner)) if owner else ():
-            ports[each] += sum(last - first + 1 for first, last in spans)
+        if not owner:
+            continue
+        for charged_role in (owner, *ancestor_roles(owner)):
+            ports[charged_role] += sum(last - first + 1 for first, last in spans)
 
 
 def _held_by(task: TaskRecord, counted: set[AgentExecutorKey]) -> tuple[Resources, ...]:
@@ -241,8 +250,8 @@ def _held_by(task: TaskRecord, counted: set[AgentExecutorKey]) -> tuple[Resource
 
 def _sum(count: Counter[Resources]) -> Resources:
     """Sum resources by their counts, which is fast because most tasks are identical."""
-    scalars = total_scalars(Resources(each.scalars).times(n) for each, n in count.items())
-    others = total_of(Resources((), each.ranges, each.sets) for each in count)
+    scalars = total_scalars(Resources(shape.scalars).times(n) for shape, n in count.items())
+    others = total_of(Resources((), shape.ranges, shape.sets) for shape in count)
     return Resources(scalars.scalars, others.ranges, others.sets)
 
 
@@ -255,7 +264,7 @@ def validate_names(registry: RegistryState, command: SetRoles) -> str | None:
     """Return an error if a limit names a resource that no agent has, or None."""
     limits = [change.limit for change in command.changes if change.limit is not None]
     known = [name for name, _ in _total_of_agents(registry).scalars]
-    unknown = [one.name for limit in limits for one in limit.each if one.name not in known]
+    unknown = [amount.name for limit in limits for amount in limit.each if amount.name not in known]
     if command.is_forced or not known or not unknown:
         return None
     return f"no agent has {unknown[0]}, only {', '.join(known)}"
@@ -280,9 +289,15 @@ def _total_of_agents(registry: RegistryState) -> Resources:
 def _guaranteed(roles: Mapping[str, RoleRecord]) -> Resources:
     """Return the total of all guarantees. A role's guarantee includes its descendants'."""
     below: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    names = {each for name in roles for each in (name, *ancestor_roles(name))}
+    names = {role for name in roles for role in (name, *ancestor_roles(name))}
     for name in sorted(names, key=lambda name: name.count("/"), reverse=True):
-        own = roles[name].guarantee.each if name in roles else ()
-        more = below[name] | Counter({one.name: one.milli for one in own})
-        below[name.rpartition("/")[0]] += more
+        guarantee: Counter[str] = Counter()
+        if name in roles:
+            guarantee = Counter(
+                {amount.name: amount.milli for amount in roles[name].guarantee.each}
+            )
+        # The union of two counters has the larger amount of each resource.
+        effective = below[name] | guarantee
+        parent = name.rpartition("/")[0]
+        below[parent] += effective
     return Resources(tuple(sorted(below[""].items())))

@@ -43,23 +43,28 @@ def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Ro
         not ((job.is_updating and job.info.count) or name in registry.jobs.surging)
         and len(instances) == job.info.count
         and all(
-            t and t.fence > job.restart_before and t.launched_at_ms <= started_by_ms for t in tasks
+            task and task.fence > job.restart_before and task.launched_at_ms <= started_by_ms
+            for task in tasks
         )
     )
-    return Rollout("complete" if is_complete else "progressing", "", *update)
+    if is_complete:
+        return Rollout("complete", "", *update)
+    return Rollout("progressing", "", *update)
 
 
 def _find_failure(registry: RegistryState, job: JobRecord) -> str:
     name = job.info.name
-    if job.cancelled or job.held:
-        return f"it was cancelled: {job.cancelled}" if job.cancelled else f"it is held: {job.held}"
+    if job.cancelled:
+        return f"it was cancelled: {job.cancelled}"
+    if job.held:
+        return f"it is held: {job.held}"
     if job.is_updating:
         return ""
     if job.update_error.endswith(UPDATE_STOPPED):
         return job.update_error
-    for each in job.failures:
-        if each.number < job.info.count:
-            return f"instance {each.number}: {each.message}, which is a final exit code"
+    for failure in job.failures:
+        if failure.number < job.info.count:
+            return f"instance {failure.number}: {failure.message}, which is a final exit code"
     for number in registry.jobs.failing.get(name, ()):
         instance = registry.jobs.instances[name][number]
         if not instance.is_running and number < job.info.count:

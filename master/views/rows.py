@@ -30,7 +30,7 @@ def gpus_in_use(registry: RegistryState, agent: AgentRecord) -> str:
 
 def broken_gpus(agent: AgentRecord) -> str:
     """Return the broken GPUs with their reasons, such as `1: it has disappeared`."""
-    return "; ".join(f"{each.gpu}: {each.why}" for each in agent.broken_gpus)
+    return "; ".join(f"{broken.gpu}: {broken.why}" for broken in agent.broken_gpus)
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,8 +183,9 @@ def agent_row(
 
 def _total_on(registry: RegistryState, agent: AgentRecord) -> Resources:
     """Return the agent's resources. One that was removed meanwhile has no reservations."""
-    is_known = agent.agent_id in registry.agents
-    return registry.total_on(agent.agent_id) if is_known else agent.info.resources
+    if agent.agent_id not in registry.agents:
+        return agent.info.resources
+    return registry.total_on(agent.agent_id)
 
 
 def framework_row(
@@ -197,10 +198,12 @@ def framework_row(
             says active, as it does after a failover. None on a follower, which cannot know.
     """
     is_missing = connected is not None and framework.framework_id not in connected
-    is_disconnected = is_missing and framework.state is FrameworkState.ACTIVE
+    state = framework.state
+    if is_missing and state is FrameworkState.ACTIVE:
+        state = FrameworkState.DISCONNECTED
     return FrameworkRow(
         id=framework.framework_id,
-        state=(FrameworkState.DISCONNECTED if is_disconnected else framework.state).value,
+        state=state.value,
         name=framework.info.name,
         user=framework.info.user,
         tasks=registry.number_holding_of(framework.framework_id),

@@ -36,15 +36,18 @@ class InstanceAddress(NamedTuple):
 def numbers_of(registry: RegistryState, name: JobName) -> list[int]:
     """Return the sorted numbers of the instances that may have an address."""
     job = registry.jobs.records.get(name)
-    has_ports = job is not None and job.info.port_count
-    return sorted(registry.jobs.instances.get(name, ())) if has_ports else []
+    if job is None or not job.info.port_count:
+        return []
+    return sorted(registry.jobs.instances.get(name, ()))
 
 
 def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceAddress | None:
     """Return the address of an instance, or None if it cannot serve requests."""
     task = serving_task(registry, name, number)
-    ports = () if task is None else ports_of(task.info)
-    if task is None or not ports:  # It may run a version of the job that had no ports.
+    if task is None:
+        return None
+    ports = ports_of(task.info)
+    if not ports:  # It may run a version of the job that had no ports.
         return None
     hostname = registry.agents[task.agent_id].info.hostname
     return InstanceAddress(number, hostname, ports, task.info.task_id, task.agent_id)
@@ -58,9 +61,10 @@ def serving_task(registry: RegistryState, name: JobName, number: int) -> TaskRec
     instance = registry.jobs.instance(name, number)
     if instance is None:
         return None
-    is_current = instance.is_running and instance.stopping is None
-    newest = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
-    tasks = (newest if is_current else None, outgoing_task(registry, name, number))
+    newest: TaskRecord | None = None
+    if instance.is_running and instance.stopping is None:
+        newest = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
+    tasks = (newest, outgoing_task(registry, name, number))
     return next((task for task in tasks if task is not None and _can_serve(registry, task)), None)
 
 

@@ -145,8 +145,15 @@ class _Builder:
     ) -> None:
         for number, attempt, agent_id, end_ms, run_ms, _, _, ending in spans:
             if ending not in results:
-                found = ending if isinstance(ending, Attempt) else records.latest(number)
-                results[ending] = "failed" if found and found.is_failure else "stopped"
+                found: Attempt | None
+                if isinstance(ending, Attempt):
+                    found = ending
+                else:
+                    found = records.latest(number)
+                if found and found.is_failure:
+                    results[ending] = "failed"
+                else:
+                    results[ending] = "stopped"
             if self._add(agent_id, end_ms - run_ms, end_ms, results[ending]):
                 task_id = task_id_of(records.job, number, attempt)
                 bar = (round(end_ms - run_ms), end_ms, task_id, JOBS, results[ending])
@@ -165,7 +172,11 @@ class _Builder:
         if end < 0 or begin > BUCKETS or (self.agent_id and agent_id != self.agent_id):
             return False
         load = self.loads[agent_id]
-        load.add(begin if begin > 0 else 0, end if end < BUCKETS else BUCKETS)
+        if begin <= 0:
+            begin = 0
+        if end >= BUCKETS:
+            end = BUCKETS
+        load.add(begin, end)
         if result == "failed" and end_ms <= self.to_ms:
             load.failures[min(int(end), BUCKETS - 1)] += 1
         self.count += 1
@@ -175,17 +186,43 @@ class _Builder:
         hostname = hostname_of(registry, agent_id)
         load = self.loads[agent_id]
         if self.count > BARS_MAX:
-            return Lane(agent_id, hostname, 0, [], load.means(), load.failures[:BUCKETS])
+            return Lane(
+                agent_id=agent_id,
+                hostname=hostname,
+                slots=0,
+                bars=[],
+                load=load.means(),
+                failures=load.failures[:BUCKETS],
+            )
         busy = list[tuple[int, int]]()
         free = list[int]()
         bars = list[Bar]()
         for begin_ms, end_ms, task_id, framework_id, result in sorted(self.bars[agent_id]):
             while busy and busy[0][0] <= begin_ms + min(OVERLAP_MS, (end_ms - begin_ms) // 4):
                 heappush(free, heappop(busy)[1])
-            slot = heappop(free) if free else len(busy)
+            if free:
+                slot = heappop(free)
+            else:
+                slot = len(busy)
             heappush(busy, (end_ms, slot))
-            bars.append(Bar(task_id, framework_id, slot, begin_ms, end_ms, result))
-        return Lane(agent_id, hostname, len(busy) + len(free), bars, [], [])
+            bars.append(
+                Bar(
+                    task_id=task_id,
+                    framework_id=framework_id,
+                    slot=slot,
+                    from_ms=begin_ms,
+                    to_ms=end_ms,
+                    result=result,
+                )
+            )
+        return Lane(
+            agent_id=agent_id,
+            hostname=hostname,
+            slots=len(busy) + len(free),
+            bars=bars,
+            load=[],
+            failures=[],
+        )
 
 
 def build_timeline(
@@ -221,16 +258,27 @@ def build_timeline(
             for spans in chain([list(map(span_of, records.earlier))], records.spans()):
                 builder.add_attempts(records, spans, results)
                 yield
-    busiest = sorted(builder.loads, key=lambda each: -builder.loads[each].count)[:LANES_MAX]
+    busiest = sorted(builder.loads, key=lambda agent: -builder.loads[agent].count)[:LANES_MAX]
     lanes: list[Lane] = []
-    for each in sorted(busiest, key=lambda each: (hostname_of(registry, each), len(each), each)):
-        lanes.append(builder.build_lane(registry, each))
+    by_name = sorted(busiest, key=lambda agent: (hostname_of(registry, agent), len(agent), agent))
+    for agent in by_name:
+        lanes.append(builder.build_lane(registry, agent))
         yield
-    markers = [
-        Marker(each.began_at_ms, "handover" if each.is_handover else "failover", each.new_leader)
-        for each in history.failovers.values()
-    ]
-    changes = (e for e in history.agent_changes if e.id in busiest)
-    markers += (Marker(each.at_ms, each.state, each.id) for each in changes)
-    markers = sorted((e for e in markers if from_ms <= e.at_ms <= to_ms), key=lambda e: e.at_ms)
-    return Timeline(from_ms, to_ms, builder.count, len(builder.loads), lanes, markers)
+    markers: list[Marker] = []
+    for failover in history.failovers.values():
+        if failover.is_handover:
+            markers.append(Marker(failover.began_at_ms, "handover", failover.new_leader))
+        else:
+            markers.append(Marker(failover.began_at_ms, "failover", failover.new_leader))
+    changes = (change for change in history.agent_changes if change.id in busiest)
+    markers += (Marker(change.at_ms, change.state, change.id) for change in changes)
+    markers = [marker for marker in markers if from_ms <= marker.at_ms <= to_ms]
+    markers.sort(key=lambda marker: marker.at_ms)
+    return Timeline(
+        from_ms=from_ms,
+        to_ms=to_ms,
+        count=builder.count,
+        agent_count=len(builder.loads),
+        lanes=lanes,
+        markers=markers,
+    )

@@ -63,5 +63,7 @@ def usage_rows(
         add(registry.usage_key_of(task), held, max(0, ran_ms) / 1000)
         yield None
     for name, used in sorted(sums.items(), key=lambda row: (-row[1].get("cpus", 0), row[0])):
-        cpus, mem, gpus = (used.get(each, 0) / 1000 / HOUR_S for each in ("cpus", "mem", "gpus"))
+        cpus, mem, gpus = (
+            used.get(resource, 0) / 1000 / HOUR_S for resource in ("cpus", "mem", "gpus")
+        )
         yield UsageRow(name, round(cpus, 3), round(mem / 1024, 3), round(gpus, 3))

@@ -6,14 +6,8 @@ from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import FRAMEWORK_INFO, a_task
 from tests.harness.leader.service_addresses import a_service, report
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.master.views.job_rows import (
-    Calls,
-    explanation,
-    holder_of,
-    job_details,
-    job_row,
-    job_rows,
-)
+from trimast.master.views.job_rows import Calls, explanation, job_details, job_row, job_rows
+from trimast.master.views.resource_holders import holder_of
 from trimast.model.agent_link import Pong, TaskSample
 from trimast.model.ids import TaskId
 from trimast.model.status_update import CallCounts, RunSummary
