@@ -234,7 +234,9 @@ class CallForwarder:
     async def _forward(self, request: web.Request, body: bytes) -> web.StreamResponse:
         """Send a request to the leader. Raises `Refusal` if no leader is available."""
         address = leader_address(self._leader_check)
-        limit = IN_PROGRESS_MAX + (WAITING_MAX if len(body) <= HELD_BYTES_MAX else 0)
+        limit = IN_PROGRESS_MAX
+        if len(body) <= HELD_BYTES_MAX:
+            limit += WAITING_MAX
         if self._in_progress >= limit:
             raise _Overloaded(503, f"{limit} calls are being forwarded to the leader already")
         self._in_progress += 1
@@ -244,7 +246,9 @@ class CallForwarder:
                     refuse_if_gone(request)
                 response = await self._send(request, body, address)
                 is_stream = STREAM_ID in response.headers
-                text = b"" if is_stream else await response.read()
+                text = b""
+                if not is_stream:
+                    text = await response.read()
         except (aiohttp.ClientError, TimeoutError) as error:
             self._forwarded.labels("failed").inc()
             reason = str(error) or "no response in time"
@@ -291,7 +295,8 @@ class CallForwarder:
         principal = current_principal()
         if principal.kind is not None:
             # The leader checks passwords itself. A machine may have the same name as a user.
-            headers |= on_behalf_of(principal.name if principal.is_enrolled else "")
+            user = principal.name if principal.is_enrolled else ""
+            headers |= on_behalf_of(user)
         return headers
 
     def _client(self) -> aiohttp.ClientSession:

@@ -84,7 +84,11 @@ class MaintenanceEndpoints:
             document: Builds the response to GET, or None if GET is not supported.
             command: The v1 call that POST executes.
         """
-        methods = [*(["GET"] if document else []), *(["POST"] if command else [])]
+        methods: list[str] = []
+        if document:
+            methods.append("GET")
+        if command:
+            methods.append("POST")
 
         async def serve(request: web.Request) -> web.StreamResponse:
             leader = leader_or_redirect(self._leader_check, request)

@@ -56,8 +56,9 @@ def selected_tasks(view: RegistryView, query: TaskQuery) -> list[TaskRecord]:
         and (query.task_id is None or task.info.task_id == query.task_id)
     ]
     found.sort(key=lambda task: (task.launched_at_ms, task.fence), reverse=not query.oldest_first)
-    end = None if query.limit is None else query.offset + query.limit
-    return found[query.offset : end]
+    if query.limit is None:
+        return found[query.offset :]
+    return found[query.offset : query.offset + query.limit]
 
 
 def task_documents(view: RegistryView, tasks: Iterable[TaskRecord]) -> Iterator[dict[str, Any]]:
@@ -241,8 +242,10 @@ def _fields(
         "checkpoint": info.checkpoint,
         "registered_time": framework.admitted_at_ms / 1000,
         "offer_constraints": {},
-        "unregistered_time": framework.changed_at_ms / 1000 if is_removed else 0.0,
+        "unregistered_time": 0.0,
     }
+    if is_removed:
+        fields["unregistered_time"] = framework.changed_at_ms / 1000
     if framework.subscription > 1 and not is_removed:
         fields["reregistered_time"] = framework.changed_at_ms / 1000
     if info.principal:
@@ -282,8 +285,10 @@ def role_document(row: RoleRow, ports: RolePorts) -> dict[str, Any]:
 
 def _amounts(amount: Resources, ports: int) -> dict[str, float]:
     amounts = {name: milli / 1000 for name, milli in amount.scalars}
-    return {**amounts, "ports": float(ports)} if ports else amounts
+    if ports:
+        amounts["ports"] = float(ports)
+    return amounts
 
 
 def _quota_amounts(amounts: Quantities) -> dict[str, float]:
-    return {one.name: one.milli / 1000 for one in amounts.each}
+    return {amount.name: amount.milli / 1000 for amount in amounts.each}

@@ -119,18 +119,22 @@ def task_query(query: Mapping[str, str]) -> TaskQuery:
     """Parse a query. As in Mesos, invalid values are ignored, and negative numbers are huge."""
     limit = _number(query, "limit", LIMIT_DEFAULT)
     offset = _number(query, "offset", 0)
+    if offset < 0:
+        offset = sys.maxsize
     return TaskQuery(
         framework_id=FrameworkId(query.get("framework_id", "")) or None,
         task_id=TaskId(query.get("task_id", "")) or None,
         limit=None if limit < 0 else limit,
-        offset=sys.maxsize if offset < 0 else offset,
+        offset=offset,
         oldest_first=query.get("order") == "asc",
     )
 
 
 def _number(query: Mapping[str, str], name: str, default: int) -> int:
     text = query.get(name, "")
-    return int(text) if _NUMBER.fullmatch(text) else default
+    if not _NUMBER.fullmatch(text):
+        return default
+    return int(text)
 
 
 _COUNTED: Final = tuple(state for state in TaskState if state is not TaskState.UNKNOWN)
@@ -254,4 +258,6 @@ def _flat(shares: RoleShares) -> Mapping[str, float | str]:
 
 
 def _counts(tally: Counter[TaskState] | None) -> dict[str, int]:
-    return {state_name(state): tally[state] if tally else 0 for state in _COUNTED}
+    if not tally:
+        return {state_name(state): 0 for state in _COUNTED}
+    return {state_name(state): tally[state] for state in _COUNTED}

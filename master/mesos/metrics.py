@@ -265,7 +265,10 @@ def _registrar(samples: Samples) -> Iterator[tuple[str, float]]:
 def _timed(samples: Samples, metric: str, name: str) -> Iterator[tuple[str, float]]:
     """Yield a timer's metrics from the histogram `name`, which is in seconds."""
     count = samples.get(f"{name}_count")
-    yield metric, 1000 * samples.get(f"{name}_sum") / count if count else 0.0
+    mean_ms = 0.0
+    if count:
+        mean_ms = 1000 * samples.get(f"{name}_sum") / count
+    yield metric, mean_ms
     yield f"{metric}/count", count
     buckets = samples.buckets(name)
     for quantile, part in (*_QUANTILES, ("min", 0.0), ("max", 1.0)):
@@ -278,11 +281,15 @@ def _decided(samples: Samples, command: str) -> float:
 
 def _quantile(buckets: list[tuple[float, float]], part: float) -> float:
     """Return the upper bound of the quantile's bucket, or the lower bound of the last bucket."""
-    wanted = part * buckets[-1][1] if buckets else 0.0
+    if not buckets:
+        return 0.0
+    wanted = part * buckets[-1][1]
     below = 0.0
     for end, count in buckets:
         if count >= wanted and count:
-            return below if end == float("inf") else end
+            if end == float("inf"):
+                return below
+            return end
         below = end
     return 0.0
 
@@ -316,7 +323,7 @@ def named_metrics(leader: LeaderState, counts: FrameworkCounts) -> Iterator[tupl
     """Yield these metrics. `counts` covers the time since this master became leader."""
     wanting = set(leader.allocator.order.wanting)
     completed = leader.registry.completed_frameworks.values()
-    known = (each for each in completed if counts.of(each.framework_id))
+    known = (framework for framework in completed if counts.of(framework.framework_id))
     frameworks = (*leader.registry.frameworks.values(), *known)
     for framework in frameworks:
         yield from _framework_metrics(leader, framework, counts, wanting)
@@ -374,12 +381,18 @@ def _role_metrics(leader: LeaderState) -> Iterator[tuple[str, float]]:
         yield f"allocator/mesos/offer_filters/roles/{name}/active", float(filters[name])
         for resource, milli in row.consumed.scalars:
             yield f"{quota}/{resource}/consumed", milli / 1000
-        for of, amounts in (("guarantee", row.settings.guarantee), ("limit", row.settings.limit)):
-            for one in amounts.each:
-                yield f"{quota}/{one.name}/{of}", one.milli / 1000
+        for bound, amounts in (
+            ("guarantee", row.settings.guarantee),
+            ("limit", row.settings.limit),
+        ):
+            for amount in amounts.each:
+                yield f"{quota}/{amount.name}/{bound}", amount.milli / 1000
         used = row.allocated + row.offered
-        for one in row.settings.guarantee.each:
-            yield f"{quota}/{one.name}/offered_or_allocated", used.scalar_milli(one.name) / 1000
+        for amount in row.settings.guarantee.each:
+            yield (
+                f"{quota}/{amount.name}/offered_or_allocated",
+                used.scalar_milli(amount.name) / 1000,
+            )
 
 
 def _share(held: Resources, total: Resources) -> float:

@@ -63,7 +63,10 @@ def agent_to_proto(
     if agent.changed_at_ms != agent.admitted_at_ms:
         message.reregistered_time.CopyFrom(_time(agent.changed_at_ms))
     if agent.drain is not None and agent.drain.deadline_ms is not None:
-        message.drain_info.state = mesos_pb2.DRAINING if used else mesos_pb2.DRAINED
+        if used:
+            message.drain_info.state = mesos_pb2.DRAINING
+        else:
+            message.drain_info.state = mesos_pb2.DRAINED
         message.drain_info.config.SetInParent()
         message.estimated_drain_start_time.CopyFrom(_time(agent.drain.deadline_ms))
     return message
@@ -101,8 +104,10 @@ def framework_to_proto(
             offer.executor_ids.add(value=executor_id)
     if is_removed:
         message.unregistered_time.CopyFrom(_time(framework.changed_at_ms))
-    is_first = is_removed or framework.subscription == 1
-    subscribed_ms = framework.admitted_at_ms if is_first else framework.changed_at_ms
+    if is_removed or framework.subscription == 1:
+        subscribed_ms = framework.admitted_at_ms
+    else:
+        subscribed_ms = framework.changed_at_ms
     message.reregistered_time.CopyFrom(_time(subscribed_ms))
     return message
 

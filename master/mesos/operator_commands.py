@@ -78,15 +78,19 @@ def agent_command(state: LeaderState, call: _Call, now_ms: int) -> DrainAgent | 
     if call.drain_agent.HasField("max_grace_period"):
         raise Refusal(501, "max_grace_period is not supported: omit it to use that of each task")
     deadline_ms = None if agent.drain is None else agent.drain.deadline_ms
-    drain = Drain(
-        deadline_ms if call.type == _Call.DEACTIVATE_AGENT else _overdue(deadline_ms, now_ms)
-    )
-    return None if drain == agent.drain else DrainAgent(agent_id, drain)
+    if call.type != _Call.DEACTIVATE_AGENT:
+        deadline_ms = _overdue(deadline_ms, now_ms)
+    drain = Drain(deadline_ms)
+    if drain == agent.drain:
+        return None
+    return DrainAgent(agent_id, drain)
 
 
 def _overdue(deadline_ms: int | None, now_ms: int) -> int:
     """Return the deadline of a drain that must stop its tasks now."""
-    return now_ms if deadline_ms is None else min(deadline_ms, now_ms)
+    if deadline_ms is None:
+        return now_ms
+    return min(deadline_ms, now_ms)
 
 
 MAINTENANCE_COMMANDS: Final = frozenset(
@@ -102,10 +106,13 @@ def maintenance_command(call: _Call) -> ScheduleMaintenance | SetMachineMode:
         windows = call.update_maintenance_schedule.schedule.windows
         _check_number(sum(len(window.machine_ids) for window in windows))
         planned = tuple(_planned(windows))
-        _check_each_once(each.machine for each in planned)
+        _check_each_once(record.machine for record in planned)
         return ScheduleMaintenance(planned)
     is_start = call.type == _Call.START_MAINTENANCE
-    named = (call.start_maintenance if is_start else call.stop_maintenance).machines
+    if is_start:
+        named = call.start_maintenance.machines
+    else:
+        named = call.stop_maintenance.machines
     if not named:
         raise Refusal(400, "List of machines is empty")
     _check_number(len(named))
@@ -145,9 +152,9 @@ def _planned(windows: Iterable[maintenance_pb2.Window]) -> Iterator[MachineRecor
         if not window.machine_ids:
             raise Refusal(400, "List of machines in the maintenance window is empty")
         unavailability = window.unavailability
-        duration_ns = (
-            unavailability.duration.nanoseconds if unavailability.HasField("duration") else None
-        )
+        duration_ns: int | None = None
+        if unavailability.HasField("duration"):
+            duration_ns = unavailability.duration.nanoseconds
         if duration_ns is not None and duration_ns < 0:
             raise Refusal(400, "Unavailability 'duration' is negative")
         for machine in map(_machine, window.machine_ids):
@@ -304,7 +311,9 @@ class OperatorCommands:
             return web.Response(status=200)
         if call.type in ROLE_COMMANDS:
             roles = role_command(leader.state.registry, call)
-            return await self._change(leader, roles if roles.changes else None)
+            if not roles.changes:
+                return await self._change(leader, None)
+            return await self._change(leader, roles)
         if call.type in AGENT_COMMANDS:
             return await self._change(leader, agent_command(leader.state, call, wall_ms()))
         if call.type in MAINTENANCE_COMMANDS:

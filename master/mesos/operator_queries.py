@@ -47,10 +47,11 @@ _BATCH_SIZE: Final = 20
 def fill_tasks(tasks: _Response.GetTasks, view: RegistryView) -> Steps:
     for number, record in enumerate(view.tasks):
         is_unreachable = view.state_of(record) is TaskState.UNREACHABLE
-        role = record.role
-        (tasks.unreachable_tasks if is_unreachable else tasks.tasks).append(
-            task_to_proto(record, view.agents.get(record.agent_id), role)
-        )
+        task = task_to_proto(record, view.agents.get(record.agent_id), record.role)
+        if is_unreachable:
+            tasks.unreachable_tasks.append(task)
+        else:
+            tasks.tasks.append(task)
         if number % _BATCH_SIZE == 0:
             yield
     for number, record in enumerate(view.completed_tasks):
@@ -172,24 +173,24 @@ CLUSTER_QUERIES: Final[Mapping["_Call.Type.ValueType", Fill]] = {
 
 def maintenance_schedule(registry: RegistryState) -> maintenance_pb2.Schedule:
     planned = maintenance_pb2.Schedule()
-    for _, machines in groupby(registry.machines.values(), lambda each: each.window):
+    for _, machines in groupby(registry.machines.values(), lambda record: record.window):
         window = planned.windows.add()
-        for each in machines:
-            window.machine_ids.append(_to_proto(each.machine))
-            window.unavailability.start.nanoseconds = each.start_ns
-            if each.duration_ns is not None:
-                window.unavailability.duration.nanoseconds = each.duration_ns
+        for record in machines:
+            window.machine_ids.append(_to_proto(record.machine))
+            window.unavailability.start.nanoseconds = record.start_ns
+            if record.duration_ns is not None:
+                window.unavailability.duration.nanoseconds = record.duration_ns
     return planned
 
 
 def maintenance_status(registry: RegistryState) -> maintenance_pb2.ClusterStatus:
     """Return the cluster's status. As in Mesos, "draining" means that maintenance is planned."""
     found = maintenance_pb2.ClusterStatus()
-    for each in registry.machines.values():
-        if each.is_down:
-            found.down_machines.append(_to_proto(each.machine))
+    for record in registry.machines.values():
+        if record.is_down:
+            found.down_machines.append(_to_proto(record.machine))
         else:
-            found.draining_machines.add(id=_to_proto(each.machine))
+            found.draining_machines.add(id=_to_proto(record.machine))
     return found
 
 
@@ -221,7 +222,7 @@ def quota_status(registry: RegistryState) -> quota_pb2.QuotaStatus:
     for role in registry.roles.values():
         if not (role.guarantee.each or role.limit.each):
             continue
-        guarantee = ((one.name, one.milli) for one in role.guarantee.each if one.milli)
+        guarantee = ((amount.name, amount.milli) for amount in role.guarantee.each if amount.milli)
         status.infos.add(role=role.name, guarantee=_resources(guarantee))
         status.configs.add(
             role=role.name, guarantees=_scalars(role.guarantee), limits=_scalars(role.limit)
@@ -240,7 +241,9 @@ def _fill_roles(response: _Response, leader: LeaderState) -> Steps:
         response.get_roles.roles.add(
             name=row.settings.name,
             weight=row.settings.weight_milli / 1000,
-            frameworks=[mesos_pb2.FrameworkID(value=each) for each in row.frameworks],
+            frameworks=[
+                mesos_pb2.FrameworkID(value=framework_id) for framework_id in row.frameworks
+            ],
             resources=_resources((row.allocated + row.offered).scalars),
         )
         yield
@@ -266,7 +269,9 @@ def _resources(scalars: Iterable[tuple[str, int]]) -> Iterator[mesos_pb2.Resourc
 
 
 def _scalars(amounts: Quantities) -> Mapping[str, mesos_pb2.Value.Scalar]:
-    return {one.name: mesos_pb2.Value.Scalar(value=one.milli / 1000) for one in amounts.each}
+    return {
+        amount.name: mesos_pb2.Value.Scalar(value=amount.milli / 1000) for amount in amounts.each
+    }
 
 
 ROLE_QUERIES: Final[Mapping["_Call.Type.ValueType", Callable[[_Response, LeaderState], Steps]]] = {

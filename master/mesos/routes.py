@@ -50,22 +50,22 @@ class MesosEndpoints:
         commands = OperatorCommands(self.operator_requests)
         app.on_cleanup.append(self.forwarding.close)
         SchedulerApi(
-            leader_check,
-            self.streams,
-            self.operator_requests,
-            self.metrics.called,
-            self.throttle,
-            self.limits,
-            self.forwarding,
+            leader_check=leader_check,
+            streams=self.streams,
+            operator_requests=self.operator_requests,
+            count=self.metrics.called,
+            throttle=self.throttle,
+            limits=self.limits,
+            forwarding=self.forwarding,
         ).mount(app)
         OperatorApi(
-            leader_check,
-            renderer,
-            description,
-            self._metrics,
-            OperatorStream(leader_check, renderer, self.watch, self.throttle),
-            commands,
-            self.metrics.called,
+            leader_check=leader_check,
+            renderer=renderer,
+            description=description,
+            metrics=self._metrics,
+            stream=OperatorStream(leader_check, renderer, self.watch, self.throttle),
+            commands=commands,
+            count=self.metrics.called,
         ).mount(app)
         Listings(leader_check, description, renderer).mount(app)
         add_redirect(app, leader_check)

@@ -273,9 +273,11 @@ def _adapt_offers(event: scheduler_pb2.Event, leader: ActiveLeader) -> None:
     """Add the framework's executors, and write resources in the format that it supports."""
     offers = event.offers.offers
     registry = leader.state.registry
-    framework_id = FrameworkId(offers[0].framework_id.value) if offers else None
-    framework = None if framework_id is None else registry.frameworks.get(framework_id)
-    if framework_id is None or framework is None:
+    if not offers:
+        return
+    framework_id = FrameworkId(offers[0].framework_id.value)
+    framework = registry.frameworks.get(framework_id)
+    if framework is None:
         return
     executors = executors_of(framework_id, registry.tasks_of_executor)
     for offer in offers:

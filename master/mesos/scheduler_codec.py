@@ -228,13 +228,15 @@ def _subscribed(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.FrameworkSu
     message = call.subscribe.framework_info
     if call.framework_id.value != message.id.value:
         raise BadMessage("'framework_id' differs from 'subscribe.framework_info.id'")
-    error_message = validate_id(message.id.value) if message.id.value else None
-    if error_message is not None:
-        raise BadMessage(f"framework id: {error_message}")
+    framework_id: FrameworkId | None = None
+    if message.id.value:
+        error_message = validate_id(message.id.value)
+        if error_message is not None:
+            raise BadMessage(f"framework id: {error_message}")
+        framework_id = FrameworkId(message.id.value)
     check_framework_size(message)
     info = framework_info_from_proto(message)
     suppressed = _suppressed(info, call.subscribe.suppressed_roles)
-    framework_id = FrameworkId(message.id.value) if message.id.value else None
     return ev.FrameworkSubscribed(stream_id, framework_id, info, suppressed)
 
 
@@ -302,7 +304,9 @@ def _launch(task: mesos_pb2.TaskInfo) -> TaskInfo | InvalidTask:
     except BadMessage as error:
         return InvalidTask(TaskId(task.task_id.value), str(error))
     error_message = validate_task_settings(info)
-    return info if error_message is None else InvalidTask(info.task_id, error_message)
+    if error_message is not None:
+        return InvalidTask(info.task_id, error_message)
+    return info
 
 
 def _acknowledged(
@@ -331,7 +335,9 @@ def _executor_ids(
 
 
 def _agent_id(message: mesos_pb2.AgentID) -> AgentId | None:
-    return AgentId(message.value) if message.value else None
+    if not message.value:
+        return None
+    return AgentId(message.value)
 
 
 def _offer_ids(messages: Iterable[mesos_pb2.OfferID]) -> tuple[OfferId, ...]:
@@ -348,7 +354,9 @@ def _refuse_ms(filters: mesos_pb2.Filters) -> int:
         return REFUSE_DEFAULT_MS
     if seconds < 0:
         return REFUSE_DEFAULT_MS
-    return REFUSE_MAX_MS if seconds * 1000 > REFUSE_MAX_MS else round(seconds * 1000)
+    if seconds * 1000 > REFUSE_MAX_MS:
+        return REFUSE_MAX_MS
+    return round(seconds * 1000)
 
 
 def group_from_proto(
@@ -455,11 +463,8 @@ def operation_states_requested(
             f"A RECONCILE_OPERATIONS names at most {RECONCILED_OPERATIONS_MAX} operations"
         )
     requested = (
-        (
-            OperationId(each.operation_id.value),
-            AgentId(each.agent_id.value) if each.agent_id.value else None,
-        )
-        for each in message.operations
+        (OperationId(operation.operation_id.value), _agent_id(operation.agent_id))
+        for operation in message.operations
     )
     return OperationStatesRequested(stream_id, tuple(requested))
 

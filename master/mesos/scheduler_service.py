@@ -92,12 +92,12 @@ class SchedulerService(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         stream_id = StreamId(self._streams.new_number())
         receiver = _Receiver(leader, stream_id, self._count)
         exchange = self._leader_check.exchange(
-            self._streams,
-            stream_id,
-            leader,
-            self._idle_streams.with_deadline(_read_each(requests, stream_id)),
-            receiver.receive,
-            context,
+            streams=self._streams,
+            number=stream_id,
+            leader=leader,
+            requests=self._idle_streams.with_deadline(_read_each(requests, stream_id)),
+            on_request=receiver.receive,
+            context=context,
         )
         own_info = master_info(self._leader_check.directory)
         heartbeat_s = leader.state.settings.heartbeat_ms / 1000
