@@ -89,7 +89,10 @@ recover.add_command(void_entry_command)
 
 
 def _print(fields: dict[str, Any], lines: list[str], *, as_json: bool) -> None:
-    click.echo(json.dumps(fields, indent=2) if as_json else "\n".join(lines))
+    if as_json:
+        click.echo(json.dumps(fields, indent=2))
+    else:
+        click.echo("\n".join(lines))
 
 
 def main() -> None:

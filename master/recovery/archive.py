@@ -68,7 +68,9 @@ class ArchiveWriter:
         self._snapshot = snapshot
         is_needed = snapshot.access.has_authority or snapshot.secrets
         # In a backup that is not encrypted, the key would reveal the secrets.
-        self._seal_key = seal_key if is_needed and snapshot.backups.recipient else None
+        self._seal_key: bytes | None = None
+        if is_needed and snapshot.backups.recipient:
+            self._seal_key = seal_key
         self._content = data_dir / CONTENT_DIRECTORY
         self.recipient: Final = snapshot.backups.recipient
         self.incomplete_jobs: list[JobName] = []
@@ -116,14 +118,18 @@ def files_needed_by(jobs: Iterable[JobRecord]) -> dict[str, list[JobName]]:
     """Return the unfinished jobs that need each file, by the file's name."""
     needed: dict[str, list[JobName]] = {}
     for job in jobs:
-        for name in content_of(job) if job.ended_at_ms is None else ():
+        if job.ended_at_ms is not None:
+            continue
+        for name in content_of(job):
             needed.setdefault(name, []).append(job.info.name)
     return needed
 
 
 def format_incomplete(jobs: list[JobName]) -> str:
     """Return the sentence that names the jobs whose files a backup lacks."""
-    more = f" and {len(jobs) - _NAMED_MAX} more" if len(jobs) > _NAMED_MAX else ""
+    more = ""
+    if len(jobs) > _NAMED_MAX:
+        more = f" and {len(jobs) - _NAMED_MAX} more"
     return (
         "the backup lacks the files of these jobs, which would have to be submitted again after a "
         f"restore: {', '.join(jobs[:_NAMED_MAX])}{more}"

@@ -90,7 +90,8 @@ def open_backup(path: Path, key_file: str) -> Iterator[VerifiedBackup]:
     """
     with ExitStack() as stack:
         try:
-            file, is_age = BackupFile(path), is_encrypted(path)
+            file = BackupFile(path)
+            is_age = is_encrypted(path)
             if is_age:
                 plaintext = stack.enter_context(open(memfd_create("backup"), "wb"))
                 decrypt(path, key_file, plaintext)
@@ -130,7 +131,15 @@ def _verify(path: Path, file: BackupFile, *, is_age: bool) -> VerifiedBackup:
     incomplete = sorted({job for name, jobs in needed.items() if name not in files for job in jobs})
     authorities = _unseal(str(path), state.access.authorities, seal_key)
     return VerifiedBackup(
-        file, info, is_age, state, authorities, files, incomplete, registry_chunks, seal_key
+        file=file,
+        info=info,
+        is_encrypted=is_age,
+        state=state,
+        authorities=authorities,
+        files=files,
+        incomplete_jobs=incomplete,
+        registry_chunks=registry_chunks,
+        seal_key=seal_key,
     )
 
 
@@ -138,8 +147,8 @@ def _unseal(source: str, records: tuple[AuthorityRecord, ...], key: bytes) -> tu
     """Return the authorities, or raise BackupRefused unless the first one can sign."""
     try:
         authorities = tuple(
-            Authority.load(each.certificate_pem, Seal(key).open(each.sealed_key))
-            for each in records
+            Authority.load(record.certificate_pem, Seal(key).open(record.sealed_key))
+            for record in records
         )
     except (TlsFilesRefused, NoAuthority, ValueError) as error:
         raise BackupRefused(
@@ -190,7 +199,9 @@ def back_up_directory(
     except BackupRefused as error:
         raise InvalidUsage(str(error)) from error
     except OSError as error:
-        path = out if error.filename in {None, f"{out}.partial"} else error.filename
+        path = error.filename
+        if error.filename in {None, f"{out}.partial"}:
+            path = out
         raise Failed(f"{path}: {error.strerror}") from error
     if sys.stderr.isatty():
         click.echo("\r\033[K", err=True, nl=False)
@@ -206,13 +217,13 @@ def _header_and_state(findings: Findings, path: Path) -> tuple[BackupHeader, Reg
     except READ_ERRORS as error:
         raise Failed(f"{path}: the registry cannot be read: {error}") from error
     header = BackupHeader(
-        findings.identity.cluster_id,
-        findings.configuration,
-        index,
-        findings.term_at(index) or 0,
-        wall_ms(),
-        findings.identity.replica_id,
-        count_records(state).as_fields(),
+        cluster_id=findings.identity.cluster_id,
+        configuration=findings.configuration,
+        index=index,
+        term=findings.term_at(index) or 0,
+        made_at_ms=wall_ms(),
+        made_by=findings.identity.replica_id,
+        contents=count_records(state).as_fields(),
     )
     return header, state
 

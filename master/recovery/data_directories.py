@@ -48,8 +48,9 @@ def inspect_directory(path: Path) -> InspectedDirectory:
     except OSError as error:
         raise Failed(f"{path} cannot be read: {error.strerror}") from error
     if not is_directory:
-        what = "is not a directory" if path.exists() else "does not exist"
-        raise Failed(f"{path} {what}; name a master's data directory")
+        if path.exists():
+            raise Failed(f"{path} is not a directory; name a master's data directory")
+        raise Failed(f"{path} does not exist; name a master's data directory")
     if not any(name not in IGNORED_FILES for name in names):
         raise Failed(f"{path} is empty; name a master's data directory")
     try:

@@ -23,55 +23,62 @@ def directory_fields(found: InspectedDirectory) -> dict[str, Any]:
     ballot = findings.ballot
     log = findings.log
     registry, unreadable = _registry(findings)
-    return {
+    fields: dict[str, Any] = {
         "directory": str(found.path),
         "in_use": found.in_use,
         "sound": findings.is_sound and not unreadable,
-        "identity": None
-        if identity is None
-        else {
+        "identity": None,
+        "configuration": None,
+        "is_member": False,
+        "ballot": None,
+        "log": None,
+        "segments": [
+            {
+                "file": segment.file,
+                "size_bytes": segment.size_bytes,
+                "first_index": segment.first_index,
+                "last_index": segment.last_index,
+            }
+            for segment in findings.segments
+        ],
+        "snapshots": _snapshot_fields(findings),
+        "damages": [_damage_fields(damage) for damage in (*findings.damages, *unreadable)],
+        "registry": registry,
+    }
+    if identity is not None:
+        fields["identity"] = {
             "cluster_id": identity.cluster_id,
             "replica_id": identity.replica_id,
             "disk_id": identity.disk_id,
             "starts": identity.starts,
-        },
-        "configuration": as_fields(findings.configuration)
-        if findings.configuration.number
-        else None,
-        "is_member": identity is not None
-        and findings.configuration.is_voter(identity.replica_id, identity.disk_id),
-        "ballot": None if ballot is None else {"term": ballot.term, "voted_for": ballot.voted_for},
-        "log": None
-        if log is None
-        else {
+        }
+        fields["is_member"] = findings.configuration.is_voter(identity.replica_id, identity.disk_id)
+    if findings.configuration.number:
+        fields["configuration"] = as_fields(findings.configuration)
+    if ballot is not None:
+        fields["ballot"] = {"term": ballot.term, "voted_for": ballot.voted_for}
+    if log is not None:
+        fields["log"] = {
             "first_index": log.first_index,
             "first_term": log.first_term,
             "last_index": log.last_index,
             "last_term": log.last_term,
             "commit_index": log.commit_index,
-        },
-        "segments": [
-            {
-                "file": each.file,
-                "size_bytes": each.size_bytes,
-                "first_index": each.first_index,
-                "last_index": each.last_index,
-            }
-            for each in findings.segments
-        ],
-        "snapshots": [
-            {
-                "file": each.file,
-                "intact": each.info is not None,
-                "index": each.info.index if each.info else None,
-                "term": each.info.term if each.info else None,
-                "size_bytes": each.info.size_bytes if each.info else None,
-            }
-            for each in findings.snapshots
-        ],
-        "damages": [_damage_fields(damage) for damage in (*findings.damages, *unreadable)],
-        "registry": registry,
-    }
+        }
+    return fields
+
+
+def _snapshot_fields(findings: Findings) -> list[dict[str, Any]]:
+    snapshots: list[dict[str, Any]] = []
+    for snapshot in findings.snapshots:
+        info = snapshot.info
+        fields: dict[str, Any] = {"file": snapshot.file, "intact": info is not None}
+        if info is None:
+            fields.update(index=None, term=None, size_bytes=None)
+        else:
+            fields.update(index=info.index, term=info.term, size_bytes=info.size_bytes)
+        snapshots.append(fields)
+    return snapshots
 
 
 def directory_lines(fields: dict[str, Any]) -> list[str]:
@@ -92,7 +99,9 @@ def directory_lines(fields: dict[str, Any]) -> list[str]:
         )
     lines += _configuration_lines(fields["configuration"], is_member=fields["is_member"])
     if ballot is not None:
-        vote = f"voted for {ballot['voted_for']}" if ballot["voted_for"] else "no vote"
+        vote = "no vote"
+        if ballot["voted_for"]:
+            vote = f"voted for {ballot['voted_for']}"
         lines.append(f"  term         {ballot['term']}, {vote}")
     if log is not None:
         lines.append(
@@ -100,27 +109,25 @@ def directory_lines(fields: dict[str, Any]) -> list[str]:
             f"{log['last_index']} (term {log['last_term']}), committed up to "
             f"{log['commit_index']} at least"
         )
-    lines += [
-        f"  log file     {each['file']}: {each['size_bytes']} bytes, "
-        + (
-            f"entries {each['first_index']} to {each['last_index']}"
-            if each["first_index"]
-            else "no entries"
-        )
-        for each in fields["segments"]
-    ]
-    for each in fields["snapshots"]:
-        what = (
-            f"after entry {each['index']} (term {each['term']}), {each['size_bytes']} bytes, intact"
-            if each["intact"]
-            else "damaged, see below"
-        )
-        lines.append(f"  snapshot     {each['file']}: {what}")
+    for segment in fields["segments"]:
+        entries = "no entries"
+        if segment["first_index"]:
+            entries = f"entries {segment['first_index']} to {segment['last_index']}"
+        lines.append(f"  log file     {segment['file']}: {segment['size_bytes']} bytes, {entries}")
+    for snapshot in fields["snapshots"]:
+        if snapshot["intact"]:
+            position = f"after entry {snapshot['index']} (term {snapshot['term']})"
+            summary = f"{position}, {snapshot['size_bytes']} bytes, intact"
+        else:
+            summary = "damaged, see below"
+        lines.append(f"  snapshot     {snapshot['file']}: {summary}")
     if fields["registry"] is not None:
         after = f"after entry {fields['registry']['after_entry']}"
         lines.append(f"  registry     {after}: {format_counts(fields['registry'])}")
     for damage in fields["damages"]:
-        where = f" at byte {damage['offset']}" if damage["offset"] is not None else ""
+        where = ""
+        if damage["offset"] is not None:
+            where = f" at byte {damage['offset']}"
         weight = "damage" if damage["fatal"] else "harmless"
         lines.append(f"  {weight:<12} {damage['file']}{where}: {damage['what']}")
     if any(_UNREADABLE in damage["what"] for damage in fields["damages"]):
@@ -132,7 +139,9 @@ def directory_lines(fields: dict[str, Any]) -> list[str]:
 
 def backup_fields(path: str, backup: VerifiedBackup) -> dict[str, Any]:
     header = backup.info.header
-    expires = f"{backup.authorities[0].not_after:%Y-%m-%d}" if backup.authorities else None
+    expires: str | None = None
+    if backup.authorities:
+        expires = f"{backup.authorities[0].not_after:%Y-%m-%d}"
     return {
         "backup": path,
         "size_bytes": Path(path).stat().st_size,
@@ -153,22 +162,28 @@ def backup_fields(path: str, backup: VerifiedBackup) -> dict[str, Any]:
 
 
 def backup_lines(fields: dict[str, Any]) -> list[str]:
-    made = format_time(fields["made_at_ms"])
+    made_at = format_time(fields["made_at_ms"])
     verdict = "incomplete" if fields["incomplete_jobs"] else "intact"
-    lacks_key = bool(fields["secrets"]) and not fields["has_secrets_key"]
+    secrets = str(fields["secrets"])
+    if fields["secrets"] and not fields["has_secrets_key"]:
+        secrets += "; keep their key, which it lacks"
+    encryption = "the recovery key is right" if fields["is_encrypted"] else "none"
     expires = fields["authority_expires"]
-    authority = f"can sign until {expires}" if expires else "none: the cluster has no certificates"
+    if expires:
+        authority = f"can sign until {expires}"
+    else:
+        authority = "none: the cluster has no certificates"
     return [
         f"backup {fields['backup']}: {verdict}, {fields['size_bytes']} bytes",
         f"  cluster      {fields['cluster_id']}",
-        f"  made         {made} from {fields['made_by']}",
+        f"  made         {made_at} from {fields['made_by']}",
         *_configuration_lines(fields["configuration"], is_member=True),
         f"  log          after entry {fields['index']} (term {fields['term']})",
         f"  registry     {format_counts(fields['registry'])}",
-        f"  encryption   {'the recovery key is right' if fields['is_encrypted'] else 'none'}",
+        f"  encryption   {encryption}",
         f"  authority    {authority}",
         f"  job files    {fields['files']}",
-        f"  secrets      {fields['secrets']}{'; keep their key, which it lacks' * lacks_key}",
+        f"  secrets      {secrets}",
     ]
 
 
@@ -182,13 +197,17 @@ def format_time(wall_ms: int) -> str:
 def _configuration_lines(fields: dict[str, Any] | None, *, is_member: bool) -> list[str]:
     if fields is None:
         return ["  configuration none: it is not a member of a cluster yet"]
-    members = ", ".join(
-        f"{name} at {each['host']}:{each['port']}" if each["port"] else name
-        for name, each in fields["members"].items()
-    )
-    own = "" if is_member else "; this disk is NOT a member"
+    members: list[str] = []
+    for name, member in fields["members"].items():
+        if member["port"]:
+            members.append(f"{name} at {member['host']}:{member['port']}")
+        else:
+            members.append(name)
+    membership = ", ".join(members)
+    if not is_member:
+        membership += "; this disk is NOT a member"
     return [
-        f"  configuration {fields['number']}: {members}{own}; "
+        f"  configuration {fields['number']}: {membership}; "
         f"it begins after entry {fields['base_index']} (term {fields['base_term']})"
     ]
 

@@ -82,15 +82,19 @@ class BackupSource:
         position = self.position()
         snapshot = capture(self.registry)
         header = BackupHeader(
-            self.config.cluster,
-            position.configuration,
-            position.index,
-            position.term,
-            wall_ms(),
-            self.config.id,
-            (await asyncio.to_thread(count, snapshot)).as_fields(),
+            cluster_id=self.config.cluster,
+            configuration=position.configuration,
+            index=position.index,
+            term=position.term,
+            made_at_ms=wall_ms(),
+            made_by=self.config.id,
+            contents=(await asyncio.to_thread(count, snapshot)).as_fields(),
         )
-        key = self.seal_key if snapshot.access.has_authority else self.find_secrets_key()
+        key: bytes | None
+        if snapshot.access.has_authority:
+            key = self.seal_key
+        else:
+            key = self.find_secrets_key()
         writer = ArchiveWriter(header, snapshot, key, self.config.data_dir)
         return header, snapshot, writer
 
@@ -197,7 +201,10 @@ class BackupScheduler:
             path = await self._disk.run(self._write, header, writer)
         except Exception as error:  # A bug here must not stop one leader after another.
             is_expected = isinstance(error, BackupRefused | OSError)
-            reason = printable(str(error) if is_expected else repr(error))
+            if is_expected:
+                reason = printable(str(error))
+            else:
+                reason = printable(repr(error))
             log.error("backup_failed", error=reason, exc_info=not is_expected)
             self._source.record(RecordBackupFailure(own_id, reason))
             return
@@ -208,8 +215,8 @@ class BackupScheduler:
         """Write the backup, and then delete the oldest ones. This blocks."""
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._delete_oldest(".backup.partial", kept=0)
-        made = datetime.fromtimestamp(header.made_at_ms / 1000, UTC)
-        path = self._directory / f"{header.cluster_id}-{made:%Y%m%dT%H%M%SZ}.backup"
+        made_at = datetime.fromtimestamp(header.made_at_ms / 1000, UTC)
+        path = self._directory / f"{header.cluster_id}-{made_at:%Y%m%dT%H%M%SZ}.backup"
         write_backup(path, writer.parts(), overwrite=True, on_progress=self._check_progress)
         if writer.incomplete_jobs:
             # Keep the newest of these, but do not let them displace complete backups.
@@ -242,7 +249,9 @@ def backup_error(config: MasterConfig, registry: RegistryState) -> str:
 
     A master that schedules no backups reports no error, because no retry would ever clear it.
     """
-    return "" if config.backup_dir is None else registry.backups.error
+    if config.backup_dir is None:
+        return ""
+    return registry.backups.error
 
 
 def add_backup_metrics(

@@ -142,8 +142,10 @@ def find_poisoned_entry(findings: Findings, limit_s: float) -> tuple[int, str] |
     latest: tuple[int, str] | None = None
     try:
         # Loading the snapshot comes first, and may take any time.
-        while reader.poll(None if latest is None else limit_s):
+        timeout_s: float | None = None
+        while reader.poll(timeout_s):
             latest = reader.recv()
+            timeout_s = limit_s
     except EOFError:
         replay.join()
     finally:

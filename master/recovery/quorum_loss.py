@@ -154,9 +154,11 @@ def plan(inspected: Sequence[InspectedDirectory]) -> dict[str, Any]:
     try:
         assessment = assess_survivors(survivors)
     except RecoveryRefused as error:
-        notes = "".join(f"\n  {each}" for each in unusable)
+        notes = "".join(f"\n  {note}" for note in unusable)
         raise Failed(f"{error}{notes}") from error
-    best = next(each for each in inspected if str(each.path) == assessment.best.place)
+    best = next(
+        directory for directory in inspected if str(directory.path) == assessment.best.place
+    )
     now_ms = round(time.time() * 1000)
     base = base_beyond(
         assessment.best.last_index,
@@ -168,7 +170,7 @@ def plan(inspected: Sequence[InspectedDirectory]) -> dict[str, Any]:
         "format": _FORMAT,
         "made_at_ms": now_ms,
         "cluster_id": assessment.best.cluster_id,
-        "survivors": [_survivor_fields(each) for each in survivors],
+        "survivors": [_survivor_fields(survivor) for survivor in survivors],
         "set_aside": [*assessment.set_aside, *unusable],
         "chosen": _survivor_fields(assessment.best),
         "certain_index": assessment.certain_index,
@@ -184,14 +186,14 @@ def plan(inspected: Sequence[InspectedDirectory]) -> dict[str, Any]:
 def _single_member_configuration(assessment: Assessment, base: Base) -> Configuration:
     best = assessment.best
     before = best.configuration
-    own = before.members.get(best.replica_id)
-    if own is None:
+    old_member = before.members.get(best.replica_id)
+    if old_member is None:
         raise Failed(
             f"{best.place} is the best survivor, but {best.replica_id} is not a member, "
             "so its address is unknown. Make a backup of it, and restore that"
         )
-    others = {name: each for name, each in before.members.items() if name != best.replica_id}
-    member = Member(best.disk_id, own.address, own.note)
+    others = {name: other for name, other in before.members.items() if name != best.replica_id}
+    member = Member(best.disk_id, old_member.address, old_member.note)
     return Configuration(base.number, {best.replica_id: member}, others, base.index, base.term)
 
 
@@ -208,7 +210,7 @@ def _survivors(inspected: Sequence[InspectedDirectory]) -> tuple[list[Survivor],
         log = findings.log
         ballot = findings.ballot
         if not findings.is_sound or identity is None or ballot is None:
-            first = next(each for each in findings.damages if each.was_synced)
+            first = next(damage for damage in findings.damages if damage.was_synced)
             unusable.append(f"{found.path} is damaged and cannot be used: {first.what}")
             continue
         if log is None:
@@ -216,17 +218,17 @@ def _survivors(inspected: Sequence[InspectedDirectory]) -> tuple[list[Survivor],
             continue
         survivors.append(
             Survivor(
-                str(found.path),
-                identity.cluster_id,
-                identity.replica_id,
-                identity.disk_id,
-                identity.starts,
-                findings.configuration,
-                log.first_index,
-                log.last_index,
-                log.last_term,
-                ballot.term,
-                log.commit_index,
+                place=str(found.path),
+                cluster_id=identity.cluster_id,
+                replica_id=identity.replica_id,
+                disk_id=identity.disk_id,
+                starts=identity.starts,
+                configuration=findings.configuration,
+                first_index=log.first_index,
+                last_index=log.last_index,
+                last_term=log.last_term,
+                ballot_term=ballot.term,
+                commit_index=log.commit_index,
             )
         )
     return survivors, unusable
@@ -264,14 +266,14 @@ def _describe_commands(entries: list[tuple[int, bytes]]) -> list[str]:
 def _plan_lines(fields: dict[str, Any]) -> list[str]:
     chosen = fields["chosen"]
     lines = [f"cluster {fields['cluster_id']}, configuration {chosen['configuration']}"]
-    for each in fields["survivors"]:
-        mark = "best" if each == chosen else "survives"
+    for survivor in fields["survivors"]:
+        mark = "best" if survivor == chosen else "survives"
         lines.append(
-            f"  {mark:<9} {each['replica_id']} in {each['place']}: log up to entry "
-            f"{each['last_index']} (term {each['last_term']}), committed up to "
-            f"{each['commit_index']} at least"
+            f"  {mark:<9} {survivor['replica_id']} in {survivor['place']}: log up to entry "
+            f"{survivor['last_index']} (term {survivor['last_term']}), committed up to "
+            f"{survivor['commit_index']} at least"
         )
-    lines += [f"  set aside {each}" for each in fields["set_aside"]]
+    lines += [f"  set aside {note}" for note in fields["set_aside"]]
     lines.append(f"  certain   entries up to {fields['certain_index']}")
     if fields["possible"] is None:
         lines.append("  possible  none beyond")
@@ -282,7 +284,7 @@ def _plan_lines(fields: dict[str, Any]) -> list[str]:
             "they are kept"
         )
         uncertain = fields["uncertain"]
-        lines += [f"              {printable(each)}" for each in uncertain[:_COMMANDS_SHOWN]]
+        lines += [f"              {printable(command)}" for command in uncertain[:_COMMANDS_SHOWN]]
         if len(uncertain) > _COMMANDS_SHOWN:
             lines.append(f"              and {len(uncertain) - _COMMANDS_SHOWN} more")
     lost = "perhaps some" if fields["may_be_lost"] else "none"

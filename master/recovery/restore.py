@@ -177,7 +177,8 @@ def first_master_command(
     now_ms = wall_ms()
     _check_empty(data_dir)
     with open_backup(file, key_file) as backup:
-        name, access = backup.info.header.cluster_id, backup.state.access
+        name = backup.info.header.cluster_id
+        access = backup.state.access
         login = clusters_directory() / name
         _check_cluster(file, backup, cluster, login)
         _check_clock(backup, now_ms)
@@ -195,9 +196,10 @@ def first_master_command(
         if own_id in access.retired_masters:
             raise InvalidUsage(f"{own_id} is the id of a lost master; choose another id")
         masters = _parse_masters(f"{own_id}={addresses}", own_id)
-        own, user = masters[MasterId(own_id)], choose_administrator(access, user)
+        own_addresses = masters[MasterId(own_id)]
+        user = choose_administrator(access, user)
         access.grants.setdefault(user, Grant(Level.ADMIN))
-        where = {own_id: dataclasses.asdict(own)}
+        where = {own_id: dataclasses.asdict(own_addresses)}
         issued = {
             identity: _enroll(backup, IdentityKind.MASTER, own_id, addresses),
             login: _enroll(backup, IdentityKind.USER, user),
@@ -211,12 +213,12 @@ def first_master_command(
         write_private(identity / SEAL_FILE, seal.key)
         stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
         write_private(identity / AUTHORITY_FILE, stored)
-        for directory, each in issued.items():
+        for directory, credentials in issued.items():
             write_identity(
                 directory,
                 authorities_pem=access.authorities_pem,
-                certificate_pem=each.certificate_pem,
-                key_pem=each.key_pem,
+                certificate_pem=credentials.certificate_pem,
+                key_pem=credentials.key_pem,
                 masters=where,
             )
     except OSError as error:
@@ -234,7 +236,7 @@ def revoke_lost_masters(access: AccessState) -> None:
     access.revoke_other_masters(None)
     access.sessions.clear()  # Links may have been used since, too.
     tokens = access.tokens.items()
-    access.tokens = {digest: each for digest, each in tokens if each.kind is IdentityKind.AGENT}
+    access.tokens = {digest: token for digest, token in tokens if token.kind is IdentityKind.AGENT}
 
 
 def choose_administrator(access: AccessState, wanted: str) -> str:
@@ -247,7 +249,9 @@ def choose_administrator(access: AccessState, wanted: str) -> str:
         is_known = (IdentityKind.USER, name) in access.identities
         return not is_known and name not in access.revoked_users
 
-    names = (wanted if number == 1 else f"{wanted}-{number}" for number in count(1))
+    if is_usable(wanted):
+        return wanted
+    names = (f"{wanted}-{number}" for number in count(2))
     return next(filter(is_usable, names))
 
 
@@ -282,7 +286,7 @@ def _check_cluster(file: Path, backup: VerifiedBackup, expected: str | None, log
         trusted = (login / CA_FILE).read_bytes()
     except OSError:
         return
-    if not any(each.certificate_pem in trusted for each in backup.authorities):
+    if not any(authority.certificate_pem in trusted for authority in backup.authorities):
         raise Failed(
             f"you are logged in to a cluster named {name} that has another certificate authority: "
             f"{file} belongs to another cluster, or is older than a rotation of the authority. To "
