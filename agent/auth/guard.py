@@ -209,12 +209,16 @@ class RulesFile:
         return is_listed or kind is IdentityKind.AGENT or not self._rules.version
 
     def grant_of(self, client: str) -> Grant | None:
-        return self._grants.get(client) if self._rules.version else FULL_ACCESS
+        if not self._rules.version:
+            return FULL_ACCESS
+        return self._grants.get(client)
 
     def _apply(self, rules: AccessRules) -> None:
         self._rules = rules
         self._names_of_keys = {
-            key: (each.kind, each.name) for each in rules.identities for key in each.keys
+            key: (identity.kind, identity.name)
+            for identity in rules.identities
+            for key in identity.keys
         }
         self._grants = dict(rules.grants)
         self.accounts = {account.user: account for account in rules.accounts}

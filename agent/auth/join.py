@@ -55,10 +55,15 @@ async def _join(token: JoinToken, key: EllipticCurvePrivateKey, name: str) -> En
 
 def _read_agent_id(journal: Path) -> str:
     """Return the agent id in the journal, or "" for a new agent."""
-    ids = [each.agent_id for each in read_journal(journal) if isinstance(each, AgentRegistered)]
-    return ids[-1] if ids else ""
+    ids = [
+        record.agent_id for record in read_journal(journal) if isinstance(record, AgentRegistered)
+    ]
+    if not ids:
+        return ""
+    return ids[-1]
 
 
 def _read_token(token_or_file: str) -> str:
-    is_file = "@" not in token_or_file
-    return Path(token_or_file).read_text(encoding="ascii") if is_file else token_or_file
+    if "@" in token_or_file:
+        return token_or_file
+    return Path(token_or_file).read_text(encoding="ascii")

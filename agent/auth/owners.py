@@ -41,7 +41,9 @@ def _launch_of(key: TaskKey, fence: int) -> tuple[TaskKey, int]:
 
     The tasks of a framework share their owner with their executors, which have other ids.
     """
-    return key if key.framework_id == JOBS else TaskKey(key.framework_id, TaskId("")), fence
+    if key.framework_id == JOBS:
+        return key, fence
+    return TaskKey(key.framework_id, TaskId("")), fence
 
 
 class RequestOwners:
@@ -62,7 +64,9 @@ class RequestOwners:
         elif "name" in names or "/files/" not in request.path:
             return None
         sandbox = self._sandbox_of(request)
-        return UNKNOWN if sandbox is None else owner_of(sandbox)
+        if sandbox is None:
+            return UNKNOWN
+        return owner_of(sandbox)
 
     def is_missing(self, request: web.Request) -> bool:
         """Return whether the request names a task without a sandbox on this agent.
@@ -78,14 +82,19 @@ class RequestOwners:
         names = request.match_info
         if "task_id" not in names:
             resolved = self._paths.find(request.query.get("path", ""), _parse_fence(request))
-            return None if resolved is None else resolved.sandbox
+            if resolved is None:
+                return None
+            return resolved.sandbox
         # Only output can be requested for an earlier launch. Commands run in the newest one.
         is_output = request.path.startswith("/sandbox/")
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
-        return self._sandboxes.find(key, _parse_fence(request) if is_output else None)
+        fence = _parse_fence(request) if is_output else None
+        return self._sandboxes.find(key, fence)
 
 
 def _parse_fence(request: web.Request) -> int | None:
     """Return the requested fence, or None for the newest launch. Handlers reject non-numbers."""
     text = request.query.get("fence", "")
-    return int(text) or None if _FENCE.fullmatch(text) else None
+    if not _FENCE.fullmatch(text):
+        return None
+    return int(text) or None

@@ -109,11 +109,10 @@ class ExecutorApi:
             return await self._stream(request, call, accepted)
         if executor.stream_id is None:
             raise Refusal(403, "Executor is not subscribed")
-        self._submit(
-            event_from_message(call)
-            if call.type == _Call.MESSAGE
-            else event_from_update(call, wall_ms())
-        )
+        if call.type == _Call.MESSAGE:
+            self._submit(event_from_message(call))
+        else:
+            self._submit(event_from_update(call, wall_ms()))
         return web.Response(status=202)
 
     def _authenticate(self, request: web.Request, call: executor_pb2.Call) -> Executor:
@@ -326,8 +325,10 @@ def _fill_subscribed(
     fit_resources(proto.agent_info.resources)
     fit_attributes(proto.agent_info.attributes)
     executor = state.executors.get(key)
-    tasks = () if executor is None else (state.tasks[each] for each in executor.tasks)
-    fit_resources(proto.executor_info.resources, role=next((task.role for task in tasks), ""))
+    role = ""
+    if executor is not None:
+        role = next((state.tasks[task_key].role for task_key in executor.tasks), "")
+    fit_resources(proto.executor_info.resources, role=role)
 
 
 def _fill_task(
@@ -337,8 +338,9 @@ def _fill_task(
     proto.CopyFrom(task_info_to_proto(task))
     proto.executor.framework_id.value = key.framework_id
     known = state.tasks.get(TaskKey(key.framework_id, task.task_id))
+    role = "" if known is None else known.role
     for resources in (proto.resources, proto.executor.resources):
-        fit_resources(resources, role="" if known is None else known.role)
+        fit_resources(resources, role=role)
 
 
 def _check_status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus) -> None:
@@ -365,7 +367,11 @@ def _check_status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus) -> None
         raise BadMessage(
             f"Received TASK_{state.name} from executor {executor_id} which is not allowed"
         )
-    if status.ByteSize() > (LAST_STATUS_BYTES_MAX if state.is_terminal else STATUS_BYTES_MAX):
+    if state.is_terminal:
+        bytes_max = LAST_STATUS_BYTES_MAX
+    else:
+        bytes_max = STATUS_BYTES_MAX
+    if status.ByteSize() > bytes_max:
         raise BadMessage(
             f"a status must not have more than {STATUS_BYTES_MAX} bytes, and the last one of a task"
             f" not more than {LAST_STATUS_BYTES_MAX}"

@@ -49,7 +49,9 @@ class FileCalls:
     ) -> None:
         """Handle READ_FILE. Raises Refusal."""
         resolved = self._resolve(call.path)
-        length = min(call.length, READ_BYTES_MAX) if call.HasField("length") else READ_BYTES_MAX
+        length = READ_BYTES_MAX
+        if call.HasField("length"):
+            length = min(call.length, READ_BYTES_MAX)
         try:
             message.size, message.data = await asyncio.to_thread(
                 self._read_range, resolved, call.offset, length
@@ -75,10 +77,13 @@ class FileCalls:
 
 
 def _fill(info: FileInfo, message: mesos_pb2.FileInfo) -> None:
-    message.path, message.nlink, message.size = info.path, info.nlink, info.size
+    message.path = info.path
+    message.nlink = info.nlink
+    message.size = info.size
     message.mtime.nanoseconds = info.mtime * 10**9
     message.mode = _mode(info.mode)
-    message.uid, message.gid = info.uid, info.gid
+    message.uid = info.uid
+    message.gid = info.gid
 
 
 def _mode(text: str) -> int:
@@ -95,4 +100,6 @@ def _refusal(error: OSError) -> Refusal:
         return Refusal(404, reason)
     if error.errno in _FORBIDDEN:
         return Refusal(403, reason)
-    return Refusal(400 if error.errno in _BAD_REQUEST else 500, reason)
+    if error.errno in _BAD_REQUEST:
+        return Refusal(400, reason)
+    return Refusal(500, reason)

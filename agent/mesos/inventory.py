@@ -44,7 +44,9 @@ class ExecutorEntry(NamedTuple):
 
     @property
     def source(self) -> str:
-        return self.key.task_id if self.executor is None else self.executor.metadata.info.source
+        if self.executor is None:
+            return self.key.task_id
+        return self.executor.metadata.info.source
 
     @property
     def role(self) -> str:
@@ -56,7 +58,9 @@ class ExecutorEntry(NamedTuple):
         if self.executor is not None:
             return self.executor.metadata.info.labels
         [task] = self.tasks
-        return () if task.info is None else task.info.labels
+        if task.info is None:
+            return ()
+        return task.info.labels
 
     @property
     def pid(self) -> int:
@@ -64,7 +68,9 @@ class ExecutorEntry(NamedTuple):
         if self.executor is not None:
             return self.executor.pid
         [task] = self.tasks
-        return task.pid if task.is_live else 0
+        if not task.is_live:
+            return 0
+        return task.pid
 
     @property
     def holds_resources(self) -> bool:
@@ -75,8 +81,8 @@ class ExecutorEntry(NamedTuple):
     def resources(self) -> Resources:
         if self.executor is None:
             return resources_of(self.tasks[0])
-        own = self.executor.metadata.info.resources
-        return total_of([own, *(resources_of(t) for t in self.tasks if t.is_live)])
+        executor_resources = self.executor.metadata.info.resources
+        return total_of([executor_resources, *(resources_of(t) for t in self.tasks if t.is_live)])
 
 
 def list_executor_entries(state: AgentState) -> list[ExecutorEntry]:
@@ -88,12 +94,12 @@ def list_executor_entries(state: AgentState) -> list[ExecutorEntry]:
             tasks_of.setdefault(owner, []).append(task)
     custom_executors = [
         ExecutorEntry(
-            each.key.process_key,
-            each.fence,
-            (*tasks_of.get(each.key, ()), *state.completed.tasks_of(each)),
-            executor=each,
+            executor.key.process_key,
+            executor.fence,
+            (*tasks_of.get(executor.key, ()), *state.completed.tasks_of(executor)),
+            executor=executor,
         )
-        for each in state.executors.values()
+        for executor in state.executors.values()
     ]
     implicit_executors = [
         ExecutorEntry(task.key, task.fence, (task,), task.is_live)
@@ -108,9 +114,13 @@ def list_completed_entries(state: AgentState) -> dict[FrameworkId, list[Executor
     return {
         framework_id: [
             ExecutorEntry(
-                each.key, each.fence, tuple(each.tasks), is_live=False, executor=each.executor
+                completed.key,
+                completed.fence,
+                tuple(completed.tasks),
+                is_live=False,
+                executor=completed.executor,
             )
-            for each in executors
+            for completed in executors
         ]
         for framework_id, executors in state.completed.frameworks.items()
     }
@@ -149,15 +159,21 @@ def framework_ids(state: AgentState) -> list[FrameworkId]:
 
 def resources_of(task: Task) -> Resources:
     """Return a task's resources. After a restart, they lack reservations and volumes."""
-    return resources_in(task.metadata.resources) if task.info is None else task.info.resources
+    if task.info is None:
+        return resources_in(task.metadata.resources)
+    return task.info.resources
 
 
 @lru_cache(maxsize=1024)
 def resources_in(text: str) -> Resources:
     """Parse a resource string, with a cache because many tasks request the same resources."""
-    return resources_from_text(text) if text else NOTHING
+    if not text:
+        return NOTHING
+    return resources_from_text(text)
 
 
 def _executor_of(task: Task) -> ExecutorKey | None:
     executor_id = task.metadata.executor_id
-    return None if executor_id is None else ExecutorKey(task.key.framework_id, executor_id)
+    if executor_id is None:
+        return None
+    return ExecutorKey(task.key.framework_id, executor_id)

@@ -81,7 +81,10 @@ def _document(
     # Masters keep the reservations. An agent knows those that its tasks use.
     in_use = [entry.resources for entry in all_held if entry.holds_resources]
     reserved = total_of(map(reserved_part, in_use))
-    unreserved = total - plain(reserved) if total.covers(plain(reserved)) else NOTHING
+    if total.covers(plain(reserved)):
+        unreserved = total - plain(reserved)
+    else:
+        unreserved = NOTHING
     used = total_of(in_use)
     held = group_by_framework(state, all_held)
     completed = list_completed_entries(state)
@@ -103,8 +106,14 @@ def _document(
         "resource_providers": (),
         "attributes": attributes_document(state.info.attributes),
         "flags": dict(flags),
-        "frameworks": (_framework(state, *each, directory) for each in held.items()),
-        "completed_frameworks": (_framework(state, *each, directory) for each in completed.items()),
+        "frameworks": (
+            _framework(state, framework_id, entries, directory)
+            for framework_id, entries in held.items()
+        ),
+        "completed_frameworks": (
+            _framework(state, framework_id, entries, directory)
+            for framework_id, entries in completed.items()
+        ),
     }
 
 
@@ -161,7 +170,7 @@ def _executor(
 
 
 def _task(state: AgentState, task: Task) -> dict[str, Any]:
-    return {
+    document: dict[str, Any] = {
         "id": task.key.task_id,
         "name": task.metadata.name,
         "framework_id": task.key.framework_id,
@@ -171,5 +180,7 @@ def _task(state: AgentState, task: Task) -> dict[str, Any]:
         "resources": flat_resources(resources_of(task)),
         "role": task.role,
         "statuses": list(map(status_document, task.stream.statuses)),
-        **({} if task.info is None else description_document(task.info)),
     }
+    if task.info is not None:
+        document.update(description_document(task.info))
+    return document

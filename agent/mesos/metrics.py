@@ -66,6 +66,10 @@ class MetricsSnapshot:
 
     def take(self) -> dict[str, float]:
         disk = shutil.disk_usage(self._work_dir)
+        if disk.total:
+            used_share = disk.used / disk.total
+        else:
+            used_share = 0.0
         return {
             **dict.fromkeys(_NOT_MEASURED, 0.0),
             "slave/uptime_secs": self._now_s() - self._start_s,
@@ -74,7 +78,7 @@ class MetricsSnapshot:
             "slave/frameworks_active": float(len(framework_ids(self._state))),
             "slave/valid_status_updates": self._count("reports_sent"),
             "slave/executor_directory_max_allowed_age_secs": self._sandbox_age_max_s,
-            "slave/work_dir_disk_used_percent": disk.used / disk.total if disk.total else 0.0,
+            "slave/work_dir_disk_used_percent": used_share,
             **self._tasks(),
             **self._executors(),
             **self._resources(),
@@ -86,7 +90,8 @@ class MetricsSnapshot:
 
     def _fetcher(self) -> dict[str, float]:
         cached = self._registry.get_sample_value("trimast_agent_fetch_cache_bytes")
-        fetched, failed = (self._count("fetches", result=each) for each in ("fetched", "failed"))
+        fetched = self._count("fetches", result="fetched")
+        failed = self._count("fetches", result="failed")
         return {
             "containerizer/fetcher/cache_size_used_bytes": cached or 0.0,
             "containerizer/fetcher/task_fetches_succeeded": fetched,

@@ -86,8 +86,10 @@ class NestedCalls:
         named = _body_of(call).container_id
         container = named.parent.value or named.value or "(not named yet)"
         action = f"{name_of(call)} for container {container}"
-        reason = None if self._is_allowed else NOT_ALLOWED
-        if reason is None and "Origin" in request.headers:
+        reason: str | None = None
+        if not self._is_allowed:
+            reason = NOT_ALLOWED
+        elif "Origin" in request.headers:
             reason = "Not allowed for web pages"
         if reason is not None:
             record_refused(action, reason)
@@ -262,7 +264,9 @@ class TerminalOutput:
 
     async def next(self) -> OutputChunk | None:
         data = await self._terminal.read()
-        return ("stdout", data) if data else None
+        if not data:
+            return None
+        return ("stdout", data)
 
     def close(self) -> None:
         self._terminal.close()

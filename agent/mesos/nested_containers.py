@@ -181,7 +181,12 @@ class NestedContainers:
         await self._exec_processes.end(process)
         await asyncio.wait(pumps)
         code = process.ended.result()
-        nested.ended.set_result(-code if code < 0 else code << 8)
+        # The result is a wait status: a signal in the low byte, or an exit code in the next one.
+        if code < 0:
+            wait_status = -code
+        else:
+            wait_status = code << 8
+        nested.ended.set_result(wait_status)
         for queue in list(nested.listeners):
             await queue.put(None)
         self._forget_oldest()
@@ -265,14 +270,16 @@ class Parents:
         except CannotStart as error:
             raise Refusal(400, str(error)) from None
         program, arguments = program_and_arguments(command)
-        variables = environment(as_task, parent.sandbox, user) if command.environment else None
+        variables = None
+        if command.environment:
+            variables = environment(as_task, parent.sandbox, user)
         return ExecOrder(
-            parent.launch,
-            program,
-            arguments,
-            parent.sandbox,
-            variables,
-            None if user is None else (user.uid, user.gid, user.groups),
+            launch=parent.launch,
+            program=program,
+            arguments=arguments,
+            directory=parent.sandbox,
+            environment=variables,
+            user=None if user is None else (user.uid, user.gid, user.groups),
             has_pipes=True,
             inherited=GPU_VARIABLES,
         )

@@ -250,15 +250,18 @@ def _fill_tasks(
     completed: list[ExecutorEntry],
     message: _Response.GetTasks,
 ) -> Steps:
-    of_live = [task for each in state.executors.values() for task in state.completed.tasks_of(each)]
+    of_live = [
+        task for executor in state.executors.values() for task in state.completed.tasks_of(executor)
+    ]
     for task in tasks:
         if not task.is_live:
             field = message.terminated_tasks
-        elif task.phase in NOT_STARTED:
-            has_executor = task.metadata.executor_id is not None
-            field = message.queued_tasks if has_executor else message.pending_tasks
-        else:
+        elif task.phase not in NOT_STARTED:
             field = message.launched_tasks
+        elif task.metadata.executor_id is not None:
+            field = message.queued_tasks
+        else:
+            field = message.pending_tasks
         _fill_task(state, task, field.add())
         yield
     for task in (*of_live, *(task for entry in completed for task in entry.tasks)):
@@ -268,13 +271,17 @@ def _fill_tasks(
 
 def _fill_executors(held: list[ExecutorEntry], message: _Response.GetExecutors) -> Steps:
     for entry in held:
-        field = message.executors if entry.is_live else message.completed_executors
+        if entry.is_live:
+            field = message.executors
+        else:
+            field = message.completed_executors
         info = field.add().executor_info
         if entry.executor is not None:
             info.CopyFrom(listed_executor(entry.executor.metadata.info))
         else:
             info.executor_id.value = entry.key.task_id
-            info.name, info.source = entry.name, entry.source
+            info.name = entry.name
+            info.source = entry.source
             info.resources.extend(resources_to_proto(entry.resources))
             if entry.labels:
                 info.labels.CopyFrom(labels_to_proto(entry.labels))
@@ -337,11 +344,10 @@ def _fill_container(
     message.executor_id.value = entry.key.task_id
     message.executor_name = entry.name
     message.container_id.value = container_id(entry.key, entry.fence)
-    status = (
-        status_of_task(state, entry.tasks[0])
-        if entry.executor is None
-        else status_of_executor(state, entry.executor)
-    )
+    if entry.executor is None:
+        status = status_of_task(state, entry.tasks[0])
+    else:
+        status = status_of_executor(state, entry.executor)
     container_status_to_proto(status, message.container_status)
     used = usage.get(LaunchId(entry.key, entry.fence))
     if used is not None:
