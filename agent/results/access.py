@@ -26,25 +26,35 @@ def locate_object(source: str, owner: str, stores: Sequence[str]) -> tuple[str, 
     Raises:
         StoreError: The owner must not read it.
     """
-    scheme = "file" if source.startswith("/") else source.partition(":")[0].lower()
+    if source.startswith("/"):
+        scheme = "file"
+    else:
+        scheme = source.partition(":")[0].lower()
     if scheme == "file":
-        path = source if source.startswith("/") else unquote(urlsplit(source).path)
+        if source.startswith("/"):
+            path = source
+        else:
+            path = unquote(urlsplit(source).path)
         parts = [part for part in path.split("/") if part not in ("", ".")]
     elif scheme in BUCKET_SCHEMES:
         parts = source.partition("://")[2].split("/")
     else:
         return None
     owners = owners_in(parts)
-    own = owner_directory(owner)
+    own_directory = owner_directory(owner)
     if scheme == "file" and not owners:
         return None
-    # Azure ignores a final dot, and takes a backslash for a slash.
-    if not parts[1:] or any(not p or p.endswith(".") or {"\\", "\0"} & {*p} for p in parts):
+    if not parts[1:] or any(map(_is_ambiguous, parts)):
         raise StoreError("a part of its path is empty, ends with a dot or has a backslash")
-    if owners - {own}:
+    if owners - {own_directory}:
         raise StoreError("it is a result of another user")
     if scheme != "file":
         check_listed(f"{scheme}://{'/'.join(parts)}", stores)
         return f"{scheme}://{parts[0]}", "/".join(parts[1:])
     at = next(n for n in range(len(parts)) if owners_in(parts[n : n + 2]))
     return f"{FILE_SCHEME}/{'/'.join(parts[:at])}", "/".join(parts[at:])
+
+
+def _is_ambiguous(part: str) -> bool:
+    # Azure ignores a final dot, and takes a backslash for a slash.
+    return not part or part.endswith(".") or "\\" in part or "\0" in part

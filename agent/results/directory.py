@@ -77,7 +77,7 @@ class DirectoryWriter:
         path, _, name = key.rpartition("/")
         with _translate_errors():
             # Close the others, since an attempt may have more directories than there are fds.
-            self._sync([each for each in self._directories if not key.startswith(f"{each}/")])
+            self._sync([opened for opened in self._directories if not key.startswith(f"{opened}/")])
             parent = self._open(path)
             try:
                 file = open_beneath(parent, name, _NEW, self._mode & 0o644)
@@ -126,24 +126,27 @@ class DirectoryWriter:
     def _open_own(self, store: int, owner: str, account: str) -> int:
         """Open the directory of a user, and create it if it is missing."""
         try:
-            own = open_beneath(store, owner, _DIRECTORY)
+            user_directory = open_beneath(store, owner, _DIRECTORY)
         except FileNotFoundError:
             _create_own(store, owner, account)
-            own = open_beneath(store, owner, _DIRECTORY)
-        info = os.fstat(own)
+            user_directory = open_beneath(store, owner, _DIRECTORY)
+        info = os.fstat(user_directory)
         if (info.st_uid, info.st_gid) == (os.geteuid(), os.getegid()):
-            return own
+            return user_directory
         above = os.fstat(store)
         expected = (0, above.st_uid, os.geteuid(), (_find_login(account) or (0,))[0])
         if above.st_mode & stat.S_IWOTH and info.st_uid not in expected:
-            os.close(own)
+            os.close(user_directory)
             raise StoreError(
                 f"everybody can write to it, and its directory {owner} belongs to the uid "
                 f"{info.st_uid}; remove that directory, or restrict the store",
                 is_permanent=True,
             )
-        self._chown = (info.st_uid, info.st_gid) if os.geteuid() == 0 else None
-        return own
+        if os.geteuid() == 0:
+            self._chown = (info.st_uid, info.st_gid)
+        else:
+            self._chown = None
+        return user_directory
 
     def _give_away(self, file: int) -> None:
         if self._chown is not None:
@@ -156,17 +159,20 @@ def _create_own(store: int, owner: str, account: str) -> None:
     info = os.fstat(store)
     if not make_directory(store, owner, 0o700):
         return
-    own = open_beneath(store, owner, _DIRECTORY)
+    user_directory = open_beneath(store, owner, _DIRECTORY)
     try:
         is_shared = info.st_mode & stat.S_ISGID
         ids = _find_login(account)
         if ids is not None and os.geteuid() == 0:
+            uid, gid = ids
+            if is_shared:
+                gid = -1  # Keep the group that the directory has inherited from the store.
             with suppress(PermissionError):
-                os.fchown(own, ids[0], -1 if is_shared else ids[1])
+                os.fchown(user_directory, uid, gid)
         if is_shared:
-            os.fchmod(own, stat.S_ISGID | 0o700 | info.st_mode & 0o050)
+            os.fchmod(user_directory, stat.S_ISGID | 0o700 | info.st_mode & 0o050)
     finally:
-        os.close(own)
+        os.close(user_directory)
     os.fsync(store)
 
 
@@ -176,7 +182,9 @@ def _find_login(account: str) -> tuple[int, int] | None:
         entry = pwd.getpwnam(account)
     except KeyError:
         return None
-    return (entry.pw_uid, entry.pw_gid) if is_login_account(account, entry.pw_uid) else None
+    if not is_login_account(account, entry.pw_uid):
+        return None
+    return (entry.pw_uid, entry.pw_gid)
 
 
 @contextmanager

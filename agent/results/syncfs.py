@@ -42,4 +42,4 @@ def _find_devices(_second: int) -> frozenset[int]:
         return frozenset()
     if sum(map(int, re.findall(r"^(?:Dirty|Writeback): +(\d+)", memory, re.M))) > _DIRTY_KIB_MAX:
         return frozenset()
-    return frozenset(each.device for each in mounts if each.kind in _LOCAL)
+    return frozenset(mount.device for mount in mounts if mount.kind in _LOCAL)

@@ -76,7 +76,7 @@ class Transfer:
 
     @property
     def stored_bytes(self) -> int:
-        return sum(each.size for each in self._stored.values())
+        return sum(file.size for file in self._stored.values())
 
     def run(self) -> None:
         """Make one try. Raises StoreError."""
@@ -183,7 +183,14 @@ class Transfer:
             mode = 0o755 if fields.get("is_executable") else 0o644
             dropped = fields.get("dropped", 0)
             link = fields.get("link", "")
-            self._stored[path] = StoredFile(path, size, digest.hexdigest(), mode, dropped, link)
+            self._stored[path] = StoredFile(
+                path=path,
+                size=size,
+                sha256=digest.hexdigest(),
+                mode=mode,
+                dropped=dropped,
+                link=link,
+            )
         manifest = encode_manifest(prefix, Manifest([*self._stored.values()], self._plan.outputs))
         store.write(prefix + MANIFEST_SUFFIX, len(manifest), [manifest])
 
@@ -223,7 +230,8 @@ class Transfer:
         """Count bytes and files. Repeating what an earlier try has sent is no progress."""
         self._position += steps
         if self._position > self._furthest:
-            self._furthest, self.progress_s = self._position, time.monotonic()
+            self._furthest = self._position
+            self.progress_s = time.monotonic()
 
     def _check_abandoned(self) -> None:
         if self.is_abandoned:

@@ -180,9 +180,9 @@ class Uploader:
                 if uploads := queue.take():
                     queue.running.add(uploads)
                     self._slots.acquire_nowait(queue.user)
-                    work: Callable[..., None] = (
-                        self._try_batch if uploads[0].may_batch else self._try
-                    )
+                    work: Callable[..., None] = self._try
+                    if uploads[0].may_batch:
+                        work = self._try_batch
                     self._threads.run(partial(work, *uploads))
             if not (queue.waiting or queue.running):
                 del self._queues[name]
@@ -256,15 +256,20 @@ class Uploader:
                     "network, or raise the agents' --upload-timeout-ms"
                 )
                 self._end(upload, upload.error or silence)
-        is_idle = not self._uploads
-        self._timer = None if is_idle else self._loop.call_later(CHECK_INTERVAL_S, self._expire)
+        if self._uploads:
+            self._timer = self._loop.call_later(CHECK_INTERVAL_S, self._expire)
+        else:
+            self._timer = None
 
     def _find_progress(self, upload: _Upload) -> float:
-        """Return when an upload last made progress, or those for which it waits."""
+        """Return the time of the last progress of an upload, or of the uploads ahead of it."""
         queue = self._queues.get(upload.queue_name)
         if queue is not None and upload.is_queued and upload.tries < QUEUED_TRIES_MAX:
-            queues = [queue] if queue.running else list(self._queues.values())
-            batches = (batch for each in queues for batch in each.running)
+            if queue.running:
+                queues = [queue]
+            else:
+                queues = list(self._queues.values())
+            batches = (batch for awaited in queues for batch in awaited.running)
             others = (other.transfer.progress_s for batch in batches for other in batch)
             upload.waited_s = max(upload.waited_s, queue.success_s, *others)
         return max(upload.begun_s, upload.waited_s, upload.transfer.progress_s)
@@ -321,7 +326,8 @@ class _Metrics:
         ended = counter(
             "uploads_total", "Uploads of results. A failed upload fails its attempt.", "result"
         )
-        self.stored, self.failed = ended.labels("stored"), ended.labels("failed")
+        self.stored = ended.labels("stored")
+        self.failed = ended.labels("failed")
         self.retries = counter(
             "upload_retries_total", "Failed tries of uploads. They show an unreliable store."
         )

@@ -14,4 +14,6 @@ _LINE: Final = re.compile("([0-9]{1,9}) ([0-9]{1,9})")
 def read_call_counts(sandbox: str | Path) -> CallCounts:
     """Return the counts in a sandbox, or zeros if the file is missing or malformed."""
     found = _LINE.fullmatch(read_last_line(f"{sandbox}/{FILE}"))
-    return NO_CALLS if found is None else CallCounts(int(found[1]), int(found[2]))
+    if found is None:
+        return NO_CALLS
+    return CallCounts(int(found[1]), int(found[2]))

@@ -89,7 +89,9 @@ class Contents:
             return FileKind.RESULT
         if self.inputs.get(os.fsencode(path)) == _stamp(info):
             return FileKind.INPUT
-        return FileKind.RESULT if is_result else FileKind.SCRATCH
+        if is_result:
+            return FileKind.RESULT
+        return FileKind.SCRATCH
 
     def is_result_name(self, path: str) -> bool:
         """Return whether a file is a result if the task writes it."""
@@ -132,9 +134,8 @@ def record_input(sandbox: Path) -> None:
     for _, path, info in _walk(sandbox):
         if not is_output_name(path) and path != TMP:
             stamps[os.fsencode(path)] = _stamp(info)
-            newest_ns = (
-                newest_ns if stat.S_ISDIR(info.st_mode) else max(newest_ns, info.st_mtime_ns)
-            )
+            if not stat.S_ISDIR(info.st_mode):
+                newest_ns = max(newest_ns, info.st_mtime_ns)
     write_note(sandbox, Note.INPUT, msgpack.encode(stamps))
     # File times advance in ticks. A change within the tick of the copy would go unnoticed.
     while 0 <= newest_ns - time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) <= _TICK_NS_MAX:
@@ -149,7 +150,8 @@ def delete_input(sandbox: Path) -> None:
     files = list[bytes]()
     for _, path, info in _walk(sandbox, lambda path: os.fsencode(path) in contents.inputs):
         if stat.S_ISDIR(info.st_mode):
-            doomed.update([path] if os.fsencode(path) in contents.inputs else ())
+            if os.fsencode(path) in contents.inputs:
+                doomed.add(path)
         elif contents.kind_of(path, info) is FileKind.INPUT:
             doomed.add(path)
             files.append(os.fsencode(path))
@@ -180,7 +182,10 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
     other = Size()
     for _, path, info in _walk(sandbox):
         is_directory = stat.S_ISDIR(info.st_mode)
-        size = Size(info.st_blocks * _BLOCK_BYTES // (1 if is_directory else info.st_nlink or 1), 1)
+        size_bytes = info.st_blocks * _BLOCK_BYTES
+        if not is_directory:
+            size_bytes //= info.st_nlink or 1  # The hard links of a file share its blocks.
+        size = Size(size_bytes, 1)
         total = total.plus(size)
         if not is_directory and contents.kind_of(path, info) is not FileKind.RESULT:
             other = other.plus(size)

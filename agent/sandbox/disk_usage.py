@@ -53,7 +53,9 @@ class DiskLimits:
         requested_bytes = milli_mib * _MIB // 1000
         if requested_bytes and self.has_quota:
             return requested_bytes
-        return max(requested_bytes, self.usual_bytes) if self.usual_bytes else None
+        if not self.usual_bytes:
+            return None
+        return max(requested_bytes, self.usual_bytes)
 
 
 class DiskWatch:

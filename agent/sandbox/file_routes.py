@@ -105,10 +105,11 @@ class FilesApi:
     async def _browse(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
         path = request.query["path"]
         limit = _optional_number(request, "limit", ENTRIES_MAX)
-        limit_max = ENTRIES_MAX if limit == -1 else limit
-        files, omitted = await asyncio.to_thread(list_directory, resolved, path, limit_max)
-        more = {OMITTED_HEADER: str(omitted)} if omitted else {}
-        return await json_response(request, [info.document() for info in files], more)
+        if limit == -1:
+            limit = ENTRIES_MAX
+        files, omitted = await asyncio.to_thread(list_directory, resolved, path, limit)
+        headers = {OMITTED_HEADER: str(omitted)} if omitted else {}
+        return await json_response(request, [info.document() for info in files], headers)
 
     async def _read(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
         offset = _optional_number(request, "offset", OFFSET_MAX)
@@ -123,7 +124,9 @@ class FilesApi:
         try:
             if offset == -1 or offset > size:
                 return size, b""
-            wanted = READ_BYTES_MAX if length == -1 else min(length, READ_BYTES_MAX)
+            wanted = READ_BYTES_MAX
+            if length != -1:
+                wanted = min(length, READ_BYTES_MAX)
             with self._rotation:
                 return offset, os.pread(file, wanted, offset)
         finally:
@@ -164,7 +167,9 @@ async def _send(request: web.Request, response: web.StreamResponse, file: int, s
 def _optional_number(request: web.Request, name: str, maximum: int) -> int:
     """Parse an integer parameter of the files API, where -1 is the same as a missing one."""
     text = request.query.get(name, "-1")
-    return -1 if text == "-1" else _parse_number(name, text, -1, maximum)
+    if text == "-1":
+        return -1
+    return _parse_number(name, text, -1, maximum)
 
 
 def _parse_number(name: str, text: str, minimum: int, maximum: int) -> int:
@@ -315,4 +320,6 @@ def _read_output(
 
 def _parse_output_number(request: web.Request, name: str, default: int, maximum: int) -> int:
     text = request.query.get(name)
-    return default if text is None else _parse_number(name, text, 0, maximum)
+    if text is None:
+        return default
+    return _parse_number(name, text, 0, maximum)

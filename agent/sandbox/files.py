@@ -91,11 +91,15 @@ class PathLookup:
         if fence is None:
             return None
         sandbox = self._sandboxes.find_run(AgentId(agent_id), key, fence)
-        return None if sandbox is None else SandboxPath(sandbox, "/".join(rest))
+        if sandbox is None:
+            return None
+        return SandboxPath(sandbox, "/".join(rest))
 
     def _latest(self, key: TaskKey, fence: int | None, rest: list[str]) -> SandboxPath | None:
         sandbox = self._sandboxes.find(key, fence)
-        return None if sandbox is None else SandboxPath(sandbox, "/".join(rest))
+        if sandbox is None:
+            return None
+        return SandboxPath(sandbox, "/".join(rest))
 
 
 def _key(framework_id: str, executor_id: str) -> TaskKey:

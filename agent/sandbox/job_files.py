@@ -85,11 +85,17 @@ def add_job_files_route(
         attempt = request.query.get("attempt")
         if attempt is not None and not (chosen and re.fullmatch(r"\d{1,19}", attempt, re.ASCII)):
             raise web.HTTPBadRequest(text="attempt: must be a number, and needs `numbers`")
-        offset, length = (request.query.get(name) for name in ("offset", "length"))
-        if not all(re.fullmatch(r"\d{1,19}", each or "0", re.ASCII) for each in (offset, length)):
+        offset = request.query.get("offset")
+        length = request.query.get("length")
+        if not all(re.fullmatch(r"\d{1,19}", text or "0", re.ASCII) for text in (offset, length)):
             raise web.HTTPBadRequest(text="offset, length: must be numbers")
-        part = FileRange(int(offset) if offset else None, int(length)) if length else _WHOLE
-        numbers = {int(number) for number in chosen.split(",")} if chosen else None
+        part = _WHOLE
+        if length:
+            start = int(offset) if offset else None
+            part = FileRange(start, int(length))
+        numbers: set[int] | None = None
+        if chosen:
+            numbers = {int(number) for number in chosen.split(",")}
         job = JobName(request.match_info["name"])
         if attempt is None:
             found, denial = newest_runs(sandboxes, job, int(since), numbers)
@@ -110,7 +116,13 @@ def add_job_files_route(
             found = {number: run for number, run in found.items() if number not in unsynced}
             explanation = ", or ".join(filter(None, (EXPLANATION, explanation)))
         parts = _response_parts(
-            sandboxes, job, found, pattern, rotation, part, is_listing="list" in request.query
+            sandboxes=sandboxes,
+            job=job,
+            found=found,
+            pattern=pattern,
+            rotation=rotation,
+            part=part,
+            is_listing="list" in request.query,
         )
         batch = await asyncio.to_thread(_batch, parts)
         headers = {DELETED_HEADER: explanation}
@@ -135,7 +147,8 @@ def find_runs(
     found: dict[int, Run] = {}
     for number in sorted(numbers):
         key = TaskKey(JOBS, task_id_of(job, number, attempt))
-        fence = min((each for each in sandboxes.fences_of(key) if each >= since), default=None)
+        fences = (fence for fence in sandboxes.fences_of(key) if fence >= since)
+        fence = min(fences, default=None)
         if fence is not None and (path := sandboxes.find(key, fence)) is not None:
             if denial := validate_read_access(path):
                 return {}, denial
@@ -242,11 +255,14 @@ def read_results(
     """
     root = open_directory(sandbox)
     try:
-        is_name = not has_wildcard(pattern)
-        for path in [pattern] if is_name else _paths(sandbox, root, pattern, outputs, entries_max):
+        paths: Iterable[str] = [pattern]
+        if has_wildcard(pattern):
+            paths = _paths(sandbox, root, pattern, outputs, entries_max)
+        for path in paths:
             file = _open_or_read_link(root, path)
             if not isinstance(file, int):
-                yield from [({"path": path, "link": file}, ())] if file else ()
+                if file:
+                    yield {"path": path, "link": file}, ()
                 continue
             try:
                 info = os.fstat(file)
@@ -263,8 +279,9 @@ def read_results(
                     sizes = {"size": whole.kept_bytes, "dropped": whole.dropped_bytes}
                     yield {"path": path, **sizes}, whole.contents(part)
                     continue
-                mode = {"is_executable": True} if info.st_mode & stat.S_IXUSR else {}
-                fields = {"path": path, "size": info.st_size, **mode}
+                fields = {"path": path, "size": info.st_size}
+                if info.st_mode & stat.S_IXUSR:
+                    fields["is_executable"] = True
                 yield fields, _contents(file, path, *part.clip(info.st_size))
             finally:
                 os.close(file)
@@ -279,7 +296,9 @@ def _read_short(root: int, name: str, file: int, rotation: threading.Lock) -> by
         if is_rotated or dropped_bytes(file):
             return None
         data = os.pread(file, SHORT_BYTES, 0)
-    return data if len(data) < SHORT_BYTES else None
+    if len(data) < SHORT_BYTES:
+        return data
+    return None
 
 
 def _open_or_read_link(root: int, path: str) -> int | str | None:
@@ -332,7 +351,9 @@ def _paths(
             if is_rotated or not fnmatchcase(path, pattern):
                 continue
             info = _lstat(parent, name)
-            kind = None if info is None else rule.kind_of(path, info)
+            if info is None:
+                continue
+            kind = rule.kind_of(path, info)
             if kind is FileKind.RESULT or (kind is FileKind.SCRATCH and pattern != "*"):
                 yield path
 
@@ -427,7 +448,8 @@ class WholeOutput:
         parts: list[_Part] = []
         for file in reversed(opened):
             # Some file systems cannot store what was dropped: there, one file follows the other.
-            begin = max(dropped_bytes(file), parts[-1].end if parts else 0)
+            previous_end = parts[-1].end if parts else 0
+            begin = max(dropped_bytes(file), previous_end)
             parts.append(_Part(file, begin, begin + os.fstat(file).st_size))
         return parts
 

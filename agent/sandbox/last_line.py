@@ -36,16 +36,22 @@ def read_last_line(path: str, secrets: Sequence[bytes] = ()) -> str:
     if hidden:
         tail = _redact_tail(tail, hidden)
     for line in reversed(_ESCAPE_SEQUENCE.sub("", tail.decode("utf-8", "replace")).splitlines()):
-        if printable := "".join(each if each.isprintable() else " " for each in line).strip():
+        if printable := "".join(map(_printable_or_space, line)).strip():
             return printable
     return ""
+
+
+def _printable_or_space(character: str) -> str:
+    if character.isprintable():
+        return character
+    return " "
 
 
 def _forms_of(value: bytes) -> Iterator[bytes]:
     """Yield the forms in which programs commonly print a value, or one of its lines."""
     bare = value.strip()
     yield from (bare, repr(bare)[2:-1].encode(), quote(bare, safe="").encode(), bare.hex().encode())
-    yield from (b64encode(each).rstrip(b"=") for each in (value, bare))
+    yield from (b64encode(form).rstrip(b"=") for form in (value, bare))
     yield from (x for x in map(bytes.strip, bare.splitlines()) if len(x) >= _PART_BYTES_MIN)
 
 
@@ -59,4 +65,10 @@ def _redact_tail(data: bytes, hidden: set[bytes]) -> bytes:
             position = found + len(form)
             is_secret[found:position] = b"\1" * len(form)
     runs = re.compile(b"\0+|\1+").finditer(is_secret, begin)
-    return b"".join(b"REDACTED" if x[0][0] else data[x.start() : x.end()] for x in runs)
+    pieces: list[bytes] = []
+    for run in runs:
+        if is_secret[run.start()]:
+            pieces.append(b"REDACTED")
+        else:
+            pieces.append(data[run.start() : run.end()])
+    return b"".join(pieces)

@@ -125,7 +125,10 @@ class LogRotation:
         """Rotate the file if it is too large, and return its size before the rotation."""
         try:
             size = os.lstat(f"{sandbox}/{name}").st_size
-            if size > self._bytes_max * (HELD_BYTES_FACTOR if sandbox in self._held_until_s else 1):
+            bytes_max = self._bytes_max
+            if sandbox in self._held_until_s:
+                bytes_max *= HELD_BYTES_FACTOR
+            if size > bytes_max:
                 self._rotate(sandbox, name)
         except FileNotFoundError:
             return 0  # The task has removed it.
@@ -153,7 +156,9 @@ class LogRotation:
             end = (info.st_size - 1) // block * block
             if end <= 0:
                 return
-            copy = self._copy(sandbox_fd, file, name, info, end) if self._files_max else -1
+            copy = -1
+            if self._files_max:
+                copy = self._copy(sandbox_fd, file, name, info, end)
             if copy != -1:
                 stack.callback(os.close, copy)
             with self.lock:
@@ -227,7 +232,9 @@ def dropped_bytes(file: int) -> int:
         text = os.getxattr(file, _DROPPED)
     except OSError:
         return 0
-    return int(text) if text.isdigit() and len(text) <= 18 else 0
+    if text.isdigit() and len(text) <= 18:
+        return int(text)
+    return 0
 
 
 def _temporary_name(name: str) -> str:
@@ -294,6 +301,9 @@ class ScanSchedule:
         if backoff is None:
             self._backoffs[path] = _Backoff(size)
             return
-        backoff.rounds = min(ROUNDS_MAX, 2 * backoff.rounds) if backoff.size == size else 1
+        if backoff.size == size:
+            backoff.rounds = min(ROUNDS_MAX, 2 * backoff.rounds)
+        else:
+            backoff.rounds = 1
         backoff.left = backoff.rounds - 1
         backoff.size = size

@@ -160,11 +160,16 @@ class Sandboxes:
         A task that an executor runs has the executor's sandbox.
         """
         found = self._launches.get(key, {})
-        path = found.get(max(found, default=0) if fence is None else fence)
+        if fence is None:
+            path = found.get(max(found, default=0))
+        else:
+            path = found.get(fence)
         if path is not None:
             return path
         host = self._host_of(key, fence)
-        return None if host is None else self._launches.get(host[0], {}).get(host[1])
+        if host is None:
+            return None
+        return self._launches.get(host[0], {}).get(host[1])
 
     def fences_of(self, key: TaskKey) -> list[int]:
         """Return the fences of the task's launches that have a sandbox here, newest first."""
@@ -186,7 +191,9 @@ class Sandboxes:
     def find_run(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path | None:
         """Return the sandbox of one launch, or None if it does not exist."""
         path = self.path(agent_id, key, fence)
-        return path if path in self._records else None
+        if path not in self._records:
+            return None
+        return path
 
     def mark_input(self, path: Path) -> None:
         """Remember that a sandbox has copies of input."""
@@ -230,7 +237,8 @@ class Sandboxes:
                 continue  # It was created meanwhile.
             self._register(record)
             if record.path in self._released_early:
-                record.since_ms, record.is_stored = wall_ms(), self._released_early[record.path]
+                record.since_ms = wall_ms()
+                record.is_stored = self._released_early[record.path]
                 self._released.append(record)
             elif (record.key, record.fence) in held:
                 self._live[record.key, record.fence] = record.path
@@ -254,7 +262,8 @@ class Sandboxes:
     def lock_task(self, key: TaskKey) -> Iterator[bool]:
         """Yield whether a task has or is getting a sandbox. If not, it gets none meanwhile."""
         with self._removal_lock:
-            yield any(each.key == key for each in list(self._creating)) or key in self._launches
+            is_creating = any(launch.key == key for launch in list(self._creating))
+            yield is_creating or key in self._launches
 
     def _register(self, record: SandboxRecord) -> None:
         with self._lock:
@@ -270,25 +279,25 @@ class Sandboxes:
             with suppress(FileNotFoundError):  # An operator is deleting it.
                 names = set(os.listdir(runs))
                 found += (_read_record(key, run, names) for run in _runs_in(runs))
-        jobs = (each for each in found if each.key.framework_id == JOBS)
+        jobs = (record for record in found if record.key.framework_id == JOBS)
         old = (
-            e
-            for e in jobs
-            if (e.key, e.fence) not in self._creating and e.path not in self._records
+            record
+            for record in jobs
+            if (record.key, record.fence) not in self._creating and record.path not in self._records
         )
         with suppress(OSError):  # The disk is full. The next start tries again.
-            mark_unsynced(self.root, (each.path for each in old))
+            mark_unsynced(self.root, (record.path for record in old))
         return sorted(found, key=lambda record: (record.since_ms, record.fence))
 
 
 def _read_record(key: TaskKey, run: "os.DirEntry[str]", names: Collection[str]) -> SandboxRecord:
     path = Path(run.path)
     return SandboxRecord(
-        key,
-        int(run.name),
-        path,
-        owner_of(path) if run.name + Note.OWNER in names else "",
-        round(run.stat(follow_symlinks=False).st_mtime * 1000),
+        key=key,
+        fence=int(run.name),
+        path=path,
+        owner=owner_of(path) if run.name + Note.OWNER in names else "",
+        since_ms=round(run.stat(follow_symlinks=False).st_mtime * 1000),
         has_input=run.name + Note.INPUT in names,
         is_stored=run.name + Note.STORED in names,
     )

@@ -209,9 +209,9 @@ class Volumes:
 
     def _make_directories(self, directory: Path) -> None:
         missing = [f for f in (directory, *directory.parents) if not f.exists()]
-        for each in reversed(missing):
-            each.mkdir(PASSABLE, exist_ok=True)
-            sync_directory(each.parent)
+        for path in reversed(missing):
+            path.mkdir(PASSABLE, exist_ok=True)
+            sync_directory(path.parent)
 
     def _empty_trash(self) -> None:
         with contextlib.suppress(FileNotFoundError):

@@ -54,7 +54,12 @@ def read_disk(root: Path) -> tuple[Size, Size]:
     except OSError as error:
         log.warning("disk_not_measured", path=str(root), error=str(error))
         return Size(UNLIMITED, UNLIMITED), Size()
-    free = Size(disk.f_bavail * disk.f_frsize, disk.f_favail if disk.f_files else UNLIMITED)
+    # A file system without a fixed number of inodes reports a total of 0.
+    if disk.f_files:
+        free_files = disk.f_favail
+    else:
+        free_files = UNLIMITED
+    free = Size(disk.f_bavail * disk.f_frsize, free_files)
     return free, Size(disk.f_blocks * disk.f_frsize, disk.f_files)
 
 
@@ -147,7 +152,7 @@ class Collector:
         self._pool.shutdown(wait=False, cancel_futures=True)
 
     async def take_released(self) -> int:
-        """Take over the newly released sandboxes, and delete the input of those of jobs.
+        """Take over the newly released sandboxes, and delete the input of jobs from them.
 
         Returns:
             The number of sandboxes whose input was deleted.
@@ -159,10 +164,14 @@ class Collector:
             if number % BATCH_MAX == 0:
                 await asyncio.sleep(0)
         # Frameworks expect to find fetched files afterwards, so theirs stay while there is room.
-        copies = [each for each in released if each.has_input and each.key.framework_id == JOBS]
+        copies = [
+            sandbox
+            for sandbox in released
+            if sandbox.has_input and sandbox.key.framework_id == JOBS
+        ]
         if len(copies) > INPUTS_WAITING_MAX:
             self._throttle(is_behind=True)
-        stored = [each for each in released if each.is_stored and not each.is_recovered]
+        stored = [sandbox for sandbox in released if sandbox.is_stored and not sandbox.is_recovered]
         if copies or stored:
             await self._run(partial(_tidy, copies, stored))
         return len(copies)
@@ -229,7 +238,7 @@ class Collector:
         return any(self._finished.find_shortage(self._disk()[0]))
 
     async def _measure(self, batch: Sequence[SandboxRecord]) -> None:
-        sizes = await self._run(lambda: [_measure(each.path) for each in batch])
+        sizes = await self._run(lambda: [_measure(sandbox.path) for sandbox in batch])
         for sandbox, (total, prunable) in zip(batch, sizes, strict=True):
             self._unmeasured.pop(sandbox, None)
             self._finished.resize(sandbox, total)
@@ -239,9 +248,9 @@ class Collector:
     async def _prune(self) -> bool:
         """Delete as much input, or else scratch, as is needed. Return False if there is none."""
         shortage = self._finished.find_shortage(self._disk()[0])
-        unit = 0 if shortage.bytes else 1
+        unit = 0 if shortage.bytes else 1  # An index into `Size`: bytes, or else files.
         prunable = self._prunable
-        copies = [each for each in prunable if each.has_input]
+        copies = [sandbox for sandbox in prunable if sandbox.has_input]
         chosen: list[SandboxRecord] = []
         left = shortage[unit]
         for sandbox in heapq.nlargest(BATCH_MAX, copies or prunable, lambda s: prunable[s][unit]):
@@ -250,21 +259,26 @@ class Collector:
                 chosen.append(sandbox)
         if not chosen:
             return False
-        await self._run(partial(_tidy, chosen, ()) if copies else partial(_delete_scratch, chosen))
-        log.info("sandboxes_pruned", count=len(chosen), of="input" if copies else "scratch")
+        if copies:
+            await self._run(partial(_tidy, chosen, ()))
+            log.info("sandboxes_pruned", count=len(chosen), of="input")
+        else:
+            await self._run(partial(_delete_scratch, chosen))
+            log.info("sandboxes_pruned", count=len(chosen), of="scratch")
         await self._measure(chosen)
-        for sandbox in () if copies else chosen:
-            prunable.pop(sandbox, None)  # What is left cannot be deleted.
+        if not copies:
+            for sandbox in chosen:
+                prunable.pop(sandbox, None)  # What is left cannot be deleted.
         return True
 
     async def _choose(self, choose: Callable[[], Victims]) -> Victims:
         """Choose victims, and make sure that no job of theirs was retried since it finished."""
         finished = self._finished
-        await self._ask_leader([each for each in finished.groups.values() if each.is_running])
+        await self._ask_leader([group for group in finished.groups.values() if group.is_running])
         while True:
             victims = choose()
             groups = {finished.group_of[sandbox] for sandbox in victims}
-            if not await self._ask_leader(each for each in groups if not each.is_running):
+            if not await self._ask_leader(group for group in groups if not group.is_running):
                 return victims
 
     async def _ask_leader(self, groups: Iterable[Group]) -> bool:
@@ -277,14 +291,15 @@ class Collector:
         stale = [g for g in groups if g.key.job and abs(now_ms - g.asked_ms) >= ASK_AGAIN_MS]
         for begin in range(0, len(stale), BATCH_MAX):
             batch = stale[begin : begin + BATCH_MAX]
-            states = await self._find_running([(each.key.job, each.fence) for each in batch])
+            states = await self._find_running([(group.key.job, group.fence) for group in batch])
             if states is None:
                 break
             for group, is_running in zip(batch, states, strict=True):
                 has_changed |= group.is_running != is_running
                 group.is_running = is_running
                 group.asked_ms = now_ms
-                group.seen_running_ms = now_ms if is_running else group.seen_running_ms
+                if is_running:
+                    group.seen_running_ms = now_ms
         return has_changed
 
     def _throttle(self, is_behind: bool) -> None:

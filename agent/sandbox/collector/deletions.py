@@ -36,7 +36,7 @@ class DeletionRecord:
     def explain(self, job: JobName, since: int) -> str:
         """Return why sandboxes of the job with this log index were deleted, or ""."""
         reasons = self._jobs.get(job, {})
-        found = (text for each, text in _EXPLANATIONS.items() if reasons.get(each, -1) >= since)
+        found = (text for reason, text in _EXPLANATIONS.items() if reasons.get(reason, -1) >= since)
         return ", or ".join(found)
 
     def load(self) -> None:

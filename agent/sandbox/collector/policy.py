@@ -89,7 +89,9 @@ class FinishedSandboxes:
 
     def add(self, sandbox: SandboxRecord) -> None:
         is_job = sandbox.key.framework_id == JOBS
-        job = InstanceId.parse(sandbox.key.task_id).job if is_job else JobName("")
+        job = JobName("")
+        if is_job:
+            job = InstanceId.parse(sandbox.key.task_id).job
         key = GroupKey(sandbox.owner, job, sandbox.is_stored)
         group = self.groups.get(key) or self.groups.setdefault(key, Group(key))
         group.sandboxes[sandbox] = None
@@ -103,7 +105,8 @@ class FinishedSandboxes:
         change = size.plus(sandbox.size, -1)
         sandbox.size = size
         group = self.group_of[sandbox]
-        group.size, self.size = group.size.plus(change), self.size.plus(change)
+        group.size = group.size.plus(change)
+        self.size = self.size.plus(change)
 
     def remove(self, sandbox: SandboxRecord) -> None:
         self.resize(sandbox, Size())
@@ -172,24 +175,26 @@ class FinishedSandboxes:
         reserve = self.limits.reserve[unit]
         stored = [group for group in self.groups.values() if group.key.is_stored]
         others = [group for group in self.groups.values() if not group.key.is_stored]
-        urgent = _target(free, self.size[unit], reserve) - free if is_full else 0
+        urgent = 0
+        if is_full:
+            urgent = _target(free, self.size[unit], reserve) - free
         spared = reserve // SPARED_SHARE
         victims: Victims = {}
         freed = 0
         for groups, wanted, floor, reason in (
             (stored, shortage, 0, Reason.DISK),
-            ([each for each in others if not each.is_running], shortage, spared, Reason.DISK),
-            ([each for each in others if each.is_running], urgent, spared, Reason.DISK_FULL),
+            ([group for group in others if not group.is_running], shortage, spared, Reason.DISK),
+            ([group for group in others if group.is_running], urgent, spared, Reason.DISK_FULL),
         ):
             for sandbox in _in_fair_order(
-                groups, lambda group: group.size[unit], lambda each: each.size[unit], floor
+                groups, lambda group: group.size[unit], lambda record: record.size[unit], floor
             ):
                 if freed >= wanted or len(victims) == BATCH_MAX:
                     break
                 victims[sandbox] = reason
                 freed += sandbox.size[unit]
         # The last one may be large enough to make the deletion of older, small ones pointless.
-        for sandbox in sorted(victims, key=lambda each: each.size[unit]):
+        for sandbox in sorted(victims, key=lambda record: record.size[unit]):
             if not sandbox.is_stored and freed - sandbox.size[unit] >= shortage:
                 freed -= sandbox.size[unit]
                 del victims[sandbox]
@@ -201,7 +206,9 @@ class FinishedSandboxes:
 
 def _target(free: int, held: int, reserve: int) -> int:
     """Return the room with which the agent accepts tasks, or 0 if deleting cannot provide it."""
-    return 2 * reserve if free + held >= 2 * reserve else 0
+    if free + held >= 2 * reserve:
+        return 2 * reserve
+    return 0
 
 
 def _in_fair_order(
@@ -217,11 +224,13 @@ def _in_fair_order(
     by_owner: dict[str, list[Group]] = {}
     for group in groups:
         by_owner.setdefault(group.key.owner, []).append(group)
-    heap = [(-sum(map(cost_of_group, own)), owner) for owner, own in by_owner.items()]
+    heap = [(-sum(map(cost_of_group, owned)), owner) for owner, owned in by_owner.items()]
     heapq.heapify(heap)
     queues = {
-        owner: heapq.merge(*(g.sandboxes for g in own), key=lambda s: (not s.is_stored, s.since_ms))
-        for owner, own in by_owner.items()
+        owner: heapq.merge(
+            *(g.sandboxes for g in owned), key=lambda s: (not s.is_stored, s.since_ms)
+        )
+        for owner, owned in by_owner.items()
     }
     while heap and -heap[0][0] > floor:
         negative, owner = heapq.heappop(heap)

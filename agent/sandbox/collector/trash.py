@@ -34,9 +34,10 @@ def delete_sandboxes(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -
                 empty_trash(sandboxes.root)  # A full disk may have no room for another name.
                 if not _try_move(path, target):
                     remove_trees([str(path)])
-        for note in Note if has_other_runs else ():
-            with suppress(OSError):
-                os.unlink(f"{sandbox.path}{note}")
+        if has_other_runs:
+            for note in Note:
+                with suppress(OSError):
+                    os.unlink(f"{sandbox.path}{note}")
     empty_trash(sandboxes.root)
     for executors in {sandbox.path.parents[2] for sandbox in forgotten}:
         with suppress(OSError):  # The framework has other tasks.
@@ -90,5 +91,7 @@ def _run(command: list[str]) -> str:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
     except OSError as error:
         return str(error)
+    if done.returncode == 0:
+        return ""
     first_line = done.stderr.partition(b"\n")[0].decode(errors="replace")[:500]
-    return (first_line or f"{command[0]} has failed") if done.returncode else ""
+    return first_line or f"{command[0]} has failed"

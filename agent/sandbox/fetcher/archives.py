@@ -109,7 +109,9 @@ class _BoundedReads:
 
     def read(self, size: int = -1) -> bytes:
         limit = HEADER_BYTES_MAX + 1
-        data = self._file.read(min(size, limit) if size >= 0 else limit)
+        if size >= 0:
+            limit = min(size, limit)
+        data = self._file.read(limit)
         if size > HEADER_BYTES_MAX or len(data) > HEADER_BYTES_MAX:
             raise FetchFailed(f"one of its headers is larger than {HEADER_BYTES_MAX} bytes")
         return data
@@ -153,7 +155,14 @@ def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
                 _refuse_special(member.name, member.mode)
                 data = archive.extractfile(member)
                 assert data is not None
-                _write(tree, member.name, member.mode, data, budget, member.mtime)
+                _write(
+                    tree=tree,
+                    path=member.name,
+                    mode=member.mode,
+                    data=data,
+                    budget=budget,
+                    mtime_s=member.mtime,
+                )
             elif member.isdir():
                 tree.directory(member.name, member.mode)
                 if tree.is_bundle:
@@ -254,8 +263,11 @@ def _read_chunks(source: IO[bytes], kind: ArchiveKind) -> Iterator[bytes]:
     if kind is ArchiveKind.TAR_XZ:
         yield from _read_xz_chunks(source)
         return
-    is_bz2 = kind is ArchiveKind.TAR_BZ2
-    reader = bz2.BZ2File(source) if is_bz2 else gzip.GzipFile(fileobj=source)
+    reader: bz2.BZ2File | gzip.GzipFile
+    if kind is ArchiveKind.TAR_BZ2:
+        reader = bz2.BZ2File(source)
+    else:
+        reader = gzip.GzipFile(fileobj=source)
     while chunk := reader.read(CHUNK_BYTES):
         yield chunk
 

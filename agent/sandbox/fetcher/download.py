@@ -180,8 +180,8 @@ class GuardedResolver(AbstractResolver):
     ) -> list[ResolveResult]:
         """Resolve a host name. Raises AddressRefused, or OSError if the name does not exist."""
         found = await self._resolver.resolve(host, port, family)
-        for each in found:
-            check_address(each["host"], allow_loopback=self._allow_loopback)
+        for result in found:
+            check_address(result["host"], allow_loopback=self._allow_loopback)
         return found
 
     async def close(self) -> None:

@@ -162,7 +162,7 @@ class Fetcher:
         stored = locate_object(uri.source, user, self._rules.stores)
         kind = uri.archive_kind
         if not uri.cache:
-            target = tree.file(uri.path, _EXECUTABLE if uri.executable else 0o644)
+            target = tree.file(uri.path, _mode_of(uri))
             try:
                 await self._download(uri, stored, target, tree.uid)
             finally:
@@ -222,7 +222,7 @@ class Fetcher:
         stop = StopFlag()
 
         def work() -> None:
-            target = tree.file(uri.path, _EXECUTABLE if uri.executable else 0o644)
+            target = tree.file(uri.path, _mode_of(uri))
             try:
                 if not try_clone(source, target):
                     copy(source, CheckedWriter(target, bytes_max=2**63, checksum=None), stop)
@@ -256,6 +256,12 @@ class Fetcher:
             os.close(source)
 
 
+def _mode_of(uri: Uri) -> int:
+    if uri.executable:
+        return _EXECUTABLE
+    return 0o644
+
+
 def open_local(source: str, roots: Iterable[Path]) -> int:
     """Open a local file, and return its descriptor.
 
@@ -265,7 +271,10 @@ def open_local(source: str, roots: Iterable[Path]) -> int:
     Raises:
         FetchFailed: The file is not below one of `roots`, is not a regular file, or does not exist.
     """
-    path = Path(source if source.startswith("/") else unquote(urlsplit(source).path))
+    if source.startswith("/"):
+        path = Path(source)
+    else:
+        path = Path(unquote(urlsplit(source).path))
     if "\0" in str(path):
         raise FetchFailed("the path contains a zero byte")
     roots = tuple(roots)

@@ -43,7 +43,9 @@ class SandboxTree:
     @property
     def uid(self) -> int:
         """The uid that owns new files."""
-        return os.geteuid() if self._owner is None else self._owner[0]
+        if self._owner is None:
+            return os.geteuid()
+        return self._owner[0]
 
     def close(self) -> None:
         os.close(self._root)
@@ -164,7 +166,9 @@ class SandboxTree:
             os.fchown(file, *self._owner)
 
     def _restrict(self, mode: int, added: int) -> int:
-        return mode & 0o777 if self.is_bundle else (mode | added) & 0o755
+        if self.is_bundle:
+            return mode & 0o777
+        return (mode | added) & 0o755
 
     def _clear(self, parent: int, name: str, path: str) -> None:
         """Make room for a new file or link, and record it."""

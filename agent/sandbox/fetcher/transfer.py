@@ -65,7 +65,9 @@ class CheckedWriter:
         self._file = file
         self._bytes_max = bytes_max
         self._checksum = checksum
-        self._hash: Any = None if checksum is None else hashlib.new(checksum[0])
+        self._hash: Any = None
+        if checksum is not None:
+            self._hash = hashlib.new(checksum[0])
 
     def write(self, data: bytes) -> None:
         """Write data to the file. Raises FetchFailed, OSError."""
