@@ -113,11 +113,7 @@ class Engine:
         self._notifier = LeadershipNotifier(
             listener,
             instance=lambda: self._instance,
-            applied_term=lambda: (
-                None
-                if self._participation.is_between_configurations
-                else self._applier.applied_term
-            ),
+            applied_term=self._find_applied_term,
             proposals=self._proposals,
             observer=observer,
         )
@@ -212,7 +208,9 @@ class Engine:
 
     @property
     def leader_id(self) -> str | None:
-        return None if self._has_stopped else self._instance.elections.known_leader
+        if self._has_stopped:
+            return None
+        return self._instance.elections.known_leader
 
     @property
     def open_sessions(self) -> frozenset[str]:
@@ -315,7 +313,9 @@ class Engine:
                 self._check_health()
 
     def take_flush(self) -> Flush | None:
-        return None if self._has_stopped else self._start_write(self._wal.take_flush())
+        if self._has_stopped:
+            return None
+        return self._start_write(self._wal.take_flush())
 
     def flushed(self, flush: Flush, duration_s: float) -> None:
         if self._has_stopped:
@@ -336,7 +336,9 @@ class Engine:
 
     def take_marker(self) -> Flush | None:
         """Return the sync marker to write after an idle period, and expect `marker_written`."""
-        return None if self._has_stopped else self._start_write(self._wal.take_marker())
+        if self._has_stopped:
+            return None
+        return self._start_write(self._wal.take_marker())
 
     def marker_written(self) -> None:
         self._health.write_finished(sync_s=None)
@@ -346,7 +348,9 @@ class Engine:
 
     def take_job(self) -> Job | None:
         """Return the next long file operation. Its steps may run in another thread."""
-        return None if self._has_stopped else self._jobs.take()
+        if self._has_stopped:
+            return None
+        return self._jobs.take()
 
     def job_finished(self, job: Job, error: Exception | None) -> None:
         if self._has_stopped:
@@ -427,14 +431,21 @@ class Engine:
         if self._can_go_on:
             self._wake()
 
+    def _find_applied_term(self) -> int | None:
+        """Return the term of the last applied entry, or None between two configurations."""
+        if self._participation.is_between_configurations:
+            return None
+        return self._applier.applied_term
+
     def _tick(self) -> None:
         core = self._instance.core
         if not self._instance.may_tick:
             return
         self._proposals.is_held = self._instance.is_holding
-        payload = self._proposals.pack() if self._notifier.term is not None else None
-        if payload is not None:
-            core.append(payload)
+        if self._notifier.term is not None:
+            payload = self._proposals.pack()
+            if payload is not None:
+                core.append(payload)
         first_new = self._wal.last_index + 1
         core.tick()
         self._instance.replicator.ticked()

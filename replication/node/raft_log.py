@@ -168,13 +168,13 @@ class RaftLog:
             took_ms=round((time.monotonic() - started_s) * 1000),
         )
         started = cls(
-            config,
-            directory,
-            membership,
-            wal,
-            store,
-            state_machine,
-            leadership_listener,
+            config=config,
+            directory=directory,
+            membership=membership,
+            wal=wal,
+            store=store,
+            state_machine=state_machine,
+            listener=leadership_listener,
             on_fatal=on_fatal,
             observer=NullObserver() if observer is None else observer,
             tls=tls,
@@ -247,7 +247,9 @@ class RaftLog:
 
     def certificate_expires_in_s(self) -> float | None:
         """Return the seconds until the certificate on disk expires, or None without TLS."""
-        return None if self._tls is None else self._tls.expires_in_s()
+        if self._tls is None:
+            return None
+        return self._tls.expires_in_s()
 
     async def stop(self) -> None:
         """Stop as if the replica had crashed, except that its peers notice immediately.

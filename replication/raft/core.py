@@ -228,7 +228,9 @@ class RaftCore:
     @property
     def leader_id(self) -> str | None:
         leader = self._sync_obj._getLeader()
-        return None if leader is None else str(leader.id)
+        if leader is None:
+            return None
+        return str(leader.id)
 
     def skip_to(self, index: int) -> None:
         """Continue after entry `index`, because a snapshot holds the state up to it.

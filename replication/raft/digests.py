@@ -78,9 +78,9 @@ class Digester:
         if message.state_format == self._format and self._digests.record(
             peer, message.index, message.digest
         ):
-            own = dict(self._digests.own()).get(message.index)
-            if own is not None:
-                self._compare(message.index, own, peer, message.digest)
+            local_digest = dict(self._digests.own()).get(message.index)
+            if local_digest is not None:
+                self._compare(message.index, local_digest, peer, message.digest)
             self._check_divergence(message.index)
 
     def _job(self, index: int, capture: Capture) -> Job:
@@ -123,15 +123,15 @@ class Digester:
             self._observer.digest_judged(replica_id, is_wrong)
         self._digests.check(index, self._core.leader_id)
 
-    def _compare(self, index: int, own: bytes, peer: str, other: bytes) -> None:
+    def _compare(self, index: int, local_digest: bytes, peer: str, other: bytes) -> None:
         self._observer.digest_compared()
-        if own != other:
+        if local_digest != other:
             self._observer.digest_mismatched()
             log.error(
                 "state_digest_mismatched",
                 replica_id=self._replica_id,
                 index=index,
-                digest=own.hex(),
+                digest=local_digest.hex(),
                 peer=peer,
                 peer_digest=other.hex(),
             )
@@ -190,26 +190,38 @@ class Digests:
     def judged_at(self, index: int) -> dict[str, bool]:
         """Return whether each replica differs from the majority, or {} if there is no majority."""
         agreed = self._agreed_at(index)
-        found = {name: known[index] for name, known in self._known.items() if index in known}
-        return {} if agreed is None else {name: own != agreed for name, own in found.items()}
+        if agreed is None:
+            return {}
+        return {
+            name: known[index] != agreed for name, known in self._known.items() if index in known
+        }
 
     def check(self, index: int, leader_id: str | None) -> None:
         """Raise `StateDiverged` if this replica has diverged and must stop."""
-        own = self._known[self._replica_id].get(index)
-        if own is None:
+        local_digest = self._known[self._replica_id].get(index)
+        if local_digest is None:
             return
         agreed = self._agreed_at(index)
-        if agreed is not None and agreed != own:
-            differs = _describe_mismatch(index, own, "a majority of the replicas holds", agreed)
+        if agreed is not None and agreed != local_digest:
+            differs = _describe_mismatch(
+                index, local_digest, "a majority of the replicas holds", agreed
+            )
             raise StateDiverged(
                 f"{differs}. Keep this data directory for examination, and start this replica with"
                 " an empty one: it is brought up to date and votes again by itself."
             )
         if leader_id is None or not self._is_disputed(index, leader_id):
             return
-        if sum(self._is_disputed(each, leader_id) for each in self._known[leader_id]) > 1:
-            leaders = self._known[leader_id][index]
-            differs = _describe_mismatch(index, own, f"the leader {leader_id} holds", leaders)
+        disputed = [
+            known_index
+            for known_index in self._known[leader_id]
+            if self._is_disputed(known_index, leader_id)
+        ]
+        if len(disputed) > 1:
+            leader_digest = self._known[leader_id][index]
+            differs = _describe_mismatch(
+                index, local_digest, f"the leader {leader_id} holds", leader_digest
+            )
             raise StateDiverged(
                 f"{differs}. No majority says which is right, so keep both data directories. Start"
                 " the other replicas, and then this one with its data: the wrong one will stop."
@@ -217,20 +229,25 @@ class Digests:
 
     def _is_disputed(self, index: int, leader_id: str) -> bool:
         """Return whether this replica and the leader differ without a majority for either."""
-        own = self._known[self._replica_id].get(index)
-        leaders = self._known[leader_id].get(index)
-        differ = own is not None and leaders is not None and own != leaders
-        return differ and self._agreed_at(index) is None
+        local_digest = self._known[self._replica_id].get(index)
+        leader_digest = self._known[leader_id].get(index)
+        if local_digest is None or leader_digest is None:
+            return False
+        return local_digest != leader_digest and self._agreed_at(index) is None
 
     def _agreed_at(self, index: int) -> bytes | None:
         """Return the digest of a majority of all replicas, or None if there is no majority."""
         counts = Counter(known[index] for known in self._known.values() if index in known)
-        digest, times = counts.most_common(1)[0] if counts else (b"", 0)
-        return digest if is_majority(times, len(self._known)) else None
+        if not counts:
+            return None
+        digest, times = counts.most_common(1)[0]
+        if not is_majority(times, len(self._known)):
+            return None
+        return digest
 
 
-def _describe_mismatch(index: int, own: bytes, who_differs: str, other: bytes) -> str:
+def _describe_mismatch(index: int, local_digest: bytes, who_differs: str, other: bytes) -> str:
     return (
-        f"after entry {index} the state here has the digest {own.hex()}, but {who_differs} "
-        f"{other.hex()}"
+        f"after entry {index} the state here has the digest {local_digest.hex()}, but "
+        f"{who_differs} {other.hex()}"
     )

@@ -156,8 +156,11 @@ class Elections:
     def start_early(self, *, first: bool, cause: ElectionCause) -> None:
         """Start an election immediately, since a new configuration has no leader."""
         self._next_cause = cause
-        others = sorted({self._replica_id, *self._peers})
-        self._start_early(0 if first else 1 + others.index(self._replica_id))
+        if first:
+            self._start_early(0)
+        else:
+            members = sorted({self._replica_id, *self._peers})
+            self._start_early(1 + members.index(self._replica_id))
 
     def _start_early(self, rank: int) -> None:
         self._early_rank = rank

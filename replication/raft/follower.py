@@ -135,10 +135,20 @@ class Follower:
         self._outbox.send(peer, msg.HeartbeatResponse(), echo=heartbeat.sequence)
 
     def send_matched(self, peer: str, next_index: int) -> None:
-        matched_index = next_index - 1 if self._matched_index is None else self._matched_index
+        if self._matched_index is None:
+            matched_index = next_index - 1
+        else:
+            matched_index = self._matched_index
         ack = self._ack
         if ack is None or ack.leader != peer or ack.term != self._wal.term:
-            ack = self._ack = _Acknowledgement(peer, self._wal.term, 0, 0, _LONG_AGO_S, 0)
+            ack = self._ack = _Acknowledgement(
+                leader=peer,
+                term=self._wal.term,
+                matched_index=0,
+                acked_index=0,
+                acked_s=_LONG_AGO_S,
+                echo=0,
+            )
         ack.matched_index = max(ack.matched_index, matched_index)
         ack.echo = self._echo
         has_progress = ack.acked_index < ack.matched_index <= self._wal.durable_index

@@ -192,7 +192,9 @@ class HealthMonitor:
 
     def impairment_of(self, peer: str | None) -> Impairment | None:
         report = self.report_of(peer)
-        return None if report is None else report.impairment
+        if report is None:
+            return None
+        return report.impairment
 
     def rank_as_leader(self, peer: str) -> tuple[bool, bool]:
         """Return a key that is highest for peers that are neither impaired nor about to be."""

@@ -305,7 +305,10 @@ class Replicator:
             # lossless, so skip the entries that were already sent in it (S2).
             skipped = min(follower.sent_index - prev_index, len(entries))
             entries = entries[skipped:]
-            prev_index = prev_index + skipped if entries else follower.sent_index
+            if entries:
+                prev_index += skipped
+            else:
+                prev_index = follower.sent_index
             prev_term_held = self._wal.term_at(prev_index)
             assert prev_term_held is not None
             prev_term = prev_term_held

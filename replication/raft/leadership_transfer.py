@@ -96,7 +96,9 @@ class LeadershipTransfer:
 
     @property
     def deadline_s(self) -> float:
-        return float("inf") if self._transfer is None else self._transfer.deadline_s
+        if self._transfer is None:
+            return float("inf")
+        return self._transfer.deadline_s
 
     def begin(
         self,
@@ -118,7 +120,9 @@ class LeadershipTransfer:
     def _election_syncs_s(self, target: str) -> float:
         """Estimate the time in which the target and then a voter store their votes."""
         report = self._health.report_of(target)
-        return 0.0 if report is None else 2 * BALLOT_SYNCS * report.disk_delay_s
+        if report is None:
+            return 0.0
+        return 2 * BALLOT_SYNCS * report.disk_delay_s
 
     def record_disk_space(self, peer: str, *, is_short: bool) -> None:
         if is_short:
@@ -142,7 +146,9 @@ class LeadershipTransfer:
             return None
         # A follower with a matched index has responded to this leader, and so reported its disk
         # space.
-        return target if self._replicator.follower(target).matched_index > 0 else None
+        if self._replicator.follower(target).matched_index > 0:
+            return target
+        return None
 
     def run(self, *, applied_index: int) -> None:
         """Advance the transfer, if possible.

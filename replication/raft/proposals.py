@@ -68,7 +68,9 @@ class Proposals:
     def next_deadline_s(self) -> float:
         while self._by_age and self._by_age[0].is_resolved:
             self._by_age.popleft()
-        return self._by_age[0].proposed_s + self._deadline_s if self._by_age else float("inf")
+        if not self._by_age:
+            return float("inf")
+        return self._by_age[0].proposed_s + self._deadline_s
 
     def add(
         self, command: bytes, on_outcome: OutcomeListener, weight: int = 1, *, is_leading: bool
@@ -100,7 +102,9 @@ class Proposals:
         The next leader may still commit a logged proposal, so its outcome is unknown. A proposal
         that waited for a transfer was never in a log, so it is refused.
         """
-        held_back = {id(proposal) for proposal in self._waiting} if self.is_held else set()
+        held_back: set[int] = set()
+        if self.is_held:
+            held_back = {id(proposal) for proposal in self._waiting}
         for proposal in list(self._by_age):
             if proposal.is_resolved:
                 continue

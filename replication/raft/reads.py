@@ -70,7 +70,9 @@ class Reads:
         return self._round is not None or self.has_pending_work
 
     def next_deadline_s(self) -> float:
-        return float("inf") if self._round is None else self._round.deadline_s
+        if self._round is None:
+            return float("inf")
+        return self._round.deadline_s
 
     def add(self, on_outcome: ReadListener, *, is_leading: bool) -> None:
         if not is_leading:
@@ -108,7 +110,9 @@ class Reads:
         self._refused = deque()
         for on_outcome, cause in refused:
             on_outcome(ReadRefused(cause))
-        for on_outcome in [*(current.reads if current else ()), *waiting]:
+        if current is not None:
+            waiting = [*current.reads, *waiting]
+        for on_outcome in waiting:
             on_outcome(ReadRefused(ReadRefusalCause.NOT_LEADING))
 
     def _begin_round(self) -> None:
@@ -127,4 +131,6 @@ class Reads:
             on_outcome(outcome)
 
     def _count(self) -> int:
-        return len(self._waiting) + (len(self._round.reads) if self._round else 0)
+        if self._round is None:
+            return len(self._waiting)
+        return len(self._waiting) + len(self._round.reads)

@@ -93,4 +93,6 @@ class Resignation:
 
     def _elected_ago_ms(self) -> int:
         election = self._elections.last_election()
-        return 0 if election is None else election.elected_ago_ms
+        if election is None:
+            return 0
+        return election.elected_ago_ms

@@ -94,7 +94,9 @@ class SnapshotReceiver:
         incoming = self._incoming
         if incoming is None or incoming.snapshot != part.snapshot:
             incoming = self._incoming = _Incoming(part.snapshot, peer, term, part.sequence)
-        incoming.leader, incoming.term, incoming.echo = peer, term, part.sequence
+        incoming.leader = peer
+        incoming.term = term
+        incoming.echo = part.sequence
         unwritten_bytes = incoming.received_bytes - incoming.written_bytes
         follows = part.start == incoming.received_bytes and unwritten_bytes < _UNWRITTEN_BYTES_MAX
         if not part.data or not follows:

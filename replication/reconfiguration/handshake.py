@@ -44,7 +44,7 @@ class Handshake:
         """Return the notice that a peer gets instead of Raft messages, or None if it needs none."""
         self.peer_infos[peer] = info
         self.command_versions[peer] = info.command_version
-        ours = self._membership.configuration
+        configuration = self._membership.configuration
         self._stale_disks.discard(peer)
         starts = self._membership.newest_start_seen(peer, info)
         if starts is None and self.rollbacks.is_rolled_back(peer, info):
@@ -53,9 +53,9 @@ class Handshake:
             self._stale_disks.add(peer)
             log.error("peer_disk_is_an_old_copy", peer=peer, starts=info.starts, seen_starts=starts)
             return StaleDisk(info.disk_id, starts)
-        if info.configuration < ours.number:
-            return NewerConfiguration(ours)
-        if info.configuration == ours.number:
+        if info.configuration < configuration.number:
+            return NewerConfiguration(configuration)
+        if info.configuration == configuration.number:
             self._membership.record_start(peer, info)
             self.rollbacks.record_info(peer, info)
         return None
@@ -98,13 +98,11 @@ class Handshake:
         """Return the addresses of all replicas to keep a session with."""
         configuration = self._membership.configuration
         known = {**configuration.departed, **configuration.members}
-        addresses = {
-            name: member.address if member.address.port else self._config.peers.get(name)
-            for name, member in known.items()
-        }
         # Include the configured peers: a replica that was down for long may know no current member.
         found = dict(self._config.peers)
-        found.update((name, address) for name, address in addresses.items() if address is not None)
+        for name, member in known.items():
+            if member.address.port:
+                found[name] = member.address
         found.update(learners)
         # A new member may have taken over the address of the one that it replaces.
         current = {name: found.get(name) for name in (*configuration.members, *learners)}

@@ -106,7 +106,9 @@ class MembershipChanger:
 
     @property
     def learners(self) -> Mapping[str, NewMember]:
-        return {} if self._change is None else self._change.added
+        if self._change is None:
+            return {}
+        return self._change.added
 
     @property
     def lacking(self) -> dict[str, int | None]:
@@ -148,7 +150,8 @@ class MembershipChanger:
             return None
         lacking = self._excess_lag(change)
         if lacking < change.lacking:
-            change.lacking, change.progress_s = lacking, self.now_s()
+            change.lacking = lacking
+            change.progress_s = self.now_s()
         if lacking > 0:
             if self.now_s() >= self.deadline_s:
                 self._fail(ChangeRefusalCause.UNREADY, self._unready_detail(change))
@@ -170,10 +173,11 @@ class MembershipChanger:
         change = self._change
         self._change = None
         if change is not None:
-            is_requested = change.targets == frozenset(configuration.members)
-            refused = ChangeRefused(ChangeRefusalCause.UNKNOWN, "another change came first")
-            outcome = MembershipChanged(configuration) if is_requested else refused
-            self._outcomes.append((change.on_outcome, outcome))
+            if change.targets == frozenset(configuration.members):
+                self._outcomes.append((change.on_outcome, MembershipChanged(configuration)))
+            else:
+                refused = ChangeRefused(ChangeRefusalCause.UNKNOWN, "another change came first")
+                self._outcomes.append((change.on_outcome, refused))
         self.deliver_outcomes()
 
     def abandon(self) -> None:
@@ -260,13 +264,20 @@ class MembershipChanger:
         }
 
     def _has_caught_up_again(self, name: str) -> bool:
-        lacks = self.lag_of(name) if self.replicator.is_learner(name) else None
-        return lacks is not None and lacks <= _LAG_MAX
+        if not self.replicator.is_learner(name):
+            return False
+        lag = self.lag_of(name)
+        return lag is not None and lag <= _LAG_MAX
 
     def _excess_lag(self, change: _Change) -> float:
         """Return the largest lag of any new member beyond the allowed one."""
-        lacks = [self.lag_of(name) for name in change.added if name != self.membership.replica_id]
-        return max((float("inf") if n is None else max(0, n - _LAG_MAX) for n in lacks), default=0)
+        lags = [self.lag_of(name) for name in change.added if name != self.membership.replica_id]
+        excess = 0
+        for lag in lags:
+            if lag is None:
+                return float("inf")
+            excess = max(excess, lag - _LAG_MAX)
+        return excess
 
     def _unready_detail(self, change: _Change) -> str:
         unready: list[str] = []

@@ -144,7 +144,9 @@ class Participation:
             self._end(sealed)
 
     def next_deadline_s(self) -> float:
-        return float("inf") if self._sealed is None else self._seal_deadline_s
+        if self._sealed is None:
+            return float("inf")
+        return self._seal_deadline_s
 
     def _command_versions(self) -> Mapping[str, int | None]:
         reported = self._handshake.command_versions
@@ -195,10 +197,10 @@ class Participation:
         Votes and acknowledged entries may be missing, so the replica catches up before it votes
         again.
         """
-        ours = self._membership.info
-        if notice.disk_id != ours.disk_id or notice.starts < ours.starts:
+        local_info = self._membership.info
+        if notice.disk_id != local_info.disk_id or notice.starts < local_info.starts:
             return
-        log.error("own_disk_is_an_old_copy", starts=ours.starts, seen_starts=notice.starts)
+        log.error("own_disk_is_an_old_copy", starts=local_info.starts, seen_starts=notice.starts)
         self._before_end()
         self.instance.end()
         self._membership.replace_disk_id(f"{self._parts.random.getrandbits(128):032x}")
@@ -237,9 +239,9 @@ class Participation:
         return instance
 
     def _bootstrap_cluster(self) -> None:
-        first_configuration = (
-            None if self.is_between_configurations else self._handshake.first_configuration()
-        )
+        if self.is_between_configurations:
+            return
+        first_configuration = self._handshake.first_configuration()
         if first_configuration is not None:
             self._end(first_configuration)
 

@@ -255,8 +255,9 @@ class RaftInstance:
     @property
     def leader_commit_index(self) -> int:
         """See `LogStatus.leader_commit_index`."""
-        leads = self.core.is_leader
-        return self.core.commit_index if leads else self._follower.leader_commit_index
+        if self.core.is_leader:
+            return self.core.commit_index
+        return self._follower.leader_commit_index
 
     def next_deadline_s(self) -> float:
         timers = self.replicator if self.core.is_leader else self.elections

@@ -70,7 +70,9 @@ class MembershipStore:
         if info.disk_id != disk_id:
             return None
         is_copy = info.starts == starts and info.incarnation != incarnation
-        return starts if info.starts < starts or is_copy else None
+        if info.starts < starts or is_copy:
+            return starts
+        return None
 
     def record_start(self, peer: str, info: ReplicaInfo) -> None:
         """Remember a peer's start. See `take_pending_write`."""

@@ -109,7 +109,9 @@ def _read(name: str, data: bytes, start: int, *, is_last: bool) -> SegmentSummar
         elif record.kind not in (RecordKind.SEGMENT, RecordKind.SYNCED):
             # Other kinds drop all entries from this one on.
             last_index = record.index - 1
-    size_bytes = at if is_last and is_blank(data, at) else len(data)
+    size_bytes = len(data)
+    if is_last and is_blank(data, at):
+        size_bytes = at
     return SegmentSummary(name, size_bytes, at, first_index, last_index)
 
 
@@ -122,7 +124,10 @@ def _damage(name: str, data: bytes, offset: int, start: int, *, is_last: bool) -
             "removes"
         )
         return Damage(name, offset, what, was_synced=False)
-    reason = "a later file follows" if not is_last else f"the log was synced up to {synced}"
+    if is_last:
+        reason = f"the log was synced up to {synced}"
+    else:
+        reason = "a later file follows"
     what = f"damaged in its middle, at position {start + offset} of the log ({reason})"
     return Damage(name, offset, what)
 
@@ -163,7 +168,9 @@ class ReadOnlyDirectory:
 
     def read(self, name: str) -> bytes:
         changed = self._changed.get(name)
-        return self._read_base(name) if changed is None else bytes(changed)
+        if changed is None:
+            return self._read_base(name)
+        return bytes(changed)
 
     def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
         changed = self._changed.get(name)
@@ -287,10 +294,14 @@ class Findings:
 
     @property
     def newest_snapshot(self) -> SnapshotInfo | None:
-        return self.snapshots[-1].info if self.snapshots else None
+        if not self.snapshots:
+            return None
+        return self.snapshots[-1].info
 
     def term_at(self, index: int) -> int | None:
-        return None if self._wal is None else self._wal.term_at(index)
+        if self._wal is None:
+            return None
+        return self._wal.term_at(index)
 
     def replay_to(self, index: int, state_machine: StateMachine) -> None:
         """Build the state after entry `index` in a new state machine. The log must be intact.

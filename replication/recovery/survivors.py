@@ -72,7 +72,9 @@ class Assessment:
     def possible(self) -> tuple[int, int] | None:
         """The first and last index of the entries that may or may not be committed."""
         first = self.certain_index + 1
-        return (first, self.best.last_index) if first <= self.best.last_index else None
+        if first <= self.best.last_index:
+            return (first, self.best.last_index)
+        return None
 
 
 def assess_survivors(survivors: Sequence[Survivor]) -> Assessment:
@@ -83,23 +85,23 @@ def assess_survivors(survivors: Sequence[Survivor]) -> Assessment:
     """
     _require_same_cluster(survivors)
     number = max(survivor.configuration.number for survivor in survivors)
-    newest = [each for each in survivors if each.configuration.number == number]
+    newest = [survivor for survivor in survivors if survivor.configuration.number == number]
     configuration = newest[0].configuration
     if number == 0:
         raise RecoveryRefused(
             "none of these directories ever belonged to a cluster: there is nothing to "
             "recover. Masters with empty directories form a new cluster"
         )
-    if any(each.configuration.members != configuration.members for each in newest):
+    if any(survivor.configuration.members != configuration.members for survivor in newest):
         raise RecoveryRefused(
             f"these directories have different members in configuration {number}: some "
             "are from before a restore of the cluster, others from after it; name only "
             "those from after it"
         )
-    eligible = [each for each in newest if each.has_base]
+    eligible = [survivor for survivor in newest if survivor.has_base]
     members = sorted(configuration.members)
     quorum = majority_of(len(members))
-    present = {each.replica_id for each in eligible if each.is_member}
+    present = {survivor.replica_id for survivor in eligible if survivor.is_member}
     missing = tuple(name for name in members if name not in present)
     if len(present) >= quorum:
         raise RecoveryRefused(
@@ -111,14 +113,20 @@ def assess_survivors(survivors: Sequence[Survivor]) -> Assessment:
             f"none of these directories has entry {configuration.base_index}, with which "
             f"configuration {number} begins: their logs are too old. Restore a backup"
         )
-    best = max(eligible, key=lambda each: (each.last_term, each.last_index, each.is_member))
+    best = max(
+        eligible, key=lambda survivor: (survivor.last_term, survivor.last_index, survivor.is_member)
+    )
     return Assessment(
-        best,
-        max(each.commit_index for each in eligible),
-        missing,
-        len(missing) >= quorum,
-        _explain_loss(len(members), quorum, missing, best),
-        tuple(_explain_exclusion(each, number) for each in survivors if each not in eligible),
+        best=best,
+        certain_index=max(survivor.commit_index for survivor in eligible),
+        missing=missing,
+        may_be_lost=len(missing) >= quorum,
+        reason=_explain_loss(len(members), quorum, missing, best),
+        set_aside=tuple(
+            _explain_exclusion(survivor, number)
+            for survivor in survivors
+            if survivor not in eligible
+        ),
     )
 
 
@@ -127,7 +135,9 @@ def _require_same_cluster(survivors: Sequence[Survivor]) -> None:
         raise RecoveryRefused("none of the named data directories can be read")
     clusters = sorted({survivor.cluster_id for survivor in survivors})
     if len(clusters) > 1:
-        places = "; ".join(f"{each.place} belongs to {each.cluster_id!r}" for each in survivors)
+        places = "; ".join(
+            f"{survivor.place} belongs to {survivor.cluster_id!r}" for survivor in survivors
+        )
         raise RecoveryRefused(
             f"these directories belong to different clusters: {places}. Name the "
             "directories of one cluster"

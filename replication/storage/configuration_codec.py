@@ -95,13 +95,13 @@ def from_fields(fields: object) -> Configuration:
 
 def _to_stored(members: Mapping[str, Member]) -> dict[str, _StoredMember]:
     return {
-        name: _StoredMember(each.disk_id, *each.address, each.note)
-        for name, each in members.items()
+        name: _StoredMember(member.disk_id, *member.address, member.note)
+        for name, member in members.items()
     }
 
 
 def _from_stored(members: Mapping[str, _StoredMember]) -> dict[str, Member]:
     return {
-        name: Member(each.disk_id, PeerAddress(each.host, each.port), each.note)
-        for name, each in sorted(members.items())
+        name: Member(member.disk_id, PeerAddress(member.host, member.port), member.note)
+        for name, member in sorted(members.items())
     }

@@ -52,7 +52,9 @@ class DiskSpaceMonitor:
     def update(self, free_bytes: int) -> None:
         """Decide whether the disk is short of space, and report a change."""
         self._observer.disk_space_seen(free_bytes)
-        enough_bytes = 2 * self._reserve_bytes if self._is_short else self._reserve_bytes
+        enough_bytes = self._reserve_bytes
+        if self._is_short:
+            enough_bytes *= 2  # Hysteresis: the state must not flap around the reserve.
         is_short = free_bytes < enough_bytes
         if is_short == self._is_short:
             return

@@ -50,7 +50,9 @@ def unpack_seal(payload: bytes, index: int, term: int) -> Configuration | None:
 
 def commands_of(payload: bytes) -> list[bytes]:
     """Return the commands that the state machine applies. A seal has none."""
-    return unpack(payload) if holds_commands(payload) else []
+    if not holds_commands(payload):
+        return []
+    return unpack(payload)
 
 
 def unpack(payload: bytes) -> list[bytes]:

@@ -87,11 +87,15 @@ class Wal(pinned.Journal):  # type: ignore[misc]
 
     @property
     def last_index(self) -> int:
-        return self._entries[-1][1] if self._entries else 0
+        if not self._entries:
+            return 0
+        return self._entries[-1][1]
 
     @property
     def last_term(self) -> int:
-        return self._entries[-1][2] if self._entries else 0
+        if not self._entries:
+            return 0
+        return self._entries[-1][2]
 
     @property
     def durable_index(self) -> int:
@@ -110,15 +114,21 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     @property
     def first_index(self) -> int:
         """The index of the oldest entry whose term is known; 1 if the log was never compacted."""
-        return self._entries[0][1] if self._entries else 1
+        if not self._entries:
+            return 1
+        return self._entries[0][1]
 
     def entry_at(self, index: int) -> tuple[bytes, int, int] | None:
         at = index - self.first_index
-        return self._entries[at] if 0 <= at < len(self._entries) else None
+        if 0 <= at < len(self._entries):
+            return self._entries[at]
+        return None
 
     def term_at(self, index: int) -> int | None:
         entry = self.entry_at(index)
-        return None if entry is None else entry[2]
+        if entry is None:
+            return None
+        return entry[2]
 
     def restart_after(self, index: int, term: int) -> None:
         """Drop all entries and continue after a snapshot, which must already be durable."""
@@ -375,7 +385,8 @@ class Wal(pinned.Journal):  # type: ignore[misc]
             self._directory.remove(names.pop())
             self._directory.sync()
             self._segments.drop_newest()
-            end = self._position - self._segments.newest_start if names else 0
+            if names:
+                end = self._position - self._segments.newest_start
         if names:
             self._file.reopen(names[-1], end)
         self._directory.sync()

@@ -38,11 +38,15 @@ class Segments:
 
     @property
     def newest_start(self) -> int:
-        return self._all[-1].start if self._all else 0
+        if not self._all:
+            return 0
+        return self._all[-1].start
 
     @property
     def oldest_start(self) -> int:
-        return self._all[0].start if self._all else 0
+        if not self._all:
+            return 0
+        return self._all[0].start
 
     def begin(self, start: int) -> str:
         """Add a segment, and return the name of its file."""

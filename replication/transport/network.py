@@ -171,8 +171,10 @@ class Network:
         problem = self._validate_certificate(session)
         if problem is not None:
             refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=problem)
-            is_ours = self._reached_successor(session)
-            self._refuse(session, refusal, "not_a_member" if is_ours else TlsFailure.WRONG_IDENTITY)
+            if self._reached_successor(session):
+                self._refuse(session, refusal, "not_a_member")
+            else:
+                self._refuse(session, refusal, TlsFailure.WRONG_IDENTITY)
         elif self._is_announcing(session):
             frame = pb.RaftFrame(announcement=info_to_proto(self._link_listener.info))
             session.send(frame.SerializeToString())
@@ -276,8 +278,10 @@ class Network:
             session.close()
             return
         if refused is not None:
-            is_ours = refused.cause in _MEMBER_REFUSALS
-            self._refuse(session, refused, "not_a_member" if is_ours else "peer_refused")
+            if refused.cause in _MEMBER_REFUSALS:
+                self._refuse(session, refused, "not_a_member")
+            else:
+                self._refuse(session, refused, "peer_refused")
             return
         self._newest_hello[hello.replica_id] = (hello.incarnation, hello.session)
         welcome = pb.RaftWelcome(
@@ -353,18 +357,18 @@ class Network:
 
     def _validate_hello(self, hello: pb.RaftHello) -> pb.RaftRefusal | None:
         refused = pb.RaftRefusal
-        ours = self._config
+        config = self._config
         if hello.protocol_version != PROTOCOL_VERSION:
             detail = f"it speaks protocol {hello.protocol_version}, not {PROTOCOL_VERSION}"
             return refused(cause=refused.OTHER_PROTOCOL, detail=detail)
-        if hello.cluster_id != ours.cluster_id:
-            detail = f"it belongs to cluster {hello.cluster_id!r}, not {ours.cluster_id!r}"
+        if hello.cluster_id != config.cluster_id:
+            detail = f"it belongs to cluster {hello.cluster_id!r}, not {config.cluster_id!r}"
             return refused(cause=refused.OTHER_CLUSTER, detail=detail)
-        if hello.to_replica_id != ours.replica_id:
-            detail = f"it wants {hello.to_replica_id!r}, but this is {ours.replica_id!r}"
+        if hello.to_replica_id != config.replica_id:
+            detail = f"it wants {hello.to_replica_id!r}, but this is {config.replica_id!r}"
             return refused(cause=refused.WRONG_RECIPIENT, detail=detail)
-        if hello.replica_id not in self._contacts or hello.replica_id >= ours.replica_id:
-            detail = f"{hello.replica_id!r} is not a peer that connects to {ours.replica_id!r}"
+        if hello.replica_id not in self._contacts or hello.replica_id >= config.replica_id:
+            detail = f"{hello.replica_id!r} is not a peer that connects to {config.replica_id!r}"
             return refused(cause=refused.UNKNOWN_REPLICA, detail=detail)
         incarnation, newest = self._newest_hello.get(hello.replica_id, (0, 0))
         if hello.incarnation == incarnation and hello.session <= newest:

@@ -72,7 +72,9 @@ class Session(asyncio.Protocol):
     @property
     def address(self) -> str:
         name = None if self._transport is None else self._transport.get_extra_info("peername")
-        return "unknown" if name is None else join_host_port(name[0], name[1])
+        if name is None:
+            return "unknown"
+        return join_host_port(name[0], name[1])
 
     @property
     def transport(self) -> asyncio.Transport | None:
@@ -84,7 +86,9 @@ class Session(asyncio.Protocol):
 
     @property
     def peer_identity(self) -> Identity | None:
-        return None if self._tls is None else self._tls.peer
+        if self._tls is None:
+            return None
+        return self._tls.peer
 
     def send(self, frame: bytes) -> None:
         """Send a frame, or abort the session if too much data is waiting for a slow reader."""

@@ -91,7 +91,9 @@ class TlsChannel:
         try:
             if not self.is_open:
                 self._do_handshake()
-            return self._read() if self.is_open else b""
+            if not self.is_open:
+                return b""
+            return self._read()
         except ssl.SSLError as error:
             raise _classify_error(error) from error
 

@@ -123,17 +123,17 @@ def info_to_proto(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
 
 def info_from_proto(wire: pb.RaftReplicaInfo) -> msg.ReplicaInfo:
     return msg.ReplicaInfo(
-        _check_number(wire.configuration, 0),
-        wire.disk_id,
-        _check_number(wire.starts, 1),
-        wire.incarnation,
-        _check_number(wire.term, 0),
-        wire.voted_for,
-        _check_number(wire.last_index, 0),
-        wire.command_version,
-        _parse_address(wire.address) if wire.address else None,
-        wire.note,
-        wire.reads_health_reports,
+        configuration=_check_number(wire.configuration, 0),
+        disk_id=wire.disk_id,
+        starts=_check_number(wire.starts, 1),
+        incarnation=wire.incarnation,
+        term=_check_number(wire.term, 0),
+        voted_for=wire.voted_for,
+        last_index=_check_number(wire.last_index, 0),
+        command_version=wire.command_version,
+        address=_parse_address(wire.address) if wire.address else None,
+        note=wire.note,
+        reads_health_reports=wire.reads_health_reports,
     )
 
 
