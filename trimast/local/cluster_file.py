@@ -97,7 +97,7 @@ class ClusterFile:
 
     def task_ports(self, agent: Agent) -> str:
         """Return this agent's share of the machine's task ports, such as 31000-31332."""
-        number = [each.id for each in self.agents].index(agent.id)
+        number = [member.id for member in self.agents].index(agent.id)
         count = TASK_PORTS // len(self.agents)
         first = FIRST_TASK_PORT + number * count
         return f"{first}-{first + count - 1}"
@@ -151,8 +151,8 @@ def load(directory: Path) -> ClusterFile | None:
         return ClusterFile(
             directory=directory,
             name=document["name"],
-            masters=tuple(Master(**_with_process(each)) for each in document["masters"]),
-            agents=tuple(Agent(**_with_process(each)) for each in document["agents"]),
+            masters=tuple(Master(**_with_process(fields)) for fields in document["masters"]),
+            agents=tuple(Agent(**_with_process(fields)) for fields in document["agents"]),
             allow_users=tuple(document["allow_users"]),
         )
     except (KeyError, TypeError) as error:
@@ -162,11 +162,17 @@ def load(directory: Path) -> ClusterFile | None:
 def is_local_cluster(addresses: Sequence[str]) -> bool:
     """Return whether the addresses name masters that this user has started with `trimast up`."""
     ports = {port for host, port in map(split_host_port, addresses) if is_loopback(host)}
-    for directory in set(own_local_directories()) if ports else ():
+    if not ports:
+        return False
+    for directory in set(own_local_directories()):
         with suppress(BadClusterFile):
-            masters = cluster.masters if (cluster := load(directory)) else ()
-            if any(split_host_port(a)[1] in ports for m in masters for a in (m.grpc, m.http)):
-                return True
+            cluster = load(directory)
+            if cluster is None:
+                continue
+            for master in cluster.masters:
+                listeners = map(split_host_port, (master.grpc, master.http))
+                if any(port in ports for _, port in listeners):
+                    return True
     return False
 
 
@@ -246,9 +252,13 @@ def _targets(cluster: ClusterFile) -> list[dict[str, Any]]:
 
 
 def _pid(member: Member) -> int | None:
-    return member.process.pid if member.process is not None else None
+    if member.process is None:
+        return None
+    return member.process.pid
 
 
 def _with_process(fields: dict[str, Any]) -> dict[str, Any]:
     process = fields["process"]
-    return {**fields, "process": ProcessIdentity(**process) if process is not None else None}
+    if process is not None:
+        process = ProcessIdentity(**process)
+    return {**fields, "process": process}

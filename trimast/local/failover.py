@@ -62,5 +62,5 @@ async def leader_of(cluster: ClusterFile, timeout_s: float) -> Master:
         leader = await finder.find(timeout_s)
     finally:
         await finder.close()
-    [master] = (each for each in cluster.masters if each.id == leader.master_id)
+    [master] = (member for member in cluster.masters if member.id == leader.master_id)
     return master

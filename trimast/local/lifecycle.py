@@ -121,15 +121,15 @@ def bring_down(directory: Path, *, grace_s: float = GRACE_S, delete: bool = Fals
 
 def _stop_agents(cluster: ClusterFile, grace_s: float) -> ClusterFile:
     """Stop the agents with their tasks, and clean up after those that are or must be killed."""
-    dead = [each for each in cluster.agents if each.process and not is_alive(each.process)]
+    dead = [agent for agent in cluster.agents if agent.process and not is_alive(agent.process)]
     cluster = _clean_up_after(cluster, dead, grace_s)
     killed = stop(
-        [each.process for each in cluster.agents if each.process], grace_s, signal.SIGUSR1
+        [agent.process for agent in cluster.agents if agent.process], grace_s, signal.SIGUSR1
     )
     if not killed:
         return cluster
     _kill(tasks_left_under(cluster.directory))  # Their grace period is over.
-    late = [each for each in cluster.agents if each.process in killed]
+    late = [agent for agent in cluster.agents if agent.process in killed]
     return _clean_up_after(cluster, late, GRACE_S)
 
 
@@ -210,7 +210,8 @@ def _stop_all(cluster: ClusterFile, grace_s: float) -> None:
 
 
 def _kill(processes: Iterable[ProcessIdentity]) -> None:
-    wait_gone([each for each in processes if send(each, signal.SIGKILL)], KILL_WAIT_S)
+    signalled = [process for process in processes if send(process, signal.SIGKILL)]
+    wait_gone(signalled, KILL_WAIT_S)
 
 
 def _prepare_cluster(
@@ -224,10 +225,15 @@ def _prepare_cluster(
     if cluster is not None:
         _check_restartable(cluster, masters)
         return _on_free_ports(_with_agents(cluster, agents, resources))
-    masters = MASTERS_DEFAULT if masters is None else masters
-    agents = AGENTS_DEFAULT if agents is None else agents
-    usual = default_ports(masters, agents) if directory == default_directory() else None
-    ports = usual or free_ports(3 * masters + agents, Random())
+    if masters is None:
+        masters = MASTERS_DEFAULT
+    if agents is None:
+        agents = AGENTS_DEFAULT
+    ports: list[int] | None = None
+    if directory == default_directory():
+        ports = default_ports(masters, agents)
+    if not ports:
+        ports = free_ports(3 * masters + agents, Random())
     return plan_cluster(directory, ports, masters, agents, resources or "")
 
 
@@ -240,8 +246,11 @@ def _check_restartable(cluster: ClusterFile, masters: int | None) -> None:
     where = f"the cluster in {cluster.directory}"
     if cluster.alive:
         dead = [member.id for member in cluster.members if member not in cluster.alive]
-        hint = f"restart its stopped processes ({', '.join(dead)}): trimast revive" if dead else ""
-        raise WrongState(f"{where} is running already; {hint or 'stop it first: trimast down'}")
+        if dead:
+            hint = f"restart its stopped processes ({', '.join(dead)}): trimast revive"
+        else:
+            hint = "stop it first: trimast down"
+        raise WrongState(f"{where} is running already; {hint}")
     remedy = "delete it first: trimast down --delete; or use another --dir"
     if masters is not None and masters != len(cluster.masters):
         raise WrongState(f"{where} has {len(cluster.masters)} masters, not {masters}; {remedy}")
@@ -249,11 +258,11 @@ def _check_restartable(cluster: ClusterFile, masters: int | None) -> None:
 
 def _with_agents(cluster: ClusterFile, agents: int | None, resources: str | None) -> ClusterFile:
     """Change the number and resources of the agents. None keeps the current value."""
-    has = len(cluster.agents)
-    count = has if agents is None else agents
+    current_count = len(cluster.agents)
+    count = current_count if agents is None else agents
     if resources is None:
         resources = cluster.agents[0].resources if cluster.agents else ""
-    new_ports = free_ports(max(0, count - has), Random())
+    new_ports = free_ports(max(0, count - current_count), Random())
     return with_agents(cluster, new_ports, count, resources)
 
 
@@ -289,7 +298,7 @@ def _port(address: str) -> int:
 def _member(cluster: ClusterFile, member_id: str) -> Member:
     member = cluster.member(member_id)
     if member is None:
-        known = ", ".join(each.id for each in cluster.members)
+        known = ", ".join(other.id for other in cluster.members)
         raise WrongState(f"there is no {member_id} in {cluster.directory}; there are: {known}")
     return member
 
@@ -358,7 +367,9 @@ def default_ports(masters: int, agents: int) -> list[int] | None:
     """
     ports = [port + 100 * number for number in range(masters) for port in (5050, 5052, 5053)]
     ports += [5051 + 100 * number for number in range(agents)]
-    return ports if all(map(is_free, ports)) else None
+    if not all(map(is_free, ports)):
+        return None
+    return ports
 
 
 def is_free(port: int) -> bool:

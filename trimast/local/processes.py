@@ -166,12 +166,16 @@ def own_local_directories() -> Iterator[Path]:
 def launchers_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the launchers of the agents whose data is in this directory."""
     yield from _running(LAUNCHER_MODULE, directory)  # Started without a keeper.
-    yield from (each for each in _running(KEEPER_MODULE, directory) if _is_launcher(each.pid))
+    yield from (
+        process for process in _running(KEEPER_MODULE, directory) if _is_launcher(process.pid)
+    )
 
 
 def keepers_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Return the parents of launchers. Each exits after its launcher and the last task."""
-    return (each for each in _running(KEEPER_MODULE, directory) if not _is_launcher(each.pid))
+    return (
+        process for process in _running(KEEPER_MODULE, directory) if not _is_launcher(process.pid)
+    )
 
 
 def _is_launcher(pid: int) -> bool:

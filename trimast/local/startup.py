@@ -83,19 +83,23 @@ def agent_arguments(cluster: ClusterFile, agent: Agent) -> list[str]:
 
 def _gpus_of(cluster: ClusterFile, agent: Agent) -> str:
     """Return this agent's share of the machine's GPUs."""
-    index = [each.id for each in cluster.agents].index(agent.id)
+    index = [member.id for member in cluster.agents].index(agent.id)
     return ",".join(detect_gpus()[index :: len(cluster.agents)]) or "none"
 
 
 def _allow_users(cluster: ClusterFile) -> list[str]:
     """Return the --allow-users arguments, or none so that the settings file applies."""
-    return ["--allow-users", ",".join(cluster.allow_users)] if cluster.allow_users else []
+    if not cluster.allow_users:
+        return []
+    return ["--allow-users", ",".join(cluster.allow_users)]
 
 
 def _settings_of(cluster: ClusterFile) -> list[str]:
     """Return the --config arguments if the cluster's directory has a settings file."""
     path = cluster.directory / SETTINGS_NAME
-    return ["--config", str(path)] if path.exists() else []
+    if not path.exists():
+        return []
+    return ["--config", str(path)]
 
 
 async def wait_until_serving(cluster: ClusterFile, timeout_s: float) -> ClusterFile:
@@ -145,7 +149,7 @@ async def _missing(cluster: ClusterFile, finder: LeaderFinder) -> str:
     leader = next((reply for reply in replies if reply is not None and reply.leading), None)
     if leader is None:
         return "a leader"
-    members = {each.id for each in leader.masters}
+    members = {member.id for member in leader.masters}
     for master, reply in zip(cluster.masters, replies, strict=True):
         if master.id not in members:
             # It is not a member of the quorum, so the leader does not contact it.
@@ -218,7 +222,9 @@ def _read_ready(cluster: ClusterFile, member: Member) -> dict[str, Any] | None:
     ready: dict[str, Any] = json.loads(text)
     process: ProcessIdentity | None = member.process
     is_its_own = process is not None and ready["pid"] == process.pid
-    return ready if is_its_own and ready["id"] else None
+    if not is_its_own or not ready["id"]:
+        return None
+    return ready
 
 
 def _ready_file(cluster: ClusterFile, member: Member) -> Path:
