@@ -64,12 +64,8 @@ def main() -> None:
         click.echo(error.format_message())
     except click.UsageError as error:
         where = error.ctx.command_path if error.ctx else "trimast"
-        click.echo(
-            f"{where}: {error.format_message().rstrip('.')}; see: {where} --help".replace(
-                "?; see", "? See"
-            ),
-            err=True,
-        )
+        message = f"{where}: {error.format_message().rstrip('.')}; see: {where} --help"
+        click.echo(message.replace("?; see", "? See"), err=True)
         sys.exit(error.exit_code)
     except click.ClickException as error:
         error.show()

@@ -103,7 +103,11 @@ auth: Final = LazyGroup(
 )
 
 SHORTCUTS: Final[CommandSpecs] = {
-    **{name: spec for each in (*_CLUSTER.values(), *_AUTH.values()) for name, spec in each.items()},
+    **{
+        name: spec
+        for section in (*_CLUSTER.values(), *_AUTH.values())
+        for name, spec in section.items()
+    },
     "explain": ("job.explain:explain", "Explain why a job is waiting."),
     "pools": ("cluster.pools:list_pools", "List the pools of machines on demand."),
     "completion": ("completion:completion", "Print a shell completion script."),

@@ -108,7 +108,9 @@ class Masters:
 
     def own_identity(self) -> OwnIdentity | None:
         directory = self.certificate_directory()
-        return None if directory is None else load_identity(directory)
+        if directory is None:
+            return None
+        return load_identity(directory)
 
     def certificate_directory(self) -> Path | None:
         """Return the directory of `own_identity` without its slow imports."""
@@ -171,9 +173,8 @@ def resolve_masters(
         other = "--master" if master else "--cluster"
         raise click.UsageError(f"{other} and --dir are mutually exclusive")
     try:
-        found = choose_cluster(
-            parse_addresses(master, "--master") if master else (), directory, name
-        )
+        addresses = parse_addresses(master, "--master") if master else ()
+        found = choose_cluster(addresses, directory, name)
     except ClusterNotChosen as error:
         raise InvalidUsage(str(error)) from error
     except ValueError as error:
@@ -192,14 +193,14 @@ def resolve_masters(
         )
         timeout_s = min(timeout_s, UNCONFIGURED_TIMEOUT_S)
     return Masters(
-        found.masters,
-        timeout_s,
-        found.identity,
-        found.is_local,
-        found.http,
-        found.name,
-        found.directory,
-        found.local_http,
+        addresses=found.masters,
+        timeout_s=timeout_s,
+        identity=found.identity,
+        is_local=found.is_local,
+        http=found.http,
+        name=found.name,
+        directory=found.directory,
+        local_http=found.local_http,
         budget=TimeBudget() if waits else TimeBudget(timeout_s),
     )
 

@@ -58,8 +58,10 @@ class LazyGroup(click.Group):
 
         [close] = get_close_matches(word, [*known, *self._hints], n=1) or [""]
         hint = self._hints.get(close) or (close and f"{ctx.command_path} {close}")
-        advice = f"; did you mean `{hint}`?" if hint else ""
-        raise click.UsageError(f"unknown command {word!r}{advice}", ctx)
+        message = f"unknown command {word!r}"
+        if hint:
+            message += f"; did you mean `{hint}`?"
+        raise click.UsageError(message, ctx)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         sections = {
@@ -86,17 +88,18 @@ def check_arguments(command: click.Command) -> None:
     for parameter in command.params:
         parameter.callback = parameter.callback or _check_value
     if isinstance(command, click.Group):
-        for each in command.commands.values():
-            check_arguments(each)
+        for subcommand in command.commands.values():
+            check_arguments(subcommand)
 
 
 def _check_value(ctx: click.Context, parameter: click.Parameter, value: Any) -> Any:
-    for each in value if isinstance(value, tuple) else (value,):
-        if isinstance(each, int | float) and not abs(each) <= NUMBER_MAX:  # Also rejects NaN.
-            raise click.BadParameter(f"{each} is not a number up to {NUMBER_MAX}", ctx, parameter)
-        if parameter.type is click.STRING and each is not None and not each.isascii():
+    items = value if isinstance(value, tuple) else (value,)
+    for item in items:
+        if isinstance(item, int | float) and not abs(item) <= NUMBER_MAX:  # Also rejects NaN.
+            raise click.BadParameter(f"{item} is not a number up to {NUMBER_MAX}", ctx, parameter)
+        if parameter.type is click.STRING and item is not None and not item.isascii():
             from trimast.jobs.description import validate_utf8
 
-            if error := validate_utf8(each):
+            if error := validate_utf8(item):
                 raise click.BadParameter(error, ctx, parameter)
     return value

@@ -47,7 +47,9 @@ async def _diagnose_no_leader(error: NoLeader, masters: Masters) -> Exception:
         hidden = await find_hidden_leader(finder)
     finally:
         await finder.close()
-    return error if hidden is None else LeaderUnreachable(str(hidden))
+    if hidden is None:
+        return error
+    return LeaderUnreachable(str(hidden))
 
 
 async def _find_leader(finder: LeaderFinder, masters: Masters) -> LeaderAddress:

@@ -73,9 +73,18 @@ def format_duration(duration_ms: int) -> str:
     return next(found, f"{seconds}s")
 
 
+def pluralize(number: int, noun: str) -> str:
+    """Return a number with its noun, as in "1 agent" and "3 agents"."""
+    if number == 1:
+        return f"1 {noun}"
+    return f"{number} {noun}s"
+
+
 def format_empty_listing(what: str, *, completed: bool) -> str:
     """Return the message for an empty listing that supports --completed."""
-    return f"no {what}" if completed else f"no current {what} (--completed lists earlier ones)"
+    if completed:
+        return f"no {what}"
+    return f"no current {what} (--completed lists earlier ones)"
 
 
 def _print_table(rows: Sequence[Row], columns: Sequence[str]) -> None:
@@ -89,7 +98,13 @@ def _print_table(rows: Sequence[Row], columns: Sequence[str]) -> None:
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         cells = zip(line, widths, are_numbers, strict=True)
-        print("  ".join(f"{text:{'>' if number else '<'}{width}}" for text, width, number in cells))
+        print("  ".join(_pad(text, width, is_number=is_number) for text, width, is_number in cells))
+
+
+def _pad(text: str, width: int, *, is_number: bool) -> str:
+    if is_number:
+        return text.rjust(width)
+    return text.ljust(width)
 
 
 def _print_coloured(
@@ -107,10 +122,14 @@ def _print_coloured(
         table.add_column(title, justify="right" if is_number else "left", no_wrap=is_key)
     for row in rows:
         cells = zip(row, columns, strict=True)
-        table.add_row(
-            *(Text(text, _COLOURS.get(text, "") if name == "state" else "") for text, name in cells)
-        )
+        table.add_row(*(Text(text, _choose_colour(text, name)) for text, name in cells))
     Console().print(table)
+
+
+def _choose_colour(text: str, column: str) -> str:
+    if column != "state":
+        return ""
+    return _COLOURS.get(text, "")
 
 
 def _format_cell(value: object) -> str:

@@ -138,10 +138,11 @@ async def _serve(
     local_addresses: dict[str, str] = {}
     forwarders = [Forwarder(masters, known, local_addresses)]
     forwarders += [Forwarder(masters, [address], local_addresses) for address in known]
-    servers = [
-        _server(forwarder, host, port + number if port else 0, local_addresses)
-        for number, forwarder in enumerate(forwarders)
-    ]
+    servers = []
+    for number, forwarder in enumerate(forwarders):
+        # With port 0, the kernel chooses a free port for every server.
+        server_port = port + number if port else 0
+        servers.append(_server(forwarder, host, server_port, local_addresses))
     set_up_logs("info", as_json=False)
     detection: ZooKeeperServer | None = None
     try:

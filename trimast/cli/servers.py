@@ -17,7 +17,9 @@ class ServerGroup(LazyGroup):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         is_setting = args and args[0].startswith("-") and args[0] not in ctx.help_option_names
-        return super().parse_args(ctx, ["run", *args] if is_setting else args)
+        if is_setting:
+            args = ["run", *args]
+        return super().parse_args(ctx, args)
 
 
 master: Final = ServerGroup(

@@ -28,10 +28,12 @@ class HiddenLeader:
 
     def __str__(self) -> str:
         *others, last = sorted(self.followers)
-        ids = f"{', '.join(others)} and {last}" if others else last
-        say = "say" if others else "says"
+        if others:
+            followers_say = f"{', '.join(others)} and {last} say"
+        else:
+            followers_say = f"{last} says"
         return (
-            f"{self.master_id} is the leader, as {ids} {say}, but cannot be reached from "
+            f"{self.master_id} is the leader, as {followers_say}, but cannot be reached from "
             f"here at {self.grpc}"
         )
 

@@ -98,11 +98,23 @@ def _write(lines: Iterable[bytes], as_json: bool) -> None:
         if as_json:
             sys.stdout.buffer.write(line + b"\n")
             continue
-        entry = json.loads(line)
-        source = f"  from {entry['from']}" if entry.get("from") else ""
-        refused = f"  REFUSED: {entry['refused']}" if "refused" in entry else ""
-        who = entry["by"] or ("(unknown)" if "from" in entry else "(master)")
-        print(printable(f"{entry['at'][:19]}  {who}{source}  {entry['action']}{refused}"))
+        print(printable(_format_entry(json.loads(line))))
+
+
+def _format_entry(entry: Row) -> str:
+    if entry["by"]:
+        actor = entry["by"]
+    elif "from" in entry:
+        actor = "(unknown)"
+    else:
+        actor = "(master)"
+    line = f"{entry['at'][:19]}  {actor}"
+    if entry.get("from"):
+        line += f"  from {entry['from']}"
+    line += f"  {entry['action']}"
+    if "refused" in entry:
+        line += f"  REFUSED: {entry['refused']}"
+    return line
 
 
 THREADS: Final = 32
@@ -211,7 +223,10 @@ def check_audit(masters: Masters) -> Verdict:
 
     replies = ask(0, 0)
     common = common_range(replies)
-    of_masters = verdict(replies, common, ask(*common) if common is not None else {})
+    common_replies: Replies = {}
+    if common is not None:
+        common_replies = ask(*common)
+    of_masters = verdict(replies, common, common_replies)
     of_agents = verdict_of_agents(check_agents(masters))
     return Verdict(of_masters.good + of_agents.good, of_masters.bad + of_agents.bad)
 
@@ -224,7 +239,9 @@ def common_range(replies: Replies) -> tuple[int, int] | None:
     found = [reply for reply in replies.values() if reply is not None and reply["lines"]]
     first = max((reply["first_index"] for reply in found), default=0)
     last = min((reply["last_index"] for reply in found), default=0)
-    return (first, last) if len(found) > 1 and first <= last else None
+    if len(found) < 2 or first > last:
+        return None
+    return first, last
 
 
 def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies) -> Verdict:
@@ -266,5 +283,7 @@ def verdict_of_agents(results: AgentReplies[tuple[int, tuple[str, ...]]]) -> Ver
         f"agent {agent_id}: NOT CHECKED: {reason}" for agent_id, reason in results.errors.items()
     )
     unchanged = [entries for entries, errors in results.replies.values() if not errors]
+    if not unchanged:
+        return Verdict((), tuple(bad))
     good = f"agents: {len(unchanged)} complete and unchanged, {sum(unchanged)} entries"
-    return Verdict((good,) if unchanged else (), tuple(bad))
+    return Verdict((good,), tuple(bad))

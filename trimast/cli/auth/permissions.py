@@ -29,8 +29,12 @@ def access(master: str | None, directory: Path | None, timeout_s: float, as_json
     masters = resolve_masters(master, directory, timeout_s)
     reply = show_access(masters)
     grants = reply["grants"]
-    rows = [_identity_row(each, grants) for each in reply["identities"]]
-    named = {each["name"] for each in reply["identities"] if each["kind"] == IdentityKind.USER}
+    rows = [_identity_row(identity, grants) for identity in reply["identities"]]
+    named = {
+        identity["name"]
+        for identity in reply["identities"]
+        if identity["kind"] == IdentityKind.USER
+    }
     rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
     rows += [_token_row(token) for token in reply["tokens"] if token["uses"]]
     for row in rows:

@@ -70,7 +70,7 @@ def new_token(
     body = {"kind": kind, "name": name, "uses": uses, "expires_at_ms": expires_at_ms, **fields}
     change_access(masters, "PUT", f"/v1/tokens/{token.digest.hex()}", body)
     # Only now, because the leader may have named other masters meanwhile.
-    addresses = tuple(each["http"] for each in masters_in(identity.directory).values())
+    addresses = tuple(master["http"] for master in masters_in(identity.directory).values())
     return replace(token, authority=_digest_of_authority(identity), addresses=addresses)
 
 
@@ -92,7 +92,10 @@ def read_secret(path: Path) -> bytes:
         InvalidUsage: the secret is unreadable or malformed.
     """
     try:
-        text = sys.stdin.readline() if str(path) == "-" else path.read_text(encoding="ascii")
+        if str(path) == "-":
+            text = sys.stdin.readline()
+        else:
+            text = path.read_text(encoding="ascii")
         secret = bytes.fromhex(text.strip())
     except (OSError, ValueError) as error:
         raise InvalidUsage(f"cannot read a secret from {path}: {error}") from error

@@ -101,8 +101,8 @@ async def release_reservations(
     deadline_s = time.monotonic() + timeout_s
     async with _open_session(timeout_s) as session:
         while True:
-            for each in await _list_reservations(session, leader, client):
-                await _release(session, leader, each, destroys=destroys)
+            for reservations in await _list_reservations(session, leader, client):
+                await _release(session, leader, reservations, destroys=destroys)
             left = await _list_reservations(session, leader, client)
             due = [r for r in left if destroys or not without_volumes(r.resources).is_empty]
             if not due or time.monotonic() >= deadline_s:
@@ -232,49 +232,54 @@ async def _revoke(
             with masters.api() as api:
                 for framework in frameworks:
                     tear_down(api, framework)
-    for what, left in (("jobs", jobs), ("frameworks", frameworks)):
-        _print_summary("ended" if cancels else "left", what, name, left)
+    outcome = "ended" if cancels else "left"
+    _print_summary(outcome, "jobs", name, jobs)
+    _print_summary(outcome, "frameworks", name, frameworks)
     if cancels and reserved:
         if destroys:
-            for volume in (volume for each in reserved for volume in each.volumes):
-                click.echo(f"destroying volume {volume}", err=True)
+            for agent in reserved:
+                for volume in agent.volumes:
+                    click.echo(f"destroying volume {volume}", err=True)
         left_over = await release_reservations(
             leader, name, destroys=destroys, timeout_s=masters.timeout_s
         )
         _print_released(name, reserved, left_over, destroys=destroys)
     elif reserved:
-        _print_summary("left", "reservations", name, [str(each) for each in reserved])
+        _print_summary("left", "reservations", name, [str(agent) for agent in reserved])
     if (jobs or frameworks or reserved) and not cancels:
         click.echo(f"to remove them, run: trimast revoke user {name} --cancel", err=True)
 
 
 def _print_summary(done: str, what: str, client: str, left: list[str]) -> None:
-    if left:
-        more = f" and {len(left) - SHOWN_MAX} more" if len(left) > SHOWN_MAX else ""
-        click.echo(f"{done} {what} of {client}: {', '.join(left[:SHOWN_MAX])}{more}", err=True)
+    if not left:
+        return
+    names = ", ".join(left[:SHOWN_MAX])
+    if len(left) > SHOWN_MAX:
+        names += f" and {len(left) - SHOWN_MAX} more"
+    click.echo(f"{done} {what} of {client}: {names}", err=True)
 
 
 def _print_released(
     client: str, reserved: list[AgentReservations], left: list[AgentReservations], *, destroys: bool
 ) -> None:
     if not left:
-        _print_summary("ended", "reservations", client, [str(each) for each in reserved])
+        _print_summary("ended", "reservations", client, [str(agent) for agent in reserved])
         return
-    _print_summary("left", "reservations", client, [str(each) for each in left])
-    volumes = [volume for each in left for volume in each.volumes]
-    again = f"trimast revoke user {client} --cancel"
+    _print_summary("left", "reservations", client, [str(agent) for agent in left])
+    volumes = [volume for agent in left for volume in agent.volumes]
+    retry_command = f"trimast revoke user {client} --cancel"
     if volumes and not destroys:
         _print_summary("left", "volumes", client, volumes)
-        click.echo(f"destroy them with their data: {again} --destroy-volumes", err=True)
+        click.echo(f"destroy them with their data: {retry_command} --destroy-volumes", err=True)
     else:
         reason = "tasks use them, or their agents are not connected"
-        click.echo(f"{reason}; try again later: {again}", err=True)
+        click.echo(f"{reason}; try again later: {retry_command}", err=True)
 
 
 def _is_known(masters: Masters, user: str) -> bool:
     access = show_access(masters)
     named = (*access["identities"], *access["tokens"])
-    users = {each["name"] for each in named if each["kind"] == IdentityKind.USER}
+    users = {entry["name"] for entry in named if entry["kind"] == IdentityKind.USER}
     return user in users or user in access["grants"]
 
 

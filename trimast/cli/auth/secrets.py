@@ -68,8 +68,10 @@ def list_secrets(
     """List your secrets and those of your roles, without their values."""
     with open_api(master, directory, timeout_s) as api:
         rows = list(api.list("/v1/secrets"))
-    for row in () if as_json else rows:
-        row["set_at"] = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(row["set_at_ms"] / 1000))
+    if not as_json:
+        for row in rows:
+            set_at = time.localtime(row["set_at_ms"] / 1000)
+            row["set_at"] = time.strftime("%Y-%m-%d %H:%M:%S", set_at)
     hint = "there are no secrets; create one with: trimast secret set NAME"
     print_rows(rows, COLUMNS, as_json=as_json, empty_message=hint)
 

@@ -80,7 +80,9 @@ def provision(
     addresses = {name: addresses_at(host) for name, host in hosts.items()}
     authority = load_ca(cluster, ca_cert, ca_key)
     try:
-        key = provision_cluster(target, cluster, addresses, days, authority, token_days)
+        key = provision_cluster(
+            target, cluster, addresses, days=days, authority=authority, token_days=token_days
+        )
     except OSError as error:
         raise Failed(f"{error.filename}: {error.strerror}") from error
     print(f"{target} has the identities of {', '.join(hosts)}, agents and two users")
@@ -117,13 +119,14 @@ def rotate(
     authorities = access["authorities"]
     is_switched = access["has_retired_authority"]
     if len(authorities) > 1:
-        new = authorities[0 if is_switched else 1].encode()
+        new_index = 0 if is_switched else 1
+        new = authorities[new_index].encode()
         if (generate and not is_generated(new)) or (files and not _contains(files[0], new)):
             raise Failed(
                 "a rotation to another CA is in progress; finish it first: trimast tls rotate"
             )
     if len(authorities) <= 1:
-        texts = [each.decode(errors="replace") for each in files or ()]
+        texts = [pem.decode(errors="replace") for pem in files or ()]
         body = {"generate": generate, **dict(zip(("chain", "key"), texts, strict=False))}
         change_access(masters, "POST", "/v1/authority/rotate", body)
         done = "1 of 3: both authorities are trusted"

@@ -73,6 +73,13 @@ def token() -> None:
     """Create and invalidate the tokens with which machines and users join the cluster."""
 
 
+def _read_chosen_secret(secret_file: Path | None) -> bytes | None:
+    """Return the secret that the user has chosen, or None if the token gets a random one."""
+    if secret_file is None:
+        return None
+    return read_secret(secret_file)
+
+
 def _create(
     masters: Masters, kind: IdentityKind, valid: str, *, level: str | None = None, **more: Any
 ) -> None:
@@ -103,7 +110,7 @@ def for_masters(
     uses: int,
 ) -> None:
     """Create a token with which new masters join; see trimast join."""
-    secret = None if secret_file is None else read_secret(secret_file)
+    secret = _read_chosen_secret(secret_file)
     masters = resolve_masters(master, directory, timeout_s)
     _create(masters, IdentityKind.MASTER, valid, uses=uses, secret=secret)
 
@@ -137,7 +144,7 @@ def for_agents(
     attributes: str,
 ) -> None:
     """Create a token with which new agents join; see trimast join."""
-    secret = None if secret_file is None else read_secret(secret_file)
+    secret = _read_chosen_secret(secret_file)
     masters = resolve_masters(master, directory, timeout_s)
     _create(
         masters,
@@ -188,7 +195,7 @@ def for_user(
     if not is_name(name):
         raise InvalidUsage(f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'")
     masters = resolve_masters(master, directory, timeout_s)
-    secret = None if secret_file is None else read_secret(secret_file)
+    secret = _read_chosen_secret(secret_file)
     expiry: dict[str, Any] = {}  # Masters of release 1.0 refuse the field.
     if login_for is not None:
         expiry["login_ms"] = _parse_duration("--login-for", login_for)
@@ -220,7 +227,10 @@ def revoke(
     if token_id is not None and given != STANDARD_INPUT:
         raise InvalidUsage("pass either a token or --id")
     masters = resolve_masters(master, directory, timeout_s)
-    digest = read_token(given).digest.hex() if token_id is None else _find_digest(masters, token_id)
+    if token_id is None:
+        digest = read_token(given).digest.hex()
+    else:
+        digest = _find_digest(masters, token_id)
     change_access(masters, "DELETE", f"/v1/tokens/{digest}")
 
 

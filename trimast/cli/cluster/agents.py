@@ -9,7 +9,7 @@ import click
 from trimast.cli.completion import complete_agent
 from trimast.cli.connection import masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
-from trimast.cli.output import json_option, print_rows
+from trimast.cli.output import json_option, pluralize, print_rows
 from trimast.model.strings import printable
 from trimast.net.api_client import ApiClient, Document, quote_name
 
@@ -39,9 +39,10 @@ def agents(
     with open_api(master, directory, timeout_s) as api:
         rows = list(api.list("/v1/agents", state=state, label=labels))
     distrusted = [row for row in rows if row["distrusted"]]
-    empty_message = (
-        "no agents match" if state or labels else "no agents; add one: trimast join --help"
-    )
+    if state or labels:
+        empty_message = "no agents match"
+    else:
+        empty_message = "no agents; add one: trimast join --help"
     print_rows(
         rows,
         COLUMNS,
@@ -85,7 +86,8 @@ def drain(
         api.write("POST", f"{_path(agent_id)}/drain", {"deadline_ms": deadline_ms})
         click.echo(f"{agent_id} accepts no new tasks; see: trimast agents", err=True)
         if waits:
-            counts = (each["agent"]["tasks"] for each in api.watch(_path(agent_id)))
+            counts = (update["agent"]["tasks"] for update in api.watch(_path(agent_id)))
+            # Print the count whenever it changes, and stop when it reaches zero.
             for tasks, _ in groupby(takewhile(bool, counts)):
                 click.echo(f"tasks remaining: {tasks}", err=True)
             _warn_about_results(agent_id, api.get(_path(agent_id))["results"])
@@ -95,11 +97,11 @@ def _warn_about_results(agent_id: str, results: dict[str, int]) -> None:
     if results:
         total = sum(results.values())
         names = sorted(results, key=lambda name: -results[name])
-        jobs = ", ".join(f"{name}: {results[name]}" for name in names[:5]) + ", ..." * bool(
-            names[5:]
-        )
+        jobs = ", ".join(f"{name}: {results[name]}" for name in names[:5])
+        if len(names) > 5:
+            jobs += ", ..."
         click.echo(
-            f"{total} result{'s' * (total != 1)} cannot be read while {agent_id} is down ({jobs}); "
+            f"{pluralize(total, 'result')} cannot be read while {agent_id} is down ({jobs}); "
             "to keep them: trimast job fetch NAME",
             err=True,
         )
@@ -127,7 +129,9 @@ def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s:
     with open_api(master, directory, timeout_s) as api:
 
         def find_outcome(api: ApiClient) -> Document:
-            return False if list(api.list("/v1/agents", name=agent_id)) else {}
+            if list(api.list("/v1/agents", name=agent_id)):
+                return False
+            return {}
 
         api.write("DELETE", _path(agent_id), find_outcome=find_outcome)
     click.echo(f"{agent_id} has been removed", err=True)
@@ -195,7 +199,9 @@ def _resolve(api: ApiClient, agent: str) -> str:
     ids = [row["id"] for row in rows if row["state"] != "unreachable" or len(rows) == 1]
     if len(ids) > 1:
         raise InvalidUsage(f"{agent} has several agents; choose one: {', '.join(ids)}")
-    return str(ids[0]) if ids else agent
+    if not ids:
+        return agent
+    return str(ids[0])
 
 
 def _path(agent_id: str) -> str:

@@ -110,12 +110,12 @@ def backup(
             "--out is missing: name the output file, as in --out registry.backup"
         )
     if data_dir is not None:
-        replacing = ("--force",) if force else ()
-        named = ("--identity", str(identity)) if identity else ()
-        exec_module(
-            "trimast.master.recovery",
-            ("backup", "--data-dir", str(data_dir), "--out", str(out), *replacing, *named),
-        )
+        arguments = ["backup", "--data-dir", str(data_dir), "--out", str(out)]
+        if force:
+            arguments.append("--force")
+        if identity:
+            arguments += ["--identity", str(identity)]
+        exec_module("trimast.master.recovery", tuple(arguments))
     if out.exists() and not force:
         raise InvalidUsage(
             f"{out} already exists; choose another name, or pass --force to overwrite it"
@@ -124,11 +124,11 @@ def backup(
     written = run_async(lambda: _fetch(masters, out, any_master=any_master))
     head = written.head
     current = "current" if head.leading else "possibly stale"
+    encryption = "encrypted" if head.is_encrypted else "not encrypted"
     click.echo(
         f"{out}: {head.cluster_id} after entry {head.index} ({current}), by {head.master_id}: "
         f"{head.agents} agents, {head.frameworks} frameworks, {head.tasks} tasks; "
-        f"{written.size_bytes} bytes, {'encrypted' if head.is_encrypted else 'not encrypted'}, "
-        f"sha256 {written.sha256}",
+        f"{written.size_bytes} bytes, {encryption}, sha256 {written.sha256}",
         err=True,
     )
     if written.error:
@@ -154,15 +154,17 @@ def replace_recovery_key(masters: Masters) -> None:
 async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSummary:
     draft = out.with_name(out.name + ".partial")
     try:
-        asked = _any_master(masters) if any_master else connect_to_leader(masters)
-        async with asked as stub:
+        connection = _any_master(masters) if any_master else connect_to_leader(masters)
+        async with connection as stub:
             written = await _receive(
                 stub, draft, any_master=any_master, timeout_s=masters.response_timeout_s
             )
         draft.rename(out)
         sync_directory(out.parent)
     except OSError as error:
-        path = out if error.filename in {None, str(draft)} else error.filename
+        path = error.filename
+        if path in {None, str(draft)}:
+            path = out  # The user does not know the name of the draft.
         raise Failed(f"{path}: {error.strerror}") from error
     finally:
         with suppress(OSError):  # A draft that could not be created cannot be deleted either.

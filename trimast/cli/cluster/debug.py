@@ -6,7 +6,6 @@ import tarfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
@@ -119,11 +118,13 @@ class Bundle:
                 peer = masters.agent_at(agent["http"], agent.get("key"))
                 name = agent["id"].replace("/", "_")
                 sources += [(f"agents/{name}/{n}", peer, p) for n, p in _AGENT_FILES.items()]
-        download = partial(fetch, timeout_s=masters.response_timeout_s)
+
+        def download(source: tuple[str, HttpPeer, str]) -> Any:
+            file_name, server, path = source
+            return self._attempt(file_name, fetch, server, path, masters.response_timeout_s)
+
         with ThreadPoolExecutor(THREADS) as pool:
-            bodies = list(
-                pool.map(lambda each: self._attempt(each[0], download, *each[1:]), sources)
-            )
+            bodies = list(pool.map(download, sources))
         for (name, _, _), body in zip(sources, bodies, strict=True):
             if body is not None:
                 self.files[name] = body
@@ -140,13 +141,16 @@ class Bundle:
 
     def to_archive(self, root: str) -> bytes:
         """Return the files as a compressed tar archive, in the directory `root`."""
-        errors = {"errors.txt": "\n".join([*self.errors, ""]).encode()} if self.errors else {}
+        files = dict(self.files)
+        if self.errors:
+            files["errors.txt"] = "\n".join([*self.errors, ""]).encode()
         buffer = BytesIO()
         with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
-            for name, content in sorted((self.files | errors).items()):
+            for name, content in sorted(files.items()):
                 redacted = _SECRETS.sub(b"REDACTED", content)
                 entry = tarfile.TarInfo(f"{root}/{name}")
-                entry.size, entry.mtime = len(redacted), int(time.time())
+                entry.size = len(redacted)
+                entry.mtime = int(time.time())
                 archive.addfile(entry, BytesIO(redacted))
         return buffer.getvalue()
 

@@ -110,7 +110,12 @@ def best_informed(reports: Mapping[str, MasterStatus]) -> MasterStatus:
     """Return the report of the leader, or else of the master with the newest state."""
     return max(
         reports.values(),
-        key=lambda each: (each.configuration, each.is_leader, each.term, each.applied_index),
+        key=lambda report: (
+            report.configuration,
+            report.is_leader,
+            report.term,
+            report.applied_index,
+        ),
     )
 
 
@@ -131,33 +136,35 @@ def diagnose(
     best = best_informed(reports)
     masters = judge_masters(reports)
     reports = {master.id: reports[master.id] for master in masters if master.id in reports}
-    versions = Counter(each.version for each in reports.values())
-    versions.update({} if summary is None else summary.agents.versions)
-    certificate = min(_certificates(reports), key=lambda each: each.expires_at_ms, default=None)
+    versions = Counter(report.version for report in reports.values())
+    if summary is not None:
+        versions.update(summary.agents.versions)
+    certificate = min(_certificates(reports), key=lambda expiry: expiry.expires_at_ms, default=None)
     problems = [
         *_quorum_problems(best, reports, is_local=is_local),
         *_master_problems(masters, reports, has_leader=best.leader is not None, is_local=is_local),
         *_clock_problems(reports, now_ms),
         *_certificate_problems(certificate, now_ms),
         *_version_problems(versions),
-        *(() if summary is None else _master_key_problems(summary, masters, now_ms)),
-        *(() if summary is None else _backup_problems(summary.backup, now_ms)),
-        *(() if summary is None else _agent_problems(summary, is_local=is_local)),
-        *(() if summary is None else _job_problems(summary)),
-        *(
-            Problem(f"pool {name} is paused: {error}", f"fix the cause: trimast pool resume {name}")
-            for name, error in ({} if summary is None else summary.paused_pools).items()
-        ),
     ]
-    if summary is None and not problems:
+    if summary is not None:
+        problems += _master_key_problems(summary, masters, now_ms)
+        problems += _backup_problems(summary.backup, now_ms)
+        problems += _agent_problems(summary, is_local=is_local)
+        problems += _job_problems(summary)
+        problems += _pool_problems(summary)
+    elif not problems:
         problems.append(Problem("no master reported the agents and jobs", "trimast status"))
-    healthy_masters = sum(each.healthy for each in masters)
+    tolerance = 0
+    if best.leader:
+        healthy_masters = sum(1 for master in masters if master.healthy)
+        tolerance = failure_tolerance(healthy_masters, len(masters))
     return Diagnosis(
         cluster=best.cluster,
         healthy=not problems,
         quorum=best.leader is not None,
         can_commit=best.leader is not None and best.can_commit,
-        failure_tolerance=failure_tolerance(healthy_masters, len(masters)) if best.leader else 0,
+        failure_tolerance=tolerance,
         leader=best.leader,
         masters=masters,
         versions=dict(versions),
@@ -202,7 +209,11 @@ def _judge_master(member: MemberHealth, report: MasterStatus | None) -> MasterRo
 def _state_of(report: MasterStatus | None) -> str:
     if report is None:
         return "unreachable"
-    return "leading" if report.is_leader else "following" if report.leader else "no leader"
+    if report.is_leader:
+        return "leading"
+    if report.leader:
+        return "following"
+    return "no leader"
 
 
 def _quorum_problems(
@@ -213,7 +224,7 @@ def _quorum_problems(
             yield Problem(CANNOT_COMMIT, "repair the masters below; running tasks continue")
         return
     needed = majority_of(len(best.members))
-    voters = sorted(name for name, each in reports.items() if each.is_voter)
+    voters = sorted(name for name, report in reports.items() if report.is_voter)
     emptied = sorted(reports.keys() - voters)
     problem = (
         f"no master leads: {len(voters)} of {len(best.members)} can vote, and quorum is {needed}"
@@ -231,8 +242,11 @@ def _quorum_problems(
     elif len(best.members) - len(emptied) < needed:
         yield Problem(f"{problem}; {', '.join(emptied)} lost their data", recovery)
     elif len(voters) < needed:
-        remedy = f"start the missing masters; if they are lost for good, {recovery}"
-        yield Problem(problem, REVIVE if is_local else remedy)
+        if is_local:
+            remedy = REVIVE
+        else:
+            remedy = f"start the missing masters; if they are lost for good, {recovery}"
+        yield Problem(problem, remedy)
     else:
         yield Problem(
             "no master leads, although a majority runs",
@@ -260,9 +274,11 @@ def _master_problems(
             )
         elif report is None:
             remedy = "on its machine: trimast start"
-            if has_leader:
+            if is_local:
+                remedy = REVIVE
+            elif has_leader:
                 remedy += f"; if that is lost, on a new one: trimast join --replace {master.id}"
-            yield Problem(f"{name} is down: {error}", REVIVE if is_local else remedy)
+            yield Problem(f"{name} is down: {error}", remedy)
         elif error and has_leader:
             yield Problem(
                 f"{name} is not ready: {error}",
@@ -294,18 +310,20 @@ def _certificates(reports: Mapping[str, MasterStatus]) -> Iterator[CertificateEx
 
 
 def _certificate_problems(first: CertificateExpiry | None, now_ms: int) -> Iterator[Problem]:
-    if first is not None and first.expires_at_ms - now_ms < CERTIFICATE_LEFT_MIN_MS:
-        yield Problem(
-            f"the certificate of {first.name} {describe_expiry(first, now_ms)}",
-            "trimast tls rotate"
-            if first.name == "the authority"
-            else "look for certificate_not_renewed in its log: trimast debug",
-        )
+    if first is None or first.expires_at_ms - now_ms >= CERTIFICATE_LEFT_MIN_MS:
+        return
+    if first.name == "the authority":
+        remedy = "trimast tls rotate"
+    else:
+        remedy = "look for certificate_not_renewed in its log: trimast debug"
+    yield Problem(f"the certificate of {first.name} {describe_expiry(first, now_ms)}", remedy)
 
 
 def describe_expiry(certificate: CertificateExpiry, now_ms: int) -> str:
     left_ms = certificate.expires_at_ms - now_ms
-    return f"expires in {format_duration(left_ms)}" if left_ms > 0 else "has expired"
+    if left_ms <= 0:
+        return "has expired"
+    return f"expires in {format_duration(left_ms)}"
 
 
 def _master_key_problems(
@@ -365,10 +383,11 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
         )
         return  # The agents in the backlog cannot be told from missing ones.
     if agents.is_brake_engaged:
+        remedy = STALL_BRAKE_REMEDY if agents.states.get("stalled") else BRAKE_REMEDY
         yield Problem(
             f"the brake is engaged: the unresponsive agents ({agents.unresponsive}) outnumber the "
             "working ones, so their tasks are not replaced",
-            STALL_BRAKE_REMEDY if agents.states.get("stalled") else BRAKE_REMEDY,
+            remedy,
         )
     for agent in agents.missing[:NAMED_MAX]:
         yield _missing_agent_problem(agent, is_local=is_local)
@@ -398,16 +417,26 @@ def _missing_agent_problem(agent: MissingAgent, *, is_local: bool) -> Problem:
         return Problem(
             f"the disk of {name} is nearly full", "free space on the disk of its work directory"
         )
-    remedy = f"on its machine: trimast start; if that is lost: trimast agent remove {agent.id}"
-    return Problem(f"{name} is {agent.state}", REVIVE if is_local else remedy)
+    if is_local:
+        remedy = REVIVE
+    else:
+        remedy = f"on its machine: trimast start; if that is lost: trimast agent remove {agent.id}"
+    return Problem(f"{name} is {agent.state}", remedy)
+
+
+def _pool_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    for name, error in summary.paused_pools.items():
+        yield Problem(
+            f"pool {name} is paused: {error}", f"fix the cause: trimast pool resume {name}"
+        )
 
 
 def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:
     jobs = summary.jobs
     for job in jobs.failing[:NAMED_MAX]:
-        is_cron = job.kind is FailureKind.CRON
+        kind = "cron job" if job.kind is FailureKind.CRON else "service"
         yield Problem(
-            f"{'cron job' if is_cron else 'service'} {job.name}: {job.reason}",
+            f"{kind} {job.name}: {job.reason}",
             f"find the cause: trimast job logs --stderr {job.failed_job}; then submit the job "
             f"again, or: trimast job cancel {job.name}",
         )

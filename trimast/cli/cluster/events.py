@@ -56,7 +56,10 @@ async def _print_events(
     masters: Masters, after: int | None, *, follow: bool, as_json: bool
 ) -> None:
     async for event in _events(masters, after, follow=follow):
-        print(json.dumps(event) if as_json else event_line(event), flush=True)
+        if as_json:
+            print(json.dumps(event), flush=True)
+        else:
+            print(event_line(event), flush=True)
 
 
 def event_line(event: Event) -> str:
@@ -100,8 +103,10 @@ async def _events(masters: Masters, after: int | None, *, follow: bool) -> Async
 def _connection(
     session: aiohttp.ClientSession, master: HttpPeer, cursor: int | None
 ) -> "aiohttp.client._WSRequestContextManager":
-    begin = f"last={EVENTS_MAX}" if cursor is None else f"after={cursor}"
-    url = master.url(f"/watch?{begin}")
+    if cursor is None:
+        url = master.url(f"/watch?last={EVENTS_MAX}")
+    else:
+        url = master.url(f"/watch?after={cursor}")
     return session.ws_connect(
         url, max_msg_size=MESSAGE_BYTES_MAX, heartbeat=RESPONSE_TIMEOUT_S, **master.options
     )

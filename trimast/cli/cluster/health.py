@@ -65,7 +65,7 @@ def _probe(url: str, timeout_s: float) -> None:
     """Print that the process is ready, or raise Failed."""
     # Bypass proxies, which would resolve 127.0.0.1 to themselves.
     opener = build_opener(ProxyHandler({}), HTTPSHandler(context=_unverified_context()))
-    *_, last = addresses = _endpoint_urls(url)
+    addresses = _endpoint_urls(url)
     for address in addresses:
         try:
             with opener.open(address, timeout=timeout_s):
@@ -76,7 +76,9 @@ def _probe(url: str, timeout_s: float) -> None:
                 raise Failed(f"not ready: {_reason(error)}") from None
         except (HTTPException, OSError) as error:
             reason = error.reason if isinstance(error, URLError) else error
-            if address == last or isinstance(reason, ConnectionRefusedError | TimeoutError):
+            is_unreachable = isinstance(reason, ConnectionRefusedError | TimeoutError)
+            # The addresses differ only in their scheme, so none helps if the port is unreachable.
+            if is_unreachable or address == addresses[-1]:
                 raise Failed(f"no response from {address}: {reason}") from None
 
 
@@ -90,17 +92,23 @@ def _unverified_context() -> ssl.SSLContext:
 
 def _endpoint_urls(url: str) -> list[str]:
     """Return the URLs to try, the more likely one first."""
-    schemes = ("https", "http") if os.environ.get(IDENTITY_VARIABLE) else ("http", "https")
+    schemes = ["http", "https"]
+    if os.environ.get(IDENTITY_VARIABLE):
+        schemes = ["https", "http"]
     wrong = InvalidUsage(f"{url} is not a valid address (example: {MASTER})")
+    if "://" not in url:
+        url = f"//{url}"  # Without the slashes, `urlsplit` finds no host.
     try:
-        parts = urlsplit(url if "://" in url else f"//{url}")
+        parts = urlsplit(url)
     except ValueError:
         raise wrong from None
     if parts.scheme not in {"", *schemes} or not parts.netloc:
         raise wrong
-    path = "/ready" if parts.path in {"", "/"} else parts.path
-    chosen = [parts.scheme] if parts.scheme else schemes
-    return [parts._replace(scheme=scheme, path=path).geturl() for scheme in chosen]
+    if parts.path in {"", "/"}:
+        parts = parts._replace(path="/ready")
+    if parts.scheme:
+        return [parts.geturl()]
+    return [parts._replace(scheme=scheme).geturl() for scheme in schemes]
 
 
 def _reason(error: HTTPError) -> str:

@@ -58,14 +58,17 @@ def master_rows(masters: Masters) -> list[Row]:
         newest = max(
             reports.values(), key=itemgetter("configuration", "is_leader", "applied_index")
         )
-        members = {each["id"]: each for each in newest["members"]}
+        members = {member["id"]: member for member in newest["members"]}
     else:
         directory = masters.certificate_directory()
         stored = {} if directory is None else masters_in(directory)
-        members = stored or {each: {"grpc": each, "http": ""} for each in masters.addresses}
+        members = stored or {
+            address: {"grpc": address, "http": ""} for address in masters.addresses
+        }
     by_id = {report["id"]: report for report in reports.values()}
     for name, report in by_id.items():  # A master that waits to be added is not a member yet.
-        members = {each["id"]: each for each in report["members"] if each["id"] == name} | members
+        reporter = {member["id"]: member for member in report["members"] if member["id"] == name}
+        members = reporter | members
     rows = {name: _row(name, member, by_id.get(name)) for name, member in members.items()}
     if by_id:
         for verdict in judge_masters(msgspec.convert(by_id, dict[str, MasterStatus])):
@@ -80,8 +83,14 @@ def _row(name: str, member: Row, report: Row | None) -> Row:
     if report is None:
         return dict.fromkeys(COLUMNS) | row | {"state": "unreachable", "leading": False}
     is_leader = report["is_leader"]
+    if is_leader:
+        state = "leading"
+    elif report["leader"]:
+        state = "following"
+    else:
+        state = "no leader"
     return row | {
-        "state": "leading" if is_leader else "following" if report["leader"] else "no leader",
+        "state": state,
         "leading": is_leader,
         "disk": "nearly full" if report["is_short_of_space"] else "ok",
         "problem": None,

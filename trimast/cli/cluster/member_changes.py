@@ -88,16 +88,18 @@ def _request(patient: ApiClient, api: ApiClient, change: Document, end_s: float)
             is_done.set()
 
 
+def _describe_learner(name: str, lag: int | None) -> str:
+    if lag is None:
+        return f"{name} has not been reached yet"
+    return f"{name} is {lag} entries behind"
+
+
 def _print_progress(api: ApiClient, printed: list[str], is_done: Event) -> None:
     """Print each new state of the masters that are catching up, and append it to `printed`."""
     while not is_done.wait(PROGRESS_EVERY_S):
         with suppress(ClusterError):
-            text = "; ".join(
-                f"{name} has not been reached yet"
-                if lag is None
-                else f"{name} is {lag} entries behind"
-                for name, lag in api.get("/v1/masters")["learners"].items()
-            )
+            learners = api.get("/v1/masters")["learners"]
+            text = "; ".join(_describe_learner(name, lag) for name, lag in learners.items())
             if text and printed[-1:] != [text] and not is_done.is_set():
                 click.echo(text, err=True)
                 printed.append(text)
@@ -119,7 +121,9 @@ def validate_ready(masters: Masters, http: str) -> str | None:
             response = connection.ask("GET", "/ready", timeout_s=READY_TIMEOUT_S)
     except (OSError, ValueError) as error:
         return f"{http} does not respond: {error}"
-    return None if response.status == 200 else detail_in(response.body)
+    if response.status != 200:
+        return detail_in(response.body)
+    return None
 
 
 def parse_member(master_id: str, addresses: str) -> Member:
@@ -132,4 +136,4 @@ def parse_member(master_id: str, addresses: str) -> Member:
 def fetch_members(masters: Masters) -> dict[str, Member]:
     """Return all masters by id, as the leader knows them."""
     with masters.api() as api:
-        return {each["id"]: each for each in api.get("/v1/masters")["members"]}
+        return {member["id"]: member for member in api.get("/v1/masters")["members"]}

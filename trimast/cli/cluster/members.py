@@ -150,13 +150,14 @@ def _rows(masters: Masters) -> list[Row]:
     with masters.api() as api:
         membership = api.get("/v1/masters")
     lags = membership["learners"]
-    members = {each["id"]: each for each in membership["members"]}
+    states |= dict.fromkeys(lags, "catching up")
+    members = {member["id"]: member for member in membership["members"]}
     return [
         dict.fromkeys(COLUMNS, "")
         | members.get(name, {})
         | {
             "id": name,
-            "state": "catching up" if name in lags else states.get(name, "unreachable"),
+            "state": states.get(name, "unreachable"),
             "votes": name not in lags,
             "lacks": lags.get(name),
             "disk_id": members.get(name, {}).get("disk_id", "")[:8],

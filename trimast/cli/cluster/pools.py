@@ -34,7 +34,9 @@ def list_pools(master: str | None, directory: Path | None, timeout_s: float, as_
 
 
 def _count_stages(row: Row) -> str:
-    stages = Counter(each["stage"] for each in row["machines"] if each["stage"] != "released")
+    stages = Counter(
+        machine["stage"] for machine in row["machines"] if machine["stage"] != "released"
+    )
     return ", ".join(f"{number} {stage}" for stage, number in stages.items()) or "0"
 
 
@@ -45,7 +47,7 @@ def machines(master: str | None, directory: Path | None, timeout_s: float, as_js
     """List the machines of all pools, and why each one is in its stage."""
     with open_api(master, directory, timeout_s) as api:
         pools = list(api.list("/v1/pools"))
-    rows = [{**each, "pool": row["name"]} for row in pools for each in row["machines"]]
+    rows = [{**machine, "pool": row["name"]} for row in pools for machine in row["machines"]]
     if not as_json:
         rows = [{**r, "since": format_duration(max(0, wall_ms() - r["since_ms"]))} for r in rows]
     print_rows(rows, MACHINE_COLUMNS, as_json=as_json, empty_message="no pool has machines")
@@ -86,10 +88,10 @@ def set_pool(
     A new pool needs --hook, --resources and --max.
     """
     settings = {key: value for key, value in given.items() if value is not None}
-    if any("=" not in each for each in env):
+    if any("=" not in assignment for assignment in env):
         raise click.BadParameter("must look like SBATCH_PARTITION=batch", param_hint="--env")
     if env:
-        settings["env"] = dict(each.split("=", 1) for each in env)
+        settings["env"] = dict(assignment.split("=", 1) for assignment in env)
     with open_api(master, directory, timeout_s) as api:
         change = api.write("PUT", f"/v1/pools/{quote_name(name)}", settings)
     for warning in change["warnings"]:

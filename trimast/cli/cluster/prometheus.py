@@ -78,13 +78,13 @@ def prometheus(
     """
     masters = resolve_masters(master, directory, timeout_s)
     diagnosis = examine(masters)
-    addresses = [each.http for each in diagnosis.masters]
+    addresses = [row.http for row in diagnosis.masters]
     output = output_dir or (clusters_directory() / ".prometheus" / diagnosis.cluster).absolute()
-    own = masters.own_identity()
+    caller = masters.own_identity()
     output.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if own is not None:
+    if caller is not None:
         try:
-            run_async(lambda: _write_certificate(masters, own, addresses, output, user))
+            run_async(lambda: _write_certificate(masters, caller, addresses, output, user))
         except CannotEnroll as error:
             raise Failed(f"cannot get a certificate for Prometheus: {error}") from error
     rules = RULES.read_text(encoding="utf-8").replace(
@@ -92,7 +92,7 @@ def prometheus(
     )
     write_private(output / RULES.name, rules.encode())
     _give_to_owner(output)
-    settings = configuration(addresses, output, alertmanagers, has_certificate=own is not None)
+    settings = configuration(addresses, output, alertmanagers, has_certificate=caller is not None)
     print(json.dumps(settings, indent=2))
 
 
@@ -116,29 +116,30 @@ def configuration(
         for role in (IdentityKind.MASTER, IdentityKind.AGENT)
         for address in masters
     ]
-    receivers = {"alertmanagers": [{"static_configs": [{"targets": alertmanagers}]}]}
-    return {
+    settings: dict[str, Any] = {
         "global": {"scrape_interval": "5s", "evaluation_interval": "5s"},
         "rule_files": [str(directory / RULES.name)],
-        **({"alerting": receivers} if alertmanagers else {}),
-        "scrape_configs": [
-            {"job_name": "trimast", "scheme": scheme, **tls, "http_sd_configs": discovery}
-        ],
     }
+    if alertmanagers:
+        settings["alerting"] = {"alertmanagers": [{"static_configs": [{"targets": alertmanagers}]}]}
+    settings["scrape_configs"] = [
+        {"job_name": "trimast", "scheme": scheme, **tls, "http_sd_configs": discovery}
+    ]
+    return settings
 
 
 async def _write_certificate(
-    masters: Masters, own: OwnIdentity, addresses: list[str], directory: Path, user: str
+    masters: Masters, caller: OwnIdentity, addresses: list[str], directory: Path, user: str
 ) -> None:
     """Write the certificate of a viewer: the caller's, or that of `user`. Raises CannotEnroll."""
-    key = own.private_key
+    key = caller.private_key
     enrolled = None
-    if own.identity.kind is IdentityKind.USER:
-        enrolled = await renew(key, own.authorities_pem, addresses)
+    if caller.identity.kind is IdentityKind.USER:
+        enrolled = await renew(key, caller.authorities_pem, addresses)
     if enrolled is None or enrolled.level == Level.ADMIN:  # A master's owner is an administrator.
         key = load_or_create_key(directory)
         try:
-            enrolled = await renew(key, own.authorities_pem, addresses)
+            enrolled = await renew(key, caller.authorities_pem, addresses)
         except EnrollmentRefused:  # The key is new, or was revoked.
             enrolled = await join(_create_viewer(masters, user), key)
     if enrolled.level != Level.VIEWER:

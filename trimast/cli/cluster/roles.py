@@ -105,9 +105,9 @@ def remove(name: str, master: str | None, directory: Path | None, timeout_s: flo
 
 def _format_tree_row(row: Row) -> Row:
     """Indent a row by depth, and blank out empty values so that columns can be omitted."""
-    shown = {name: "" if value in _EMPTY else value for name, value in row.items()}
+    blanks = {name: "" for name, value in row.items() if value in _EMPTY}
     indent = "  " * row["name"].count("/")
-    return {**shown, "name": indent + row["name"], "weight": f"{row['weight']:g}"}
+    return {**row, **blanks, "name": indent + row["name"], "weight": f"{row['weight']:g}"}
 
 
 USAGE_COLUMNS = ("name", "cpu_hours", "mem_gib_hours", "gpu_hours")

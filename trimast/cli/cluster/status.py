@@ -12,7 +12,7 @@ import msgspec
 from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors
-from trimast.cli.output import format_duration, json_option
+from trimast.cli.output import format_duration, json_option, pluralize
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
     BackupSummary,
@@ -57,7 +57,9 @@ def status(
         print("\n".join(map(printable, format_diagnosis(diagnosis, wall_ms()))))
     if diagnosis.healthy:
         return 0
-    return Failed.exit_code if diagnosis.quorum else LeaderMissing.exit_code
+    if not diagnosis.quorum:
+        return LeaderMissing.exit_code
+    return Failed.exit_code
 
 
 def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
@@ -74,8 +76,9 @@ def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
             remedy = ". Run `trimast start` on their machines, or `trimast init --restore FILE` if "
             remedy += "their disks are lost"
         raise LeaderMissing(f"no master responds at {', '.join(masters.addresses)}{remedy}")
-    reports = {each.id: each for each in by_address.values()}
-    address = next(at for at, each in by_address.items() if each is best_informed(reports))
+    reports = {report.id: report for report in by_address.values()}
+    best = best_informed(reports)
+    address = next(address for address, report in by_address.items() if report is best)
     try:
         body = fetch(masters.master_at(address), CLUSTER_STATUS_PATH, masters.response_timeout_s)
         summary = msgspec.json.decode(body, type=ClusterSummary)
@@ -109,22 +112,24 @@ def diagnosis_to_json(diagnosis: Diagnosis) -> dict[str, Any]:
 
 def format_diagnosis(diagnosis: Diagnosis, now_ms: int) -> Iterator[str]:
     """Yield the lines of the output for people."""
-    count = len(diagnosis.problems)
-    verdict = "is healthy" if diagnosis.healthy else f"has {count} problem{'s' * (count > 1)}"
-    yield f"Cluster {diagnosis.cluster} {verdict}."
+    if diagnosis.healthy:
+        yield f"Cluster {diagnosis.cluster} is healthy."
+    else:
+        yield f"Cluster {diagnosis.cluster} has {pluralize(len(diagnosis.problems), 'problem')}."
     yield ""
     for title, text in _facts(diagnosis, now_ms):
         yield f"{title:<14}{text}"
-    for each in diagnosis.problems:
+    for finding in diagnosis.problems:
         yield ""
-        yield f"Problem: {each.problem}"
-        yield f"    Fix: {each.remedy}"
+        yield f"Problem: {finding.problem}"
+        yield f"    Fix: {finding.remedy}"
 
 
 def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
     masters = diagnosis.masters
     summary = diagnosis.summary
-    healthy = f"{sum(each.healthy for each in masters)} of {len(masters)} masters healthy"
+    healthy_count = sum(1 for master in masters if master.healthy)
+    healthy = f"{healthy_count} of {len(masters)} masters healthy"
     if diagnosis.can_commit:
         tolerance = f"failure tolerance {diagnosis.failure_tolerance}"
         yield "Quorum", f"{healthy}, {tolerance}, leader {diagnosis.leader}"
@@ -132,10 +137,11 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
         yield "Quorum", f"{healthy}, no write can commit, leader {diagnosis.leader}"
     else:
         yield "Quorum", "lost: no leader. Running tasks continue, but nothing starts"
-    id_width, http_width = (max(len(getattr(m, name)) for m in masters) for name in ("id", "http"))
-    for each in masters:
-        line = f"{each.id:<{id_width}}  {each.http:<{http_width}}  {each.state:<11}"
-        yield "", f"{line}  {each.version or ''}".rstrip()
+    id_width = max(len(master.id) for master in masters)
+    http_width = max(len(master.http) for master in masters)
+    for master in masters:
+        line = f"{master.id:<{id_width}}  {master.http:<{http_width}}  {master.state:<11}"
+        yield "", f"{line}  {master.version or ''}".rstrip()
     yield "Versions", ", ".join(f"{name} ({n})" for name, n in sorted(diagnosis.versions.items()))
     if summary is None:
         yield "Agents, jobs", "unknown until a master leads"
@@ -145,7 +151,7 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
         yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)
         if uses := sum(token.uses for token in summary.master_tokens):
-            yield "Tokens", f"{uses} more master{'s' * (uses > 1)} can join; see: trimast access"
+            yield "Tokens", f"{pluralize(uses, 'more master')} can join; see: trimast access"
     certificate = diagnosis.next_certificate
     if certificate is None:
         yield "Certificates", "none"
@@ -159,7 +165,9 @@ def _format_counts(counts: Mapping[str, int]) -> str:
 
 def _format_jobs(jobs: JobSummary) -> str:
     longest = jobs.longest_waiting
-    since = "" if longest is None else f" ({longest.name} for {format_duration(longest.waited_ms)})"
+    since = ""
+    if longest is not None:
+        since = f" ({longest.name} for {format_duration(longest.waited_ms)})"
     return (
         f"{jobs.running} running, {jobs.waiting} waiting{since}, "
         f"{sum(jobs.failing_counts.values())} failing; "
@@ -169,6 +177,10 @@ def _format_jobs(jobs: JobSummary) -> str:
 
 def _format_backup(backup: BackupSummary, now_ms: int) -> str:
     if backup.made_at_ms is None:
-        return "none yet" if backup.interval_ms else "none, and none is scheduled"
-    where = f"{backup.path} on {backup.made_by}" if backup.path else "fetched by a user"
-    return f"{format_duration(now_ms - backup.made_at_ms)} ago, {where}"
+        if backup.interval_ms:
+            return "none yet"
+        return "none, and none is scheduled"
+    age = format_duration(now_ms - backup.made_at_ms)
+    if backup.path:
+        return f"{age} ago, {backup.path} on {backup.made_by}"
+    return f"{age} ago, fetched by a user"

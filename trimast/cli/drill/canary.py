@@ -76,15 +76,17 @@ def judge_long(first: Records, before: Records, after: Records, running: int) ->
         running: The number of instances that the masters report as running.
     """
     now = {number: after.get(number, Record()) for number in first}
-    dead = sum(each.size <= before.get(number, Record()).size for number, each in now.items())
-    return Damage(
-        lost=max(dead, len(first) - running),
-        duplicated=sum(len(each.starts) > 1 for each in now.values()),
-        restarted=sum(
-            len(each.starts) == 1 and each.starts != first[number].starts
-            for number, each in now.items()
-        ),
-    )
+    dead = 0
+    duplicated = 0
+    restarted = 0
+    for number, record in now.items():
+        if record.size <= before.get(number, Record()).size:
+            dead += 1
+        if len(record.starts) > 1:
+            duplicated += 1
+        elif record.starts and record.starts != first[number].starts:
+            restarted += 1
+    return Damage(lost=max(dead, len(first) - running), duplicated=duplicated, restarted=restarted)
 
 
 def judge_short(
@@ -95,14 +97,22 @@ def judge_short(
     Args:
         attempts: The job's attempts. One that never had a process does not count as a start.
     """
-    runs = Counter(each["number"] for each in attempts if each["reason"] != "never_started")
-    return Damage(
-        lost=count - min(done, sum(bool(each.starts) for each in records.values())),
-        duplicated=sum(len(each.starts) > 1 for each in records.values()),
-        restarted=sum(
-            len(each.starts) == 1 and runs[number] > 1 for number, each in records.items()
-        ),
+    runs = Counter(
+        attempt["number"] for attempt in attempts if attempt["reason"] != "never_started"
     )
+    duplicated = 0
+    restarted = 0
+    for number, record in records.items():
+        if len(record.starts) > 1:
+            duplicated += 1
+        elif record.starts and runs[number] > 1:
+            restarted += 1
+    lost = count - min(done, _count_started(records))
+    return Damage(lost=lost, duplicated=duplicated, restarted=restarted)
+
+
+def _count_started(records: Records) -> int:
+    return sum(1 for record in records.values() if record.starts)
 
 
 class Canary:
@@ -119,15 +129,16 @@ class Canary:
         self.name: Final = f"drill-{secrets.token_hex(4)}"
         self._client = client
         self._count = count
-        self._fields: Mapping[str, Any] = {
+        self._fields: dict[str, Any] = {
             "count": count,
             "cpus": 0.01,
             "memory": 16,
             "strategy": "spread",
             "clean": True,
             "time_limit": f"{time_limit_s}s",
-            **({"role": role} if role else {}),
         }
+        if role:
+            self._fields["role"] = role
         self._first: Records = {}
         self._short = ""
         self._rounds = 0
@@ -145,7 +156,7 @@ class Canary:
             job = await self._find(self.name)
             if job["running"] == self._count:
                 self._first = await self._read(job)
-                if sum(bool(each.starts) for each in self._first.values()) == self._count:
+                if _count_started(self._first) == self._count:
                     break
             if job["failed"] or has_finished(job) or time.monotonic() >= deadline_s:
                 raise await self._explain_failure(self.name)
@@ -226,7 +237,7 @@ class Canary:
             found = await asyncio.gather(*(asyncio.to_thread(_read, a, job) for a in agents))
         except ConnectionError as error:
             raise Failed(f"the canary job cannot be verified: {error}") from error
-        return _merge(each for of_agent in found for each in of_agent)
+        return _merge(entry for of_agent in found for entry in of_agent)
 
     async def _explain_failure(self, name: str) -> Failed:
         failures = [

@@ -170,12 +170,15 @@ def _run(options: Options, new_fault: Callable[[Masters], Fault]) -> None:
     with local_cluster_errors(), _choose_cluster(options) as masters:
         fault = new_fault(masters)
         action = run_async(lambda: fault.check(""))
-        action += " once" if options.times == 1 else f" {options.times} times"
+        if options.times == 1:
+            action += " once"
+        else:
+            action += f" {options.times} times"
         _confirm(action, is_confirmed=options.yes or options.temporary)
         run_async(lambda: _drill(masters, fault, options, rounds))
-    total = sum((each.damage for each in rounds), Damage())
+    total = sum((result.damage for result in rounds), Damage())
     stages = {
-        stage: [each.recovery.seconds[stage] for each in rounds]
+        stage: [result.recovery.seconds[stage] for result in rounds]
         for stage in rounds[0].recovery.seconds
     }
     if options.as_json:
@@ -235,7 +238,7 @@ async def _drill(masters: Masters, fault: Fault, options: Options, rounds: list[
         canary = Canary(client, options.tasks, options.role, (options.times + 1) * ROUND_MAX_S)
         try:
             await canary.start()
-            while len(rounds) < options.times and not any(each.damage for each in rounds):
+            while len(rounds) < options.times and not any(result.damage for result in rounds):
                 await canary.begin_round()
                 recovery = await fault.cause(canary.name)
                 rounds.append(Round(recovery, await canary.verify()))
@@ -245,7 +248,7 @@ async def _drill(masters: Masters, fault: Fault, options: Options, rounds: list[
                 raise SignalReceived from None
             raise
         finally:
-            await canary.remove(keep_records=any(each.damage for each in rounds))
+            await canary.remove(keep_records=any(result.damage for result in rounds))
 
 
 def _format_round(number: int, done: Round) -> str:
@@ -262,11 +265,11 @@ def _to_json(
         summary[f"{stage}_p99_s"] = nearest_rank(values, 0.99)
     rows = [
         {
-            "target": each.recovery.target,
-            **{f"{stage}_s": value for stage, value in each.recovery.seconds.items()},
-            **asdict(each.damage),
+            "target": result.recovery.target,
+            **{f"{stage}_s": value for stage, value in result.recovery.seconds.items()},
+            **asdict(result.damage),
         }
-        for each in rounds
+        for result in rounds
     ]
     return {"drill": action, "rounds": rows, "summary": summary}
 

@@ -32,7 +32,7 @@ def attempts(
         print(json.dumps(found, indent=2))
         return
     print_rows(
-        [_row(each) for each in found],
+        [_row(attempt) for attempt in found],
         COLUMNS,
         as_json=False,
         empty_message=f"no attempt has finished yet; see: trimast job show {name}",
@@ -43,12 +43,14 @@ def attempts(
 def _row(attempt: Row) -> Row:
     peak = attempt["peak_memory_bytes"]
     cpu_ms = attempt["cpu_ms"]
-    signal = attempt["signal"]
+    exit_status = attempt["exit_code"]
+    if attempt["signal"] is not None:
+        exit_status = f"signal {attempt['signal']}"
     return {
         "task": attempt["task_id"],
         "decides": attempt["is_deciding"],
         "reason": attempt["reason"],
-        "exit": attempt["exit_code"] if signal is None else f"signal {signal}",
+        "exit": exit_status,
         "agent": attempt["agent_id"],
         "took": format_time(attempt["ended_at_ms"] - attempt["started_at_ms"]),
         "cpu": None if cpu_ms is None else format_time(cpu_ms),

@@ -13,7 +13,7 @@ from trimast.cli.connection import masters_options, open_jobs, resolve_masters
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.lazy_group import LazyGroup
-from trimast.cli.output import Row, json_option
+from trimast.cli.output import Row, json_option, pluralize
 from trimast.jobs.api import JobApi
 from trimast.jobs.report import describe_instances, describe_report, format_time
 from trimast.model.strings import printable
@@ -110,7 +110,10 @@ def wait(
         if rollout and (others := [row["name"] for row in found if not row["is_service"]]):
             raise InvalidUsage(f"{others[0]} is not a service; wait for it without --rollout")
         watches = [JobWatch(masters, client, row["name"]) for row in found]
-        exit_codes = [each.wait_for_rollout() if rollout else each.wait() for each in watches]
+        if rollout:
+            exit_codes = [watch.wait_for_rollout() for watch in watches]
+        else:
+            exit_codes = [watch.wait() for watch in watches]
     sys.exit(next(filter(None, exit_codes), 0))
 
 
@@ -127,7 +130,7 @@ def scale(
     with cli_errors(), masters.jobs() as client:
         result = client.scale(_require_job(name, "scale"), count)
         verb = "is scaled to" if result["is_changed"] else "already has"
-        click.echo(f"{result['name']} {verb} {count} instance{'s' * (count != 1)}", err=True)
+        click.echo(f"{result['name']} {verb} {pluralize(count, 'instance')}", err=True)
         for warning in result["warnings"]:
             click.echo(f"trimast: {printable(warning)}", err=True)
         if waits:
@@ -147,8 +150,10 @@ def parse_instance(text: str) -> tuple[str, int | None]:
 def _require_job(text: str, action: str) -> str:
     name, number = parse_instance(text)
     if number is not None:
-        like = f" [--like {number}]" if action == "retry" else ""
-        raise InvalidUsage(f"`{action}` applies to a whole job: trimast job {action} {name}{like}")
+        usage = f"trimast job {action} {name}"
+        if action == "retry":
+            usage += f" [--like {number}]"
+        raise InvalidUsage(f"`{action}` applies to a whole job: {usage}")
     return name
 
 
@@ -175,7 +180,16 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
             if lost:
                 sys.exit(_retry_lost(client, names))
             details = {} if like is None else {"like": like}
-            sys.exit(_apply(client, names, action, reason, (if_unchanged, confirmation), details))
+            exit_code = _apply(
+                client,
+                names,
+                action,
+                reason=reason,
+                details=details,
+                confirmation=confirmation,
+                if_unchanged=if_unchanged,
+            )
+            sys.exit(exit_code)
 
     if action in ("cancel", "hold"):
         text = "The reason, which is shown with the job."
@@ -204,23 +218,29 @@ def _apply(
     client: JobApi,
     names: Sequence[str],
     action: str,
+    *,
     reason: str,
-    messages: tuple[str, str],
     details: Row,
+    confirmation: str,
+    if_unchanged: str,
 ) -> int:
     """Apply an action to each job, even if it is refused for some, and return the exit code."""
     exit_code = 0
-    for name, number in [parse_instance(each) for each in names]:
+    instances = [parse_instance(text) for text in names]
+    for name, number in instances:
         try:
             result = client.control(name, action, reason, number=number, **details)
         except (NotFound, Denied, Conflict, InvalidRequest) as error:
             click.echo(f"trimast: {printable(str(error))}", err=True)
             exit_code = 1
             continue
-        what = result["name"] if number is None else f"{result['name']}.{number}"
+        what = result["name"]
+        if number is not None:
+            what += f".{number}"
         if (item := result.get("item")) and item != str(number):
             what += f" (item {printable(item)})"
-        click.echo(f"{what} {messages[result['is_changed']]}", err=True)
+        outcome = confirmation if result["is_changed"] else if_unchanged
+        click.echo(f"{what} {outcome}", err=True)
     return exit_code
 
 
@@ -260,8 +280,10 @@ cancel: Final = job.commands["cancel"]
 
 def _print(shown: Row) -> None:
     row = shown["job"]
-    reason = f" ({row['reason']})" if row["reason"] else ""
-    print(printable(f"{row['name']}  {row['state']}{reason}"))
+    title = f"{row['name']}  {row['state']}"
+    if row["reason"]:
+        title += f" ({row['reason']})"
+    print(printable(title))
     if schedule := shown["schedule"]:
         if schedule["next_run_ms"]:
             print(f"  next run in {format_time(max(0, schedule['next_run_ms'] - wall_ms()))}")
@@ -274,25 +296,54 @@ def _print(shown: Row) -> None:
     if row["results"]:
         print(printable(f"  results in {row['results']}"))
     if row["version"] > 1:
-        run = "instance runs" if row["outdated"] == 1 else "instances run"
-        old = f"; {row['outdated']} {run} another version" if row["outdated"] else ""
-        print(f"  version {row['version']}{old}")
+        print(f"  {_describe_version(row)}")
     is_whole = "timing" in shown
-    for topic, text in describe_report(row, shown) if is_whole else ():
+    if is_whole:
+        _print_report(shown)
+    for instance in shown["instances"]:
+        print(f"  {_describe_instance(row['name'], instance)}")
+    has_grouped_failures = is_whole and shown["failure_groups"]
+    if not has_grouped_failures:
+        for failure in shown["failures"]:
+            _print_failure(failure)
+
+
+def _describe_version(row: Row) -> str:
+    version = f"version {row['version']}"
+    if not row["outdated"]:
+        return version
+    if row["outdated"] == 1:
+        return f"{version}; 1 instance runs another version"
+    return f"{version}; {row['outdated']} instances run another version"
+
+
+def _print_report(shown: Row) -> None:
+    row = shown["job"]
+    for topic, text in describe_report(row, shown):
         print(printable(f"  {topic + ':':<11}{text}"))
-    if is_whole and row["failed"] and row["count"] > 1:
+    if row["failed"] and row["count"] > 1:
         name = row["name"]
-        number = shown["failure_groups"][0]["number"] if shown["failure_groups"] else 0
+        groups = shown["failure_groups"]
+        number = groups[0]["number"] if groups else 0
         print(f"  see one failure: trimast logs {name}.{number}")
         print(f"  retry its group: trimast job retry {name} --like {number}")
-    for each in shown["instances"]:
-        ports = f"  ports {' '.join(map(str, each['ports']))}" if each["ports"] else ""
-        gpus = f"  gpus {each['gpus']}" if each["gpus"] else ""
-        has_reason = each["message"] and each["state"] in {"unhealthy", "waiting"}
-        reason = f": {printable(each['message'])}" if has_reason else ""
-        task = each["task_id"] or f"{row['name']}.{each['number']}"
-        print(f"  {task}  {each['state']}{reason}  {each['agent_id']}{ports}{gpus}")
-    for each in () if is_whole and shown["failure_groups"] else shown["failures"]:
-        print(f"  {each['task_id']}  failed on {each['agent_id']}: {printable(each['message'])}")
-        if each["last_error_line"]:
-            print(f"    stderr: {printable(each['last_error_line'])}")
+
+
+def _describe_instance(job_name: str, instance: Row) -> str:
+    task = instance["task_id"] or f"{job_name}.{instance['number']}"
+    line = f"{task}  {instance['state']}"
+    if instance["message"] and instance["state"] in {"unhealthy", "waiting"}:
+        line += f": {printable(instance['message'])}"
+    line += f"  {instance['agent_id']}"
+    if instance["ports"]:
+        line += f"  ports {' '.join(map(str, instance['ports']))}"
+    if instance["gpus"]:
+        line += f"  gpus {instance['gpus']}"
+    return line
+
+
+def _print_failure(failure: Row) -> None:
+    message = printable(failure["message"])
+    print(f"  {failure['task_id']}  failed on {failure['agent_id']}: {message}")
+    if failure["last_error_line"]:
+        print(f"    stderr: {printable(failure['last_error_line'])}")

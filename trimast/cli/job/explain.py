@@ -16,7 +16,9 @@ class _ExplainGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         is_job = args and args[0] not in (*self.commands, *ctx.help_option_names)
-        return super().parse_args(ctx, ["job", *args] if is_job else args)
+        if is_job:
+            args = ["job", *args]
+        return super().parse_args(ctx, args)
 
 
 @click.group(cls=_ExplainGroup)

@@ -71,7 +71,8 @@ class ServicePort:
         self._name = shown["job"]["name"]  # `last` may be another job later.
         if has_finished(shown["job"]):
             raise Failed(f"{self._name} has finished")
-        if any(each["state"] == "running" and not each["ports"] for each in shown["instances"]):
+        running = (instance for instance in shown["instances"] if instance["state"] == "running")
+        if any(not instance["ports"] for instance in running):
             raise Failed(f"{self._name} has no port: submit it with --ports 1")
         set_up_logs("warning", as_json=False)  # For warnings about other Unix users.
         try:

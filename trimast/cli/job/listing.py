@@ -47,9 +47,10 @@ def jobs(
     """List the jobs that are waiting or running."""
     with open_jobs(master, directory, timeout_s) as client:
         found = list(client.api.list("/v1/jobs", completed=completed, **filters))
-        waiting = [job for job in found if job["state"] == "waiting" and not job["reason"]]
-        for job in [] if as_json else waiting[:EXPLAINED_MAX]:
-            job["reason"] = _find_reason(client, job["name"])
+        if not as_json:
+            waiting = [job for job in found if job["state"] == "waiting" and not job["reason"]]
+            for job in waiting[:EXPLAINED_MAX]:
+                job["reason"] = _find_reason(client, job["name"])
     now_ms = round(time.time() * 1000)
     rows = [_row(job, now_ms) for job in found]
     columns: Sequence[str] = JSON_COLUMNS
@@ -57,10 +58,9 @@ def jobs(
         unused = [name for name in ("unreachable", "cancelled") if not any(r[name] for r in rows)]
         columns = [name for name in TABLE_COLUMNS if name not in unused]
     if any(filters.values()):
-        is_complete = completed or filters["state"]
-        empty_message = "no jobs match" + (
-            "" if is_complete else "; --completed adds finished ones"
-        )
+        empty_message = "no jobs match"
+        if not completed and not filters["state"]:
+            empty_message += "; --completed adds finished ones"
     else:
         nothing = format_empty_listing("jobs", completed=completed)
         empty_message = f"{nothing}; submit one: trimast submit -- CMD"

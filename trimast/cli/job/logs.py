@@ -13,7 +13,7 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import masters_options, open_jobs
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.job.commands import parse_instance
-from trimast.cli.output import Row
+from trimast.cli.output import Row, pluralize
 from trimast.cli.task.agent_http import AgentConnection
 from trimast.cli.task.output import TaskOutput
 from trimast.jobs import outputs
@@ -93,12 +93,13 @@ def _print_outputs(
 ) -> None:
     job = found.job
     errors = dict[int, bytes]()
-    contents, gaps = outputs.collect(found, "stderr" if is_stderr else "stdout")
+    stream = "stderr" if is_stderr else "stdout"
+    contents, gaps = outputs.collect(found, stream)
     if not is_stderr and out is None:
-        is_single = sum(len(each.numbers) for each in found.locations) == 1
-        wanted = (found if is_single else found.in_states("failed")).only(contents)
-        errors, more = outputs.collect(wanted, "stderr")
-        gaps.merge(more)
+        is_single = sum(len(location.numbers) for location in found.locations) == 1
+        wanted = found if is_single else found.in_states("failed")
+        errors, stderr_gaps = outputs.collect(wanted.only(contents), "stderr")
+        gaps.merge(stderr_gaps)
     outputs.confirm_job(client, found)
     # The end of a long output is what the reader of a service or of a running job expects.
     undecided = found.undecided
@@ -124,7 +125,7 @@ def _print_outputs(
     _note_failures(found)
     if found.in_states("cancelled").locations and not job["is_service"]:
         gaps.merge(undecided)
-    elif not any(each.attempt is not None for each in found.locations):
+    elif not any(location.attempt is not None for location in found.locations):
         _print_message(f"{job['name']} has not started yet; see: trimast explain {job['name']}")
     elif undecided.truncated or (undecided and not job["is_service"]):
         _print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
@@ -142,7 +143,9 @@ def _print_outputs(
 
 def _note_failures(found: JobLocations) -> None:
     """Say which output is that of a failure, since it looks like any other."""
-    if failed := [n for each in found.in_states("failed").locations for n in each.numbers]:
+    locations = found.in_states("failed").locations
+    failed = [number for location in locations for number in location.numbers]
+    if failed:
         name = found.job["name"]
         _print_message(f"{format_instances(failed)} failed; see: trimast job attempts {name}")
 
@@ -208,25 +211,27 @@ class _Follower:
             found = locate(self._client, shown["job"]["name"], self._number)
             job = found.job
             self._is_single = self._number is not None or job["count"] == 1
-            if is_first and all(each.attempt is None for each in found.locations):
+            if is_first and all(location.attempt is None for location in found.locations):
                 _print_message(f"{job['name']} is waiting; see: trimast explain {job['name']}")
             is_first = False
             is_last = is_over(shown, self._number)
             # An unreachable agent would delay the output of the others.
             asked = [
-                replace(each, numbers=[n for n in each.numbers if n not in complete])
-                for each in found.locations
-                if each.attempt is not None
-                and (is_last or each.is_stored or each.agent_state == "active")
+                replace(location, numbers=[n for n in location.numbers if n not in complete])
+                for location in found.locations
+                if location.attempt is not None
+                and (is_last or location.is_stored or location.agent_state == "active")
             ]
-            gaps = self._print_new(JobLocations(job, [each for each in asked if each.numbers]))
+            incomplete = [location for location in asked if location.numbers]
+            gaps = self._print_new(JobLocations(job, incomplete))
             if gaps.is_refused:
                 return found, gaps
-            decided = {n for each in asked if each.is_decided for n in each.numbers}
+            decided = {n for location in asked if location.is_decided for n in location.numbers}
             complete |= decided - gaps.by_number.keys()
             if is_last:
                 self._finish(shown)
-                gaps.merge(Gaps() if job["is_service"] else found.undecided)
+                if not job["is_service"]:
+                    gaps.merge(found.undecided)
                 return found, gaps
         raise AssertionError("`follow` ends only after the job")
 
@@ -234,7 +239,8 @@ class _Follower:
         files: list[tuple[Location, JobFile]] = []
 
         def consume(location: Location, file: JobFile, _contents: Iterator[bytes]) -> None:
-            files.extend([(location, file)] if file.path in self._targets else ())
+            if file.path in self._targets:
+                files.append((location, file))
 
         gaps = outputs.read_files(found, BOTH_STREAMS, consume, is_listing=True)
         gaps.by_reason.pop(TRUNCATED, None)  # What counts is what the tails have missed.
@@ -245,10 +251,13 @@ class _Follower:
                 tail = self._update(found.job["name"], location, file)
             if tail is None or (tail.error and location.is_stored):
                 error = self._copy_stored(found.job, location, file)
-                gaps.add([file.number] if error else [], error or "")
+                if error:
+                    gaps.add([file.number], error)
                 continue
-            gaps.add([file.number] if tail.error else [], tail.error)
-            gaps.add([file.number] if tail.output.missed_bytes else [], TRUNCATED)
+            if tail.error:
+                gaps.add([file.number], tail.error)
+            if tail.output.missed_bytes:
+                gaps.add([file.number], TRUNCATED)
         return gaps
 
     def _copy_stored(self, job: JobRow, location: Location, file: JobFile) -> str | None:
@@ -267,7 +276,8 @@ class _Follower:
             return error
         if tail is not None:
             self._write(self._tails.pop((file.number, file.path)), b"", is_last=True)
-            error = TRUNCATED if position and tail.output.missed_bytes else error
+            if position and tail.output.missed_bytes:
+                error = TRUNCATED
         self._targets[file.path].buffer.write(rest)
         self._targets[file.path].flush()
         self._copied[key] = error
@@ -316,7 +326,8 @@ class _Follower:
         tail.partial = b""
         end = data.rfind(b"\n") + 1
         if not (is_last or self._is_single or len(data) - end > LINE_BYTES_MAX):
-            data, tail.partial = data[:end], data[end:]
+            tail.partial = data[end:]
+            data = data[:end]
         target = self._targets[tail.file.path]
         target.buffer.write(data)
         target.flush()
@@ -371,7 +382,7 @@ def fetch(
     _report_stale(found.job, stale, is_partial=is_partial)
     if not (fetched or is_partial):
         raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")
-    click.echo(f"copied {len(fetched)} file{'s' * (len(fetched) != 1)} to {target}", err=True)
+    click.echo(f"copied {pluralize(len(fetched), 'file')} to {target}", err=True)
     if pattern == "*" and {path.name for path in fetched} == {"stdout", "stderr"}:
         note = "the sandboxes have only stdout and stderr; files written elsewhere are not copied"
         click.echo(f"note: {note}", err=True)

@@ -67,15 +67,22 @@ def _derive_type(field: Field) -> dict[str, Any]:
     metavar = field.doc.metavar
     if kind is bool:
         return {"kind": "flag"}
-    if get_origin(kind) in (list, dict):
-        return {"kind": "list" if get_origin(kind) is list else "mapping", "metavar": metavar}
+    if get_origin(kind) is list:
+        return {"kind": "list", "metavar": metavar}
+    if get_origin(kind) is dict:
+        return {"kind": "mapping", "metavar": metavar}
     if issubclass(kind, Enum):
-        return {"kind": "choice", "choices": tuple(each.value for each in kind)}
+        return {"kind": "choice", "choices": tuple(choice.value for choice in kind)}
     if kind is str:
-        return {"kind": "string", "metavar": metavar or "DURATION" if meta.extra else metavar}
+        if meta.extra and not metavar:
+            metavar = "DURATION"
+        return {"kind": "string", "metavar": metavar}
     if len(field.alternatives) > 1:
         return {"kind": "integer or string", "metavar": metavar}
-    return {"kind": "integer" if kind is int else "number", "bounds": (meta.ge, meta.le)}
+    bounds = (meta.ge, meta.le)
+    if kind is int:
+        return {"kind": "integer", "bounds": bounds}
+    return {"kind": "number", "bounds": bounds}
 
 
 def _describe_option(field: Field) -> str:
@@ -104,7 +111,9 @@ def render_page() -> str:
 
 def _render_fields(name: str) -> str:
     parent = "" if name == "job" else name
-    flags = {each.field: f"`{each.flag}`" for each in derive_options() if each.parent == parent}
+    flags = {
+        option.field: f"`{option.flag}`" for option in derive_options() if option.parent == parent
+    }
     lines = []
     for field in fields_of(_SPECS[name]).values():
         text = field.description
@@ -122,8 +131,10 @@ def _render_fields(name: str) -> str:
             text += f" R{default[1:]}."
         elif default not in ("none", "see below"):
             text += f" Default: {default}."
-        option = f" ({flags[field.name]})" if field.name in flags else ""
-        lines.append(_wrap_item(f"**`{field.name}`**{option}: {text}"))
+        title = f"**`{field.name}`**"
+        if field.name in flags:
+            title += f" ({flags[field.name]})"
+        lines.append(_wrap_item(f"{title}: {text}"))
     return "\n".join(lines) + "\n"
 
 

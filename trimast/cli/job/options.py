@@ -28,7 +28,9 @@ class JobOption(NamedTuple):
     @property
     def parameter(self) -> str:
         """The name under which click passes the value."""
-        return f"{self.parent}_{self.field}" if self.parent else self.field
+        if self.parent:
+            return f"{self.parent}_{self.field}"
+        return self.field
 
     def to_click(self) -> click.Option:
         settings: dict[str, Any] = {"help": self.help, "metavar": self.metavar or None}
@@ -42,9 +44,8 @@ class JobOption(NamedTuple):
             case "choice":
                 settings["type"] = click.Choice(self.choices)
             case "list":
-                kind: Any = click.Path(exists=True) if self.metavar == "PATH" else str
-                kind = int if self.metavar == "N" else kind
-                settings |= {"type": kind, "multiple": True}
+                item_types = {"PATH": click.Path(exists=True), "N": int}
+                settings |= {"type": item_types.get(self.metavar, str), "multiple": True}
             case "mapping":
                 settings |= {"type": click.UNPROCESSED, "multiple": True}
                 if self.field == "env":
@@ -69,9 +70,12 @@ class JobOption(NamedTuple):
         name, equals, value = text.partition("=")
         if not name or not (equals or self.field == "env"):
             raise click.BadParameter(f"{text!r} should look like NAME=VALUE", param_hint=self.flag)
-        if not equals and name not in os.environ:
-            hint = "" if name.isidentifier() else "; to write stderr to a file, use --error"
-            raise click.BadParameter(
-                f"{name} is not set in your environment{hint}", param_hint=self.flag
-            )
-        return name, value if equals else os.environ[name]
+        if equals:
+            return name, value
+        if name not in os.environ:
+            message = f"{name} is not set in your environment"
+            if not name.isidentifier():
+                # In Slurm, -e names the file for stderr. Here it is short for --env.
+                message += "; to write stderr to a file, use --error"
+            raise click.BadParameter(message, param_hint=self.flag)
+        return name, os.environ[name]

@@ -105,14 +105,15 @@ class JobWatch:
         """Print why no instance is starting or being replaced, if the reason has changed."""
         job = shown["job"]
         is_busy = any(
-            each["state"] in ("staging", "starting", "stopping") for each in shown["instances"]
+            instance["state"] in ("staging", "starting", "stopping")
+            for instance in shown["instances"]
         )
         if (job["waiting"] or job["outdated"]) and not is_busy:
             lines = self._client.explain(self._name)[1:]
-            if _without_ages(lines) != self._last_explanation and not any(
-                "no instances are" in e for e in lines
-            ):
-                self._last_explanation = _without_ages(lines)
+            explanation = _without_ages(lines)
+            has_changed = explanation != self._last_explanation
+            if has_changed and not any("no instances are" in line for line in lines):
+                self._last_explanation = explanation
                 click.echo("\n".join(map(printable, lines)), err=True)
 
     def _wait(self) -> Row:
@@ -145,7 +146,9 @@ class JobWatch:
         rows = shown["instances"] or shown["successes"][-1:] or shown["failures"][-1:]
         row = rows[0] if rows else None
         is_placed = row is not None and bool(row["agent_http"])
-        current = row["task_id"] if row is not None and is_placed else ""
+        current = ""
+        if row is not None and is_placed:
+            current = row["task_id"]
         if self._streams is not None and self._streams.task_id != current:
             self._finish_attempt(is_last=has_ended and not is_placed)
             if not has_ended and row is not None and row["restart_reason"]:
@@ -238,8 +241,9 @@ class JobWatch:
             return
         if job["count"] > 1 and job["failed"]:
             groups = self._client.report(self._name)["failure_groups"]
-            for group in (each for each in groups if each["count"]):
-                _print_message(describe_group(self._name, group))
+            for group in groups:
+                if group["count"]:
+                    _print_message(describe_group(self._name, group))
         remedies: dict[str, None] = {}
         for failure in failures[:FAILURES_SHOWN]:
             message = failure["message"]
@@ -258,27 +262,35 @@ class JobWatch:
             _print_message(f"{self._name} was cancelled: {job['reason']}")
 
     def _show_counts(self, job: Row, calls: Row | None) -> None:
-        total = (calls or job)["count"]
-        failed = (calls or job)["failed"]
-        counts = f"{(calls or job)['done']} of {total} {'calls ' * bool(calls)}done"
+        progress = calls or job
+        total = progress["count"]
+        failed = progress["failed"]
         if job["is_service"]:
             counts = f"{job['healthy']} of {total} healthy"
-        counts += f", {job['running']} {'instances ' * bool(calls)}running"
+        elif calls:
+            counts = f"{calls['done']} of {total} calls done"
+        else:
+            counts = f"{job['done']} of {total} done"
+        if calls:
+            counts += f", {job['running']} instances running"
+        else:
+            counts += f", {job['running']} running"
         if job["outdated"]:
             counts += f", {job['outdated']} with another version"
         if job["unreachable"]:
             counts += f", {job['unreachable']} unreachable"
         if failed:
             counts += f", {failed} failed"
-        if counts != self._shown:
-            self._shown = counts
-            has_estimate = (calls or job)["done"] and job["ended_at_ms"] is None
-            left = (
-                describe_time_left(self._client.report(self._name)["timing"])
-                if has_estimate
-                else ""
-            )
-            click.echo(f"{job['name']}: {', '.join(filter(None, (counts, left)))}", err=True)
+        if counts == self._shown:
+            return
+        self._shown = counts
+        line = f"{job['name']}: {counts}"
+        has_estimate = progress["done"] and job["ended_at_ms"] is None
+        if has_estimate:
+            time_left = describe_time_left(self._client.report(self._name)["timing"])
+            if time_left:
+                line += f", {time_left}"
+        click.echo(line, err=True)
 
     def _explain(self, job: Row) -> None:
         """Print why the job is waiting, if the reason has changed."""

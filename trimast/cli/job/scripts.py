@@ -40,14 +40,15 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
     is_visible = inherits_environment(fields, is_local=is_local)
     if not is_visible and _may_exist_on_agent(program, fields):
         return job
-    shebang = text[2:].partition("\n")[0].strip() if text.startswith("#!") else ""
-    interpreter = shebang.split(maxsplit=1) or ["python3" if program.endswith(".py") else "/bin/sh"]
+    interpreter = _choose_interpreter(program, text)
     path = os.path.abspath(program)
     if is_visible:
         is_elsewhere = "cwd" in job or stays_in_sandbox(job)
-        return {**job, "command": [*interpreter, path if is_elsewhere else program, *arguments]}
+        script = path if is_elsewhere else program
+        return {**job, "command": [*interpreter, script, *arguments]}
     uploaded = os.path.relpath(path)
-    uploaded = os.path.basename(path) if uploaded.startswith("../") else uploaded
+    if uploaded.startswith("../"):
+        uploaded = os.path.basename(path)
     job["files"] = [*fields.get("files", ()), program]
     if "cwd" not in job:
         return {**job, "command": [*interpreter, uploaded, *arguments]}
@@ -55,6 +56,18 @@ def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
         job["cwd"] = resolve_cwd(fields)
     line = f'exec {shlex.join(interpreter)} "$MESOS_SANDBOX/$0" "$@"'
     return {**job, "command": ["/bin/sh", "-c", line, uploaded, *arguments]}
+
+
+def _choose_interpreter(program: str, text: str) -> list[str]:
+    """Return the interpreter in the `#!` line of a script, or else the one for its suffix."""
+    if text.startswith("#!"):
+        shebang = text[2:].partition("\n")[0].strip()
+        if shebang:
+            # Like Linux, pass everything after the interpreter as a single argument.
+            return shebang.split(maxsplit=1)
+    if program.endswith(".py"):
+        return ["python3"]
+    return ["/bin/sh"]
 
 
 def _is_on_path(program: str) -> bool:
@@ -91,7 +104,7 @@ def describe_directives(command: list[str], options: Mapping[str, bool]) -> str 
         except NoEquivalent as error:
             notes.append(str(error))
             continue
-        if all(each.partition("=")[0] in options for each in translated):
+        if all(word.partition("=")[0] in options for word in translated):
             equivalents += translated
         else:
             notes.append(f"{shlex.join(words)} has no equivalent")
@@ -115,9 +128,10 @@ def _directives_in(text: str) -> Iterator[list[str]]:
         for start, end in zip(starts, [*starts[1:], len(words)], strict=False):
             name, *values = words[start:end]
             # -e is --env on our command line, as in Docker.
-            yield (
-                [f"--error={name[2:] or ''.join(values)}"] if name[:2] == "-e" else [name, *values]
-            )
+            if name.startswith("-e"):
+                yield [f"--error={name[2:] or ''.join(values)}"]
+            else:
+                yield [name, *values]
 
 
 def _script_of(command: list[str]) -> str:
@@ -135,4 +149,6 @@ def _read_script(path: str) -> str:
             head = file.read(_HEAD_BYTES)
     except OSError:
         return ""
-    return "" if b"\0" in head else head.decode(errors="replace")
+    if b"\0" in head:
+        return ""
+    return head.decode(errors="replace")

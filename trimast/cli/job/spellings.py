@@ -68,7 +68,7 @@ class JobCommand(click.Command):
 
 def list_options(command: click.Command) -> dict[str, bool]:
     """Return the names of a command's options, each with whether it takes a value."""
-    options = (each for each in command.params if isinstance(each, click.Option))
+    options = (parameter for parameter in command.params if isinstance(parameter, click.Option))
     return {name: not option.is_flag for option in options for name in option.opts}
 
 
@@ -144,7 +144,7 @@ def _convert(name: str, value: str) -> list[str]:
             "choose a model, or --resources NAME:N"
         )
     if name == "--dependency":
-        conditions = [each.split(":") for each in value.split(",")]
+        conditions = [condition.split(":") for condition in value.split(",")]
         if not all(kind in _DEPENDENCY_SUFFIXES and jobs for kind, *jobs in conditions):
             raise NoEquivalent(f"--dependency {value} is not supported: use --after JOB[:any]")
         return [
@@ -154,4 +154,6 @@ def _convert(name: str, value: str) -> list[str]:
         ]
     if value.lower() in {"0", "infinite", "unlimited"}:
         return []
-    return [f"--time-limit={value}{'m' if value.isdecimal() else ''}"]  # Slurm counts minutes.
+    if value.isdecimal():
+        value += "m"  # Slurm counts minutes.
+    return [f"--time-limit={value}"]

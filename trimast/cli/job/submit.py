@@ -34,7 +34,9 @@ from trimast.model.strings import printable, printable_lines
 _NOT_FOR_RUN: Final = ("service", "update", "scale", "cron")
 """Fields of services and cron jobs, which `trimast run` cannot wait for."""
 _MAPPINGS: Final = {
-    each.parent or each.field for each in JOB_OPTIONS if each.parent or each.kind == "mapping"
+    option.parent or option.field
+    for option in JOB_OPTIONS
+    if option.parent or option.kind == "mapping"
 }
 
 
@@ -43,9 +45,9 @@ def add_job_options(*, finite_only: bool = False) -> Callable[[click.Command], c
 
     def decorate(command: click.Command) -> click.Command:
         command.params[:0] = [
-            each.to_click()
-            for each in JOB_OPTIONS
-            if not (finite_only and (each.parent or each.field) in _NOT_FOR_RUN)
+            option.to_click()
+            for option in JOB_OPTIONS
+            if not (finite_only and (option.parent or option.field) in _NOT_FOR_RUN)
         ]
         return command
 
@@ -60,8 +62,10 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
         if value == "":
             raise InvalidUsage(f"{option.flag} is empty: give it a value, or omit the option")
         if value not in (None, ()):
-            target = fields.setdefault(option.parent, {}) if option.parent else fields
-            target[option.field] = option.to_field_value(value)
+            mapping = fields
+            if option.parent:
+                mapping = fields.setdefault(option.parent, {})
+            mapping[option.field] = option.to_field_value(value)
     if error := validate_job_name(fields.get("name", "job")):
         raise click.BadParameter(error, param_hint="--name")
     if not (command or fields.get("image")):
@@ -130,8 +134,9 @@ def submit(
             print(submission["name"])
             return
         watch = JobWatch(masters, client, submission["name"])
-        is_service = fields.get("service")
-        sys.exit(watch.wait_for_rollout(submission["version"]) if is_service else watch.wait())
+        if fields.get("service"):
+            sys.exit(watch.wait_for_rollout(submission["version"]))
+        sys.exit(watch.wait())
 
 
 def _prepare_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
@@ -207,7 +212,10 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
     overrides = build_job_fields([path.stem], options)
     overrides.pop("command")
     if not options.get("name"):
-        overrides["name"] = fields["name"] if "name" in fields else new_name(command)
+        if "name" in fields:
+            overrides["name"] = fields["name"]
+        else:
+            overrides["name"] = new_name(command)
     if isinstance(fields.get("cron"), str):
         fields["cron"] = {"schedule": fields["cron"]}
     if "health" in overrides and isinstance(fields.get("health"), dict):

@@ -95,7 +95,9 @@ def _post(agent: AgentConnection, path: str, data: bytes, stop: Event, **query: 
             response = agent.request("POST", path, data, **query)
             if response.status == 200:
                 receipt = json.loads(response.body)
-                return None if receipt["closed"] else int(receipt["received"])
+                if receipt["closed"]:
+                    return None
+                return int(receipt["received"])
             if response.status not in _RETRY_STATUSES:
                 reason = detail_in(response.body)
                 raise Failed(f"the agent refused the input: {reason}; -n runs without input")
@@ -110,8 +112,10 @@ class StreamInput:
     def __init__(self, file: int = STDIN, replay_bytes_max: int = REPLAY_BYTES_MAX) -> None:
         self._file = file
         self._replay_bytes_max = replay_bytes_max
-        is_regular = stat.S_ISREG(os.fstat(file).st_mode)
-        self._file_start = os.lseek(file, 0, os.SEEK_CUR) if is_regular else None
+        # A regular file can be read again for a restarted task. Other input is kept in memory.
+        self._file_start: int | None = None
+        if stat.S_ISREG(os.fstat(file).st_mode):
+            self._file_start = os.lseek(file, 0, os.SEEK_CUR)
         self._kept = bytearray()
         self._dropped_bytes = 0
         self._has_ended = False
@@ -149,7 +153,8 @@ class StreamInput:
                     return None
                 if offset > self._replay_bytes_max:
                     self._kept.clear()
-                    self._dropped_bytes, start = offset, 0
+                    self._dropped_bytes = offset
+                    start = 0
                 self._kept += data
                 self._has_ended = not data
             return bytes(self._kept[start : start + CHUNK_BYTES])
@@ -212,7 +217,8 @@ class TerminalInput:
         import termios
 
         with self._lock, suppress(termios.error):
-            saved, self._saved_mode = self._saved_mode, None
+            saved = self._saved_mode
+            self._saved_mode = None
             if saved is not None:
                 termios.tcsetattr(STDIN, termios.TCSADRAIN, saved)
 

@@ -62,8 +62,9 @@ class TaskStreams:
     @property
     def positions(self) -> dict[int, int]:
         """How much of the output was printed, by file descriptor; {} if some was missed."""
-        has_missed = any(output.missed_bytes for output in self._outputs.values())
-        return {} if has_missed else {file: each.position for file, each in self._outputs.items()}
+        if any(output.missed_bytes for output in self._outputs.values()):
+            return {}
+        return {file: output.position for file, output in self._outputs.items()}
 
     def start(self, task_input: TaskInput | None) -> None:
         self._input = task_input
@@ -125,7 +126,8 @@ class TaskStreams:
                     f"/sandbox/{self._task_path}/changes", seen=version, hold=1
                 )
                 self._catch_up()
-                version, pause_s = json.loads(response.body)["version"], 0
+                version = json.loads(response.body)["version"]
+                pause_s = 0  # The next query blocks until something changes.
                 reached_s = time.monotonic()
             except Failed as error:  # The task has not started yet, or the agent is restarting.
                 if not isinstance(error, AgentUnreachable):

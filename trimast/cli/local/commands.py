@@ -9,6 +9,7 @@ import click
 
 from trimast.auth.known_clusters import known_clusters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
+from trimast.cli.output import pluralize
 from trimast.jobs.masters import CLUSTER_VARIABLE, LOCAL
 from trimast.local.cluster_file import BadClusterFile, ClusterFile, Master
 from trimast.local.differences import describe_differences
@@ -137,7 +138,7 @@ def up(
         _describe(cluster)
     for difference in describe_differences(cluster):
         click.echo(f"note: {difference}", err=True)
-    others = ", ".join(each.name for each in known_clusters())
+    others = ", ".join(known.name for known in known_clusters())
     if others and directory == default_directory():
         click.echo(
             f"trimast: you also use {others}, so commands need a choice now: pass --cluster "
@@ -164,8 +165,8 @@ def down(directory: Path, grace_s: float, delete: bool) -> None:
     """Stop a local cluster and its tasks. Its data is kept for the next `up`."""
     with local_cluster_errors():
         stopped = bring_down(directory, grace_s=grace_s, delete=delete)
-    data = f"data and logs {'deleted from' if delete else 'are in'} {directory}"
-    click.echo(f"{stopped} processes stopped; {data}", err=True)
+    whereabouts = "deleted from" if delete else "are in"
+    click.echo(f"{stopped} processes stopped; data and logs {whereabouts} {directory}", err=True)
 
 
 def kill_local_leader(directory: Path, timeout_s: float, *, as_json: bool) -> None:
@@ -179,11 +180,12 @@ def kill_local_leader(directory: Path, timeout_s: float, *, as_json: bool) -> No
         print(json.dumps({"id": killed.id, "pid": killed.process.pid}))
     else:
         print(f"{killed.id} led the local cluster and was killed (pid {killed.process.pid})")
-    masters = [each for each in cluster.members if isinstance(each, Master)]
-    running = sum(is_alive(each.process) for each in masters)
-    has_quorum = running >= majority_of(len(masters))
-    outcome = "" if has_quorum else ", and without a quorum nothing is scheduled"
-    click.echo(f"note: it stays down until you run `trimast revive`{outcome}", err=True)
+    masters = [member for member in cluster.members if isinstance(member, Master)]
+    running = sum(1 for master in masters if is_alive(master.process))
+    note = "note: it stays down until you run `trimast revive`"
+    if running < majority_of(len(masters)):
+        note += ", and without a quorum nothing is scheduled"
+    click.echo(note, err=True)
 
 
 @click.command("start-master")
@@ -208,18 +210,22 @@ def revive_dead(directory: Path, timeout_s: float) -> None:
     """Restart all stopped processes of a local cluster, and wait until it is ready."""
     with local_cluster_errors():
         started = run_async(lambda: revive(directory, timeout_s=timeout_s))
-    names = ", ".join(member.id for member in started)
-    click.echo(f"restarted: {names}" if started else "all processes are already running", err=True)
+    if started:
+        names = ", ".join(member.id for member in started)
+        click.echo(f"restarted: {names}", err=True)
+    else:
+        click.echo("all processes are already running", err=True)
 
 
 def _describe(cluster: ClusterFile) -> None:
-    masters, agents = (
-        f"{len(members)} {noun}{'' if len(members) == 1 else 's'}"
-        for noun, members in (("master", cluster.masters), ("agent", cluster.agents))
-    )
+    masters = pluralize(len(cluster.masters), "master")
+    agents = pluralize(len(cluster.agents), "agent")
     print(f"{masters} and {agents} are running; data and logs are in {cluster.directory}")
     url, *others = (f"http://{master.http}" for master in cluster.masters)
-    print(f"  web UI: {url}" + (f"; if m1 fails: {' or '.join(others)}" if others else ""))
+    if others:
+        print(f"  web UI: {url}; if m1 fails: {' or '.join(others)}")
+    else:
+        print(f"  web UI: {url}")
     is_default = cluster.directory == default_directory()
     where = "" if is_default else f" --dir {cluster.directory}"
     print(f"  trimast run{where} -- echo hello      trimast tasks{where} --completed")

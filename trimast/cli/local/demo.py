@@ -42,13 +42,13 @@ def demo(directory: Path | None) -> None:
     standard library, with one task for each package. Kills the leading master halfway, and compares
     the sum with a count made without the cluster. Stops the cluster at the end.
     """
-    own = Path(tempfile.mkdtemp(prefix="trimast-demo-")) if directory is None else directory
+    cluster_directory = directory or Path(tempfile.mkdtemp(prefix="trimast-demo-"))
     try:
         with local_cluster_errors():
-            run_async(lambda: _run_demo(own, is_kept=directory is not None))
+            run_async(lambda: _run_demo(cluster_directory, is_kept=directory is not None))
     finally:
         if directory is None:
-            shutil.rmtree(own, ignore_errors=True)
+            shutil.rmtree(cluster_directory, ignore_errors=True)
 
 
 async def _run_demo(directory: Path, *, is_kept: bool) -> None:
@@ -127,7 +127,9 @@ def read_tally(ledger: Path) -> Tally:
     ended = Counter[str]()
     words = 0
     begun_s = list[float]()
-    lines = ledger.read_text(encoding="utf-8").splitlines() if ledger.exists() else []
+    lines: list[str] = []
+    if ledger.exists():
+        lines = ledger.read_text(encoding="utf-8").splitlines()
     for line in lines:
         what, name, value = line.split()
         if what == "began":
@@ -200,9 +202,14 @@ async def run_demo(directory: Path, console: Console) -> Result:
                 job = await follow()
     counted_in_s = time.monotonic() - start_s
     expected = await asyncio.to_thread(count_locally, packages)
-    tally = read_tally(ledger)
-    failed = job["failed"]
-    return Result(len(packages), failed, tally, expected, failover, counted_in_s)
+    return Result(
+        tasks=len(packages),
+        failed=job["failed"],
+        tally=read_tally(ledger),
+        expected_words=expected,
+        failover=failover,
+        counted_in_s=counted_in_s,
+    )
 
 
 def _progress(console: Console) -> Progress:
@@ -219,7 +226,9 @@ def word_count(packages: Sequence[Package], ledger: Path) -> dict[str, Any]:
     """Return the job description. Its instances append their results to the ledger."""
     # -I -S: the script needs only the standard library, and starts faster.
     program = [sys.executable, "-I", "-S", str(Path(count_words.__file__))]
-    directory, name = '"${TRIMAST_ITEM#* }"', '"${TRIMAST_ITEM%% *}"'
+    # An item is "NAME DIRECTORY", which the shell splits at the first space.
+    name = '"${TRIMAST_ITEM%% *}"'
+    directory = '"${TRIMAST_ITEM#* }"'
     return {
         "name": NAME,
         "command": f"exec {shlex.join(program)} {directory} {shlex.quote(str(ledger))} {name}",
@@ -263,5 +272,6 @@ def _failover_table(failover: Failover, tally: Tally) -> Table:
         ("next task started", tally.next_start_s(failover)),
     )
     for what, seconds in sorted(rows, key=lambda row: row[1] or float("inf")):
-        table.add_row(what, "-" if seconds is None else f"{seconds:.3f}")
+        cell = "-" if seconds is None else f"{seconds:.3f}"
+        table.add_row(what, cell)
     return table

@@ -23,12 +23,12 @@ def start(kind: str | None, directory: Path | None) -> None:
     This uses systemd if the units are installed. `trimast status` shows when the processes are back
     in service.
     """
-    for each in _find_machines(kind, directory):
-        if startup.is_running(each):
-            click.echo(f"the {each.kind} is running already")
+    for server in _find_machines(kind, directory):
+        if startup.is_running(server):
+            click.echo(f"the {server.kind} is running already")
         else:
-            startup.start(each, until="pid")
-            click.echo(f"started the {each.kind}")
+            startup.start(server, until="pid")
+            click.echo(f"started the {server.kind}")
 
 
 @click.command()
@@ -39,10 +39,13 @@ def stop(kind: str | None, directory: Path | None) -> None:
 
     A leader transfers its leadership first. To move the tasks away, see `trimast agent drain`.
     """
-    for each in reversed(_find_machines(kind, directory)):
-        was_running = startup.is_running(each)
-        startup.stop(each)
-        click.echo(f"stopped the {each.kind}" if was_running else f"the {each.kind} is not running")
+    for server in reversed(_find_machines(kind, directory)):
+        was_running = startup.is_running(server)
+        startup.stop(server)
+        if was_running:
+            click.echo(f"stopped the {server.kind}")
+        else:
+            click.echo(f"the {server.kind} is not running")
 
 
 def _find_machines(kind: str | None, directory: Path | None) -> list[Machine]:
@@ -51,8 +54,8 @@ def _find_machines(kind: str | None, directory: Path | None) -> list[Machine]:
             f"{kind!r} is neither `master` nor `agent`. To stop a job: trimast cancel {kind}; to "
             "start one: trimast submit"
         )
-    wanted = [machine(directory, each) for each in KINDS if kind in (None, each)]
-    found = [each for each in wanted if each.settings.exists()]
+    wanted = [machine(directory, candidate) for candidate in KINDS if kind in (None, candidate)]
+    found = [server for server in wanted if server.settings.exists()]
     if not found:
         raise InvalidUsage(
             f"no {kind or 'master or agent'} is set up in {wanted[0].directory.parent}. Run this "

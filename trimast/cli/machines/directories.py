@@ -50,8 +50,10 @@ directory_option = click.option(
 
 
 def _parse_host(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    if text is None:
+        return None
     try:
-        return None if text is None else parse_host(text)
+        return parse_host(text)
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
 
@@ -179,6 +181,7 @@ class Machine:
     def write_master_settings(self, cluster: str, name: str, endpoint: Endpoint) -> bool:
         """Write the settings of a master, like `write_settings`."""
         link_master(cluster, name, self.identity)
+        advertise = "" if endpoint.advertised == endpoint.bound else endpoint.advertised
         return self.write_settings(
             {
                 "id": name,
@@ -186,7 +189,7 @@ class Machine:
                 "data_dir": str(self.data),
                 "identity": str(self.identity),
                 "host": endpoint.bound,
-                "advertise": "" if endpoint.advertised == endpoint.bound else endpoint.advertised,
+                "advertise": advertise,
                 "follow_address": endpoint.follows,
                 "ready_file": str(self.ready_file),
                 "backup_dir": str(self.directory / "backups"),
@@ -251,7 +254,10 @@ def choose_endpoint(address: str | None, bind: str | None, towards: Sequence[str
         towards: other machines of the cluster, to detect the address of this one.
     """
     if address is None:
-        address = bind if bind and not is_wildcard(bind) else _detect_address(towards)
+        if bind and not is_wildcard(bind):
+            address = bind
+        else:
+            address = _detect_address(towards)
     if is_wildcard(address):
         raise InvalidUsage(
             f"other machines cannot connect to {address}: pass it as --bind, and a reachable "
@@ -265,24 +271,28 @@ def choose_endpoint(address: str | None, bind: str | None, towards: Sequence[str
         return Endpoint(address, bind)
     every_address = "::" if ":" in resolved else "0.0.0.0"
     if is_foreign_address(resolved):
-        shown = address if address == resolved else f"{address} ({resolved})"
+        shown = address
+        if address != resolved:
+            shown += f" ({resolved})"
         raise InvalidUsage(
             f"{shown} is not an address of this machine (see `ip address`). If other machines "
             f"reach this one there, as behind NAT, add --bind {every_address}"
         )
     if address_in(address) is not None:
         return Endpoint(address, address, follows=True)
-    # A name may get another address at any time.
     is_local_only = is_loopback(resolved) and resolved != _OWN_NAME_ON_DEBIAN
-    return Endpoint(address, address if is_local_only else every_address)
+    if is_local_only:
+        return Endpoint(address, address)
+    # A name may get another address at any time.
+    return Endpoint(address, every_address)
 
 
 def _detect_address(towards: Sequence[str]) -> str:
     if found := find_address_towards(towards):
         return found
     for family in (socket.AF_INET, socket.AF_INET6):
-        for each in chain.from_iterable(psutil.net_if_addrs().values()):
-            is_link_local = "%" in each.address
-            if each.family is family and not is_link_local and not is_loopback(each.address):
-                return each.address
+        for entry in chain.from_iterable(psutil.net_if_addrs().values()):
+            is_link_local = "%" in entry.address
+            if entry.family is family and not is_link_local and not is_loopback(entry.address):
+                return entry.address
     raise InvalidUsage("cannot detect a reachable address for this machine; pass --address")

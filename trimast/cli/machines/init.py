@@ -64,10 +64,13 @@ def init(
 
     It prints the commands with which other machines join, and the recovery key for backups.
     """
-    if (ca_cert or ca_key) if backup else key_file:
+    has_unused_ca = backup and (ca_cert or ca_key)
+    has_unused_key = key_file and not backup
+    if has_unused_ca or has_unused_key:
         raise InvalidUsage("--key-file needs --restore, and --restore uses the CA in the backup")
     expected = cluster
-    cluster = "trimast" if cluster is None else cluster
+    if cluster is None:
+        cluster = "trimast"
     restored = None
     if not is_name(cluster):
         raise InvalidUsage(
@@ -88,12 +91,14 @@ def init(
             restored = restore_master(
                 backup, key_file, here, chosen_id, addresses, user=own_name(), cluster=expected
             )
-            cluster, name = restored.cluster, restored.master_id
+            cluster = restored.cluster
+            name = restored.master_id
         else:
             # Fail here, before this user gets an identity for a cluster that does not exist.
             with acting_as(here.account):
                 here.identity.mkdir(mode=0o700, parents=True, exist_ok=True)
-            name, replaced = chosen_id or FIRST_MASTER, set_login_aside(cluster)
+            name = chosen_id or FIRST_MASTER
+            replaced = set_login_aside(cluster)
             undo.callback(_restore_login, clusters_directory() / cluster, replaced)
             bootstrap_identities(
                 cluster,
@@ -134,8 +139,11 @@ def _require_no_master(here: Machine) -> None:
                 f"{here.data} has the data of an earlier master; move it away, or pass --dir"
             )
         return
-    # Nobody can use a cluster before its master has consumed the founding file.
-    is_unused = (here.identity / FOUNDING_FILE).exists() if here.settings.exists() else not has_data
+    if here.settings.exists():
+        # Nobody can use a cluster before its master has consumed the founding file.
+        is_unused = (here.identity / FOUNDING_FILE).exists()
+    else:
+        is_unused = not has_data
     if not is_unused:
         raise InvalidUsage(
             f"this machine has a master already; start it: {start_command(here)}. To let other "
@@ -153,7 +161,10 @@ def _remove_master(here: Machine, settings: Mapping[str, object]) -> None:
         for directory in (here.identity, here.data):
             shutil.rmtree(directory, ignore_errors=True)
             for path in directory.glob("*"):  # The directory is a link.
-                shutil.rmtree(path) if path.is_dir() else path.unlink()
+                if path.is_dir():
+                    shutil.rmtree(path)
+                else:
+                    path.unlink()
     if not settings:
         here.settings.unlink(missing_ok=True)
 

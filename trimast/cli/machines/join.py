@@ -126,12 +126,15 @@ def join(
 def _endpoint(here: Machine, token: JoinToken, address: str | None, bind: str | None) -> Endpoint:
     """Return the endpoint of the options or, without any, that of an earlier run if it is valid."""
     settings = here.read_settings()
-    is_master = token.kind is IdentityKind.MASTER
-    bound = settings.get("host" if is_master else "http_host")
+    if token.kind is IdentityKind.MASTER:
+        bound = settings.get("host")
+        advertised = settings.get("advertise")
+    else:
+        bound = settings.get("http_host")
+        advertised = settings.get("hostname")
     if address is None and bind is None and bound and not is_foreign_address(bound):
-        advertised = settings.get("advertise" if is_master else "hostname") or bound
-        return Endpoint(advertised, bound, settings.get("follow_address", False))
-    return choose_endpoint(address, bind, [host_in(each) for each in token.addresses])
+        return Endpoint(advertised or bound, bound, settings.get("follow_address", False))
+    return choose_endpoint(address, bind, [host_in(master) for master in token.addresses])
 
 
 def _start_for_quorum(here: Machine, token: JoinToken, endpoint: Endpoint) -> JoinToken:
@@ -173,10 +176,14 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
         name = _require_id(here, last_id(here), name)  # Its tasks belong to that id.
     # A refused key may have been stolen, so it is replaced. The new key is on disk before the token
     # is used, so that a repeated command gets the same identity.
-    key_directory = here.identity / "next" if is_refused else here.identity
+    key_directory = here.identity
+    if is_refused:
+        key_directory = here.identity / "next"
     key = _load_key(here, key_directory)
-    own = here.master_addresses(endpoint.advertised) if is_master else {}
-    enrolled = run_async(lambda: enroll(token, key, name=name, addresses="/".join(own.values())))
+    addresses = here.master_addresses(endpoint.advertised) if is_master else {}
+    enrolled = run_async(
+        lambda: enroll(token, key, name=name, addresses="/".join(addresses.values()))
+    )
     identity = identity_in(enrolled.certificate_pem)
     is_new = old is None or is_refused
     # The data of a master that was revoked or removed must not be used again.
@@ -193,12 +200,15 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
         write_private(here.identity / AUTHORITY_FILE, enrolled.authority)
     else:
         has_changed = _write_agent_settings(here, enrolled, endpoint)
+    masters = dict(enrolled.masters)
+    if is_master:
+        masters[identity.name] = addresses
     write_identity(
         here.identity,
         authorities_pem=enrolled.authorities_pem,
         certificate_pem=enrolled.certificate_pem,
         key_pem=key_to_pem(key),
-        masters={**enrolled.masters, identity.name: own} if is_master else enrolled.masters,
+        masters=masters,
     )
     if is_refused:
         with acting_as(here.account):

@@ -51,9 +51,11 @@ def login(given: str, address: str | None) -> None:
         if given != STANDARD_INPUT:
             raise InvalidUsage("pass either a token or --address")
         try:
-            host, port = (
-                (address, MASTER_PORTS["http"]) if is_host(address) else split_host_port(address)
-            )
+            if is_host(address):
+                host = address
+                port = MASTER_PORTS["http"]
+            else:
+                host, port = split_host_port(address)
         except ValueError as error:
             raise InvalidUsage(f"--address: {error}") from error
         _follow_cluster(join_host_port(host, port))

@@ -20,6 +20,7 @@ from trimast.cli.cluster.member_changes import (
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import Endpoint, Machine
+from trimast.cli.output import pluralize
 from trimast.model.identity import IdentityKind
 from trimast.net.errors import ClusterError, ErrorCode
 
@@ -35,18 +36,20 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
         replaced: the id of a lost master, which is removed and whose certificate is revoked.
     """
     local = here.master_addresses(endpoint.local)
-    own = parse_member(name, "/".join(here.master_addresses(endpoint.advertised).values()))
-    others = (each["grpc"] for other, each in masters_in(here.identity).items() if other != name)
+    joiner = parse_member(name, "/".join(here.master_addresses(endpoint.advertised).values()))
+    others = (
+        addresses["grpc"] for other, addresses in masters_in(here.identity).items() if other != name
+    )
     masters = Masters(
         (*others, local["grpc"]),
         TIMEOUT_DEFAULT_S,
         here.identity,
-        local_http={own["http"]: local["http"]},
+        local_http={joiner["http"]: local["http"]},
     )
     end_s = time.monotonic() + CHANGE_TIMEOUT_S
     while True:
         try:
-            if not _promote(masters, own, replaced):
+            if not _promote(masters, joiner, replaced):
                 return
             break
         except ClusterError as error:  # Other masters may join at the same time.
@@ -56,7 +59,7 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
     if replaced not in {"", name}:
         revoke_identity(masters, IdentityKind.MASTER, replaced)
     end_s = time.monotonic() + CHANGE_TIMEOUT_S
-    while (reason := _validate_in_service(masters, own)) is not None:
+    while (reason := _validate_in_service(masters, joiner)) is not None:
         if time.monotonic() >= end_s:
             raise Failed(
                 f"{name} is not in service after {CHANGE_TIMEOUT_S:g} s: {reason}. See its log, and"
@@ -66,49 +69,49 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
     _print_members(list(fetch_members(masters)))
 
 
-def _promote(masters: Masters, own: Member, replaced: str) -> bool:
+def _promote(masters: Masters, joiner: Member, replaced: str) -> bool:
     """Add this master and waiting ones to the voters, and return whether it is a voter now."""
-    voting, waiting = _voting_and_waiting(masters, own["id"])
+    voting, waiting = _voting_and_waiting(masters, joiner["id"])
     add = list[Member]()
     remove = list[str]()
-    if own["id"] not in voting and not replaced:
-        add = _for_odd_number(voting, [own, *waiting])
+    if joiner["id"] not in voting and not replaced:
+        add = _for_odd_number(voting, [joiner, *waiting])
         if not add:
             click.echo(
-                f"{own['id']} has joined but does not vote yet: it waits for one more master,"
+                f"{joiner['id']} has joined but does not vote yet: it waits for one more master,"
                 " since an even number would survive no more failures. Run the same command on"
                 f" another machine. If a current master ({', '.join(sorted(voting))}) is lost"
                 " instead, run: trimast master remove ID"
             )
             return False
-    elif replaced in voting and replaced != own["id"]:
-        add = [own]
+    elif replaced in voting and replaced != joiner["id"]:
+        add = [joiner]
         remove = [replaced]
-    elif own["id"] not in voting:
+    elif joiner["id"] not in voting:
         raise InvalidUsage(f"{replaced} is not one of the masters {', '.join(sorted(voting))}")
     if add:
-        change_membership(masters, CHANGE_TIMEOUT_S, add=add, remove=remove, own_id=own["id"])
+        change_membership(masters, CHANGE_TIMEOUT_S, add=add, remove=remove, own_id=joiner["id"])
     return True
 
 
 def _for_odd_number(voting: set[str], waiting: list[Member]) -> list[Member]:
     """Return as many of the waiting masters as make the number of voters odd."""
-    return waiting if (len(voting) + len(waiting)) % 2 else waiting[:-1]
+    if (len(voting) + len(waiting)) % 2 == 1:
+        return waiting
+    return waiting[:-1]
 
 
-def _validate_in_service(masters: Masters, own: Member) -> str | None:
+def _validate_in_service(masters: Masters, joiner: Member) -> str | None:
     """Return why this master does not count towards the quorum at its address, or None."""
-    if error_text := validate_ready(masters, own["http"]):
+    if error_text := validate_ready(masters, joiner["http"]):
         return error_text
     try:
-        member = (fetch_members(masters)).get(own["id"])
+        member = fetch_members(masters).get(joiner["id"])
     except ClusterError as error:
         return str(error)
-    return (
-        None
-        if member and member["raft"] == own["raft"]
-        else f"the leader does not know {own['raft']}"
-    )
+    if not member or member["raft"] != joiner["raft"]:
+        return f"the leader does not know {joiner['raft']}"
+    return None
 
 
 def admit_waiting(masters: Masters) -> None:
@@ -126,9 +129,9 @@ def _voting_and_waiting(masters: Masters, own_id: str = "") -> tuple[set[str], l
     """Return the ids of the voters, and the waiting masters other than `own_id`."""
     voting = set(fetch_members(masters))
     others = [
-        parse_member(each["name"], each["addresses"])
-        for each in show_access(masters)["identities"]
-        if each["kind"] == IdentityKind.MASTER and each["name"] not in {*voting, own_id}
+        parse_member(identity["name"], identity["addresses"])
+        for identity in show_access(masters)["identities"]
+        if identity["kind"] == IdentityKind.MASTER and identity["name"] not in {*voting, own_id}
     ]
     with ThreadPoolExecutor() as pool:
         are_waiting = list(pool.map(partial(_is_waiting, masters), others))
@@ -150,5 +153,5 @@ def _is_waiting(masters: Masters, member: Member) -> bool:
 
 def _print_members(names: list[str]) -> None:
     tolerated = (len(names) - 1) // 2
-    failures = "failure" if tolerated == 1 else "failures"
-    click.echo(f"the masters are {', '.join(names)}; the cluster tolerates {tolerated} {failures}")
+    failures = pluralize(tolerated, "failure")
+    click.echo(f"the masters are {', '.join(names)}; the cluster tolerates {failures}")

@@ -109,18 +109,20 @@ def _find_process(machine: Machine) -> processes.ProcessIdentity | None:
         # Masters and agents keep files in their data directory open.
         files = Path(f"/proc/{process.pid}/fd").iterdir()
         data = machine.data.resolve()
-        return (
-            process if any(Path(os.path.realpath(f)).is_relative_to(data) for f in files) else None
-        )
+        if not any(Path(os.path.realpath(file)).is_relative_to(data) for file in files):
+            return None
     except (KeyError, OSError):
         return None
+    return process
 
 
 def start_command(machine: Machine) -> str:
     """Return the command that starts the process manually."""
     root = machine.directory.parent
-    option = "" if root == default_machine_directory() else f" --dir {root}"
-    return f"trimast start {machine.kind}{option}"
+    command = f"trimast start {machine.kind}"
+    if root != default_machine_directory():
+        command += f" --dir {root}"
+    return command
 
 
 def _has_unit(unit: str) -> bool:

@@ -72,7 +72,9 @@ def open_from_agent(agent: HttpPeer, path: str, /, **query: str | int) -> Iterat
     from urllib.error import HTTPError, URLError
     from urllib.request import Request
 
-    url = str(agent.url(f"{path}?{urlencode(query)}" if query else path))
+    if query:
+        path += f"?{urlencode(query)}"
+    url = str(agent.url(path))
     opener = agent.opener()
     try:
         with opener.open(Request(url), timeout=HTTP_TIMEOUT_S) as response:

@@ -104,17 +104,27 @@ def logs(
             _copy(output)
 
     def from_store(stored: StoredTask) -> None:
-        position = begun[0][1].position if begun else 0
-        missed.append(_copy_stored(stored, name, position, None if begun else lines))
+        if begun:
+            # Continue where the agent has stopped. That position already accounts for --tail.
+            _, output = begun[0]
+            missed.append(_copy_stored(stored, name, output.position, None))
+        else:
+            missed.append(_copy_stored(stored, name, 0, lines))
+
+    def started_task_id() -> str | None:
+        if not begun:
+            return None
+        started_id, _ = begun[0]
+        return started_id
 
     try:
         read_task(
             masters,
             task_id,
             framework_id,
-            from_agent,
-            from_store,
-            lambda: begun[0][0] if begun else None,
+            from_agent=from_agent,
+            from_store=from_store,
+            started=started_task_id,
         )
     except KeyboardInterrupt:
         sys.exit(130)
@@ -144,10 +154,13 @@ def kill(
     """Kill a task, without waiting for it to exit."""
     masters = resolve_masters(master, directory, timeout_s)
     row = _find_active_task(masters, task_id, framework_id)
-    body = {"grace_ms": None if grace_s is None else round(grace_s * 1000)}
+    grace_ms = None if grace_s is None else round(grace_s * 1000)
+    body = {"grace_ms": grace_ms}
 
     def find_outcome(api: ApiClient) -> Document:
-        return {} if query_has_ended(api, row["id"], row["framework_id"]) else None
+        if query_has_ended(api, row["id"], row["framework_id"]):
+            return {}
+        return None
 
     with cli_errors(), masters.api() as api:
         api.write("POST", f"{_path(row)}/kill", body, find_outcome=find_outcome)

@@ -194,7 +194,9 @@ async def _connect(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
     typing = asyncio.create_task(_forward_input(agent))
     try:
         await asyncio.wait({showing, typing}, return_when=asyncio.FIRST_COMPLETED)
-        return showing.result() if showing.done() else {}
+        if showing.done():
+            return showing.result()
+        return {}
     finally:
         loop.remove_signal_handler(signal.SIGWINCH)
         for task in (showing, typing):
@@ -226,7 +228,9 @@ async def _forward_input(agent: aiohttp.ClientWebSocketResponse) -> None:
             if DETACH_KEYS in data:
                 return
             # Hold back the first detach key, since the second may follow.
-            kept = data[-1:] if data.endswith(DETACH_KEYS[:1]) else b""
+            kept = b""
+            if data.endswith(DETACH_KEYS[:1]):
+                kept = data[-1:]
             if typed := data.removesuffix(kept):
                 await agent.send_bytes(typed)
     finally:

@@ -63,8 +63,9 @@ def files(
 
     def from_agent() -> None:
         row, agent = locate_task(masters, task_id, framework_id)
-        sandbox = f"/frameworks/{row['framework_id']}/executors/{row['id']}/latest"
-        full_path = f"{sandbox}/{path}" if path else sandbox
+        full_path = f"/frameworks/{row['framework_id']}/executors/{row['id']}/latest"
+        if path:
+            full_path += f"/{path}"
         launch = {"fence": row["fence"]} if row["fence"] else {}
         if download is not None:
             with open_from_agent(agent, "/files/download", path=full_path, **launch) as response:
@@ -103,7 +104,8 @@ def _describe_stored(name: str, file: StoredFile | None) -> dict[str, Any]:
         mode = stat.S_IFDIR | 0o755
         size = 0
     else:
-        mode = (stat.S_IFLNK if file.link else stat.S_IFREG) | file.mode & 0o777
+        file_type = stat.S_IFLNK if file.link else stat.S_IFREG
+        mode = file_type | (file.mode & 0o777)
         size = file.size
     return {**dict.fromkeys(COLUMNS), "path": name, "mode": stat.filemode(mode), "size": size}
 
@@ -111,7 +113,9 @@ def _describe_stored(name: str, file: StoredFile | None) -> dict[str, Any]:
 def _row(entry: dict[str, Any], as_json: bool) -> Row:
     name = entry["path"].rpartition("/")[2]
     # File names may contain terminal escape sequences.
-    return {**entry, "name": name if as_json or name.isprintable() else repr(name)}
+    if not as_json and not name.isprintable():
+        name = repr(name)
+    return {**entry, "name": name}
 
 
 class _Download:

@@ -65,4 +65,6 @@ def tasks(
 
 
 def _format_row(row: Row) -> Row:
-    return {**row, "state": f"{row['state']} (paused)"} if row["paused"] else row
+    if row["paused"]:
+        return {**row, "state": f"{row['state']} (paused)"}
+    return row

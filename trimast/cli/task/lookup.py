@@ -47,12 +47,14 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Row,
     try:
         launches = find_launches(masters, task_id, framework_id)
     except Failed:
-        location = _locate_instance(masters, task_id) if framework_id in {"", JOBS} else None
+        if framework_id not in {"", JOBS}:
+            raise
+        location = _locate_instance(masters, task_id)
         if location is None:
             raise
         return location
     row = launches[0]
-    if len({each["framework_id"] for each in launches}) > 1:
+    if len({launch["framework_id"] for launch in launches}) > 1:
         click.echo(
             f"trimast: several frameworks have a task {task_id}; showing the latest. "
             f"Choose another with --framework: {format_framework_ids(launches[1:])}",
@@ -105,25 +107,29 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
             found = locate(client, parsed[1], number)
         except (NotFound, Conflict):
             return None
-        name, latest = found.job["name"], next(iter(found.locations), None)
+        name = found.job["name"]
+        latest = next(iter(found.locations), None)
         if latest is None:
             return None
         attempt = int(parsed[3]) if parsed[3] else latest.attempt
         if attempt is not None and attempt == latest.attempt:
             return found.job, latest
-        row = next((e for e in client.attempts(name, number) if e["attempt"] == attempt), None)
+        attempts = client.attempts(name, number)
+        row = next((entry for entry in attempts if entry["attempt"] == attempt), None)
     if row is None:
         if latest.state == "waiting":
             raise NotStarted(name, number)
         return None
     agents = _list(masters, "/v1/agents", name=row["agent_id"])
-    state = "removed" if not agents else agents[0]["state"]
+    agent_state = agents[0]["state"] if agents else "removed"
+    if agent_state not in ("removed", "unreachable"):
+        agent_state = "active"
     return found.job, Location(
         "cancelled",  # A later attempt has superseded this one.
         [number],
         attempt,
         row["agent_id"],
-        state if state in ("removed", "unreachable") else "active",
+        agent_state,
         is_stored=row["is_stored"],
         refusal=latest.refusal,
     )

@@ -2,7 +2,7 @@
 
 import itertools
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final, NamedTuple
 from urllib.parse import quote
@@ -11,6 +11,7 @@ from trimast.cli.errors import Failed
 from trimast.cli.task.agent_http import AgentConnection, fetch_from_agent
 from trimast.model.jobs.choices import ROTATED
 from trimast.net.http_peer import HttpPeer
+from trimast.net.short_http import HttpResponse
 
 PIECE_BYTES: Final = 1024 * 1024
 """The most that an agent returns for one request."""
@@ -60,11 +61,17 @@ class TaskOutput:
     ) -> None:
         self.missed_bytes = 0
         parts = (framework_id, task_id, name)
-        self._fetch = (
-            partial(fetch_from_agent, agent) if isinstance(agent, HttpPeer) else agent.fetch
-        )
+        self._fetch: Callable[..., HttpResponse]
+        if isinstance(agent, HttpPeer):
+            self._fetch = partial(fetch_from_agent, agent)
+        else:
+            self._fetch = agent.fetch
         self._path = "/sandbox/" + "/".join(quote(part, safe="") for part in parts)
-        self._query = ({"fence": fence} if fence else {}) | ({"hold": 1} if holds else {})
+        self._query: dict[str, int] = {}
+        if fence:
+            self._query["fence"] = fence
+        if holds:
+            self._query["hold"] = 1
         self._position = 0
         self._dropped = 0
 
@@ -111,7 +118,9 @@ class TaskOutput:
         if not chunk.data and self._position > self._dropped + chunk.file_bytes:
             # Truncated by another program, or by an agent that does not know the amount.
             self._position = self._dropped
-            return self.read() if chunk.file_bytes else b""
+            if not chunk.file_bytes:
+                return b""
+            return self.read()
         self._position += len(chunk.data)
         return chunk.data
 
@@ -129,8 +138,10 @@ class TaskOutput:
                     break
             else:
                 if older and older[0][1].end == end:
-                    later = [p.dropped_bytes for _, p in older if p.dropped_bytes > self._position]
-                    self._miss_until(min(later, default=end))
+                    # No rotated file has this position anymore, so skip to the next that exists.
+                    starts = [rotated.dropped_bytes for _, rotated in older]
+                    starts_ahead = [start for start in starts if start > self._position]
+                    self._miss_until(min(starts_ahead, default=end))
                     continue
             # Rotation is renaming the files right now.
             tries -= 1
