@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import click
 
-from trimast.cli.connection import open_api
+from trimast.cli.connection import Target, open_api
 
 SHELLS: Final = ("bash", "zsh", "fish")
 VARIABLE: Final = "_TRIMAST_COMPLETE"
@@ -38,14 +38,18 @@ def _completer(path: str, field: str, *extra: str, **query: Any) -> Completer:
     """Return a completer that offers nothing if the cluster fails or responds slowly."""
 
     def complete(ctx: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
+        target = Target(
+            cluster=ctx.params.get("cluster"),
+            master=ctx.params.get("master"),
+            directory=ctx.params.get("directory"),
+            timeout_s=TIMEOUT_S,
+        )
         names: list[str] = []
 
         def fetch() -> None:
-            with contextlib.suppress(click.ClickException):
-                params = ctx.params
-                with open_api(params.get("master"), params.get("directory"), TIMEOUT_S) as api:
-                    names.extend(row[field] for row in api.list(path, **query))
-                    names.extend(extra)
+            with contextlib.suppress(click.ClickException), open_api(target) as api:
+                names.extend(row[field] for row in api.list(path, **query))
+                names.extend(extra)
 
         thread = Thread(target=fetch, daemon=True)
         thread.start()

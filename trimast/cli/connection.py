@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -36,9 +37,25 @@ if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
 TIMEOUT_DEFAULT_S: Final = 10.0
 UNCONFIGURED_TIMEOUT_S: Final = 1.0
 """The leader search timeout on a machine that has no configured cluster and no local master."""
-_CLUSTER_KEY: Final = "trimast.cluster"
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The cluster that the user has asked for. `resolve_masters` finds its masters.
+
+    Attributes:
+        cluster: the name of a known cluster, from --cluster.
+        master: gRPC addresses separated by commas, from --master.
+        directory: the directory of a local cluster or of a master, from --dir.
+        timeout_s: how long to wait for the masters, from --timeout.
+    """
+
+    cluster: str | None = None
+    master: str | None = None
+    directory: Path | None = None
+    timeout_s: float = TIMEOUT_DEFAULT_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,8 +134,23 @@ class Masters:
         return self.identity or next(filter(None, map(directory_for, self.addresses)), None)
 
 
-def masters_options(command: CommandT) -> CommandT:
-    """Add --cluster, --master, --dir and --timeout; `resolve_masters` evaluates them."""
+def masters_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --cluster, --master, --dir and --timeout, and pass them to the command as `target`."""
+
+    # `wraps` also carries over the help text, and the options that the command already has.
+    @wraps(command)
+    def with_target(
+        *,
+        cluster: str | None,
+        master: str | None,
+        directory: Path | None,
+        timeout_s: float,
+        **other_options: Any,
+    ) -> Any:
+        target = Target(cluster=cluster, master=master, directory=directory, timeout_s=timeout_s)
+        return command(target=target, **other_options)
+
+    decorated: Callable[..., Any] = with_target
     for option in (
         click.option(
             "--timeout",
@@ -145,36 +177,26 @@ def masters_options(command: CommandT) -> CommandT:
         click.option(
             "--cluster",
             metavar="NAME",
-            expose_value=False,
-            callback=_remember_cluster,
             help="Cluster to use if several are known here; `local` is that of `trimast up`.  "
             f"[env var: {CLUSTER_VARIABLE}]",
         ),
     ):
-        command = option(command)
-    return command
+        decorated = option(decorated)
+    return decorated
 
 
-def _remember_cluster(context: click.Context, _option: click.Parameter, name: str | None) -> None:
-    context.meta[_CLUSTER_KEY] = name or ""
-
-
-def resolve_masters(
-    master: str | None, directory: Path | None, timeout_s: float, *, waits: bool = False
-) -> Masters:
-    """Return the masters that the options of `masters_options` select; see `choose_cluster`.
+def resolve_masters(target: Target, *, waits: bool = False) -> Masters:
+    """Return the masters that a target selects; see `choose_cluster`.
 
     Args:
         waits: The command waits or streams, so the timeout applies to each of its requests.
     """
-    context = click.get_current_context(silent=True)
-    name = "" if context is None else context.meta.get(_CLUSTER_KEY, "")
-    if directory and (master or name):
-        other = "--master" if master else "--cluster"
+    if target.directory and (target.master or target.cluster):
+        other = "--master" if target.master else "--cluster"
         raise click.UsageError(f"{other} and --dir are mutually exclusive")
     try:
-        addresses = parse_addresses(master, "--master") if master else ()
-        found = choose_cluster(addresses, directory, name)
+        addresses = parse_addresses(target.master, "--master") if target.master else ()
+        found = choose_cluster(addresses, target.directory, target.cluster or "")
     except ClusterNotChosen as error:
         raise InvalidUsage(str(error)) from error
     except ValueError as error:
@@ -184,6 +206,7 @@ def resolve_masters(
             "trimast: 5050 is usually the HTTP port; commands need the gRPC port, 5052 by default",
             err=True,
         )
+    timeout_s = target.timeout_s
     if found.is_guess and not is_listening(ADDRESS_DEFAULT):
         click.echo(
             "trimast: no cluster is known here: start one with `trimast up`, log in to one"
@@ -206,18 +229,14 @@ def resolve_masters(
 
 
 @contextmanager
-def open_api(
-    master: str | None, directory: Path | None, timeout_s: float, *, waits: bool = False
-) -> Iterator[ApiClient]:
-    """Open a client for the options of `masters_options`, and convert its errors to `Failed`."""
-    with cli_errors(), resolve_masters(master, directory, timeout_s, waits=waits).api() as api:
+def open_api(target: Target, *, waits: bool = False) -> Iterator[ApiClient]:
+    """Open a client for the target, and convert its errors to `Failed`."""
+    with cli_errors(), resolve_masters(target, waits=waits).api() as api:
         yield api
 
 
 @contextmanager
-def open_jobs(
-    master: str | None, directory: Path | None, timeout_s: float, *, waits: bool = False
-) -> Iterator[JobApi]:
+def open_jobs(target: Target, *, waits: bool = False) -> Iterator[JobApi]:
     """Open a client of the job routes, like `open_api`."""
-    with cli_errors(), resolve_masters(master, directory, timeout_s, waits=waits).jobs() as client:
+    with cli_errors(), resolve_masters(target, waits=waits).jobs() as client:
         yield client

@@ -4,7 +4,6 @@ import asyncio
 import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final, NoReturn
 
@@ -15,7 +14,7 @@ from aiohttp import web
 from trimast.auth.http_guard import restrict_to_local_users
 from trimast.auth.local_users import LocalUsers
 from trimast.cli.cluster.masters import master_rows
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors, run_async
 from trimast.cli.output import format_duration
 from trimast.mesos.proxy.driver_api import DriverApi, serve_zookeeper
@@ -70,14 +69,7 @@ port_option = click.option(
     help="Serve the ZooKeeper protocol here, so that frameworks discover this proxy.",
 )
 @masters_options
-def proxy(
-    port: int,
-    host: str,
-    zookeeper_port: int | None,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
+def proxy(port: int, host: str, zookeeper_port: int | None, target: Target) -> None:
     """Proxy the masters' HTTP API on 127.0.0.1 with your certificate, until interrupted.
 
     This is for Mesos frameworks and tools that accept only one address, have no certificates, or
@@ -85,7 +77,7 @@ def proxy(
     """
     if zookeeper_port is not None and (is_wildcard(host) or not _is_ipv4(host)):
         raise click.UsageError("--zookeeper-port needs an IPv4 address in --host to advertise")
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     run_async(lambda: _serve(masters, host, port, zookeeper_port))
 
 
@@ -97,11 +89,9 @@ def proxy(
     help="Instead, print a single-use link that logs any browser in with your permissions.",
 )
 @masters_options
-def open_web(
-    port: int, link: bool, master: str | None, directory: Path | None, timeout_s: float
-) -> None:
+def open_web(port: int, link: bool, target: Target) -> None:
     """Open the web UI of a cluster with certificates, through `trimast proxy`."""
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     if link:
         _print_link(masters)
     else:

@@ -11,7 +11,7 @@ import pytest
 from tests.harness.clients.command import ROOT
 from trimast.auth.identity_directory import write_identity
 from trimast.auth.known_clusters import link_master
-from trimast.cli.connection import resolve_masters
+from trimast.cli.connection import Target, resolve_masters
 from trimast.cli.errors import InvalidUsage
 from trimast.jobs.masters import ClusterNotChosen, choose_cluster
 from trimast.local.cluster_file import plan_cluster, save
@@ -36,23 +36,23 @@ def test_flags_take_precedence_over_the_environment_and_a_local_cluster(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     a_cluster(tmp_path / "trimast", runs=True)
-    assert resolve_masters(None, None, 1).addresses == ("127.0.0.1:2",)
+    assert resolve_masters(Target()).addresses == ("127.0.0.1:2",)
     monkeypatch.setenv("TRIMAST_MASTERS", "b:1, c:2")
-    assert resolve_masters(None, None, 1).addresses == ("b:1", "c:2")
-    assert resolve_masters("a:1", None, 1).addresses == ("a:1",)
-    assert resolve_masters(None, tmp_path / "trimast", 1).addresses == ("127.0.0.1:2",)
+    assert resolve_masters(Target()).addresses == ("b:1", "c:2")
+    assert resolve_masters(Target(master="a:1")).addresses == ("a:1",)
+    assert resolve_masters(Target(directory=tmp_path / "trimast")).addresses == ("127.0.0.1:2",)
 
 
 def test_without_a_local_cluster_the_default_port_is_used(tmp_path: Path) -> None:
-    assert resolve_masters(None, None, 1).addresses == ("127.0.0.1:5052",)
+    assert resolve_masters(Target()).addresses == ("127.0.0.1:5052",)
     a_cluster(tmp_path / "trimast", runs=False)
-    assert resolve_masters(None, None, 1).addresses == ("127.0.0.1:5052",)
+    assert resolve_masters(Target()).addresses == ("127.0.0.1:5052",)
 
 
 def test_an_unreadable_cluster_file_is_named(tmp_path: Path) -> None:
     (tmp_path / "cluster.json").write_text("{", encoding="utf-8")
     with pytest.raises(InvalidUsage, match=r"cluster\.json cannot be read"):
-        resolve_masters(None, tmp_path, 1)
+        resolve_masters(Target(directory=tmp_path))
 
 
 def test_commands_start_without_the_code_for_certificates() -> None:
@@ -78,12 +78,12 @@ def a_master(directory: Path, cluster: str, authority: bytes = b"one") -> Path:
 
 def test_several_clusters_need_a_choice(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     a_login(tmp_path / "clusters" / "prod", "prod:1")
-    assert resolve_masters(None, None, 1).addresses == ("prod:1",)
+    assert resolve_masters(Target()).addresses == ("prod:1",)
     a_cluster(tmp_path / "trimast", runs=True)
     with pytest.raises(InvalidUsage, match=r"several clusters .* local .* prod .* --cluster NAME"):
-        resolve_masters(None, None, 1)
+        resolve_masters(Target())
     monkeypatch.setenv("TRIMAST_CLUSTER", "prod")
-    assert resolve_masters(None, None, 1).addresses == ("prod:1",)
+    assert resolve_masters(Target()).addresses == ("prod:1",)
     assert choose_cluster(name="local").is_local
     with pytest.raises(ClusterNotChosen, match=r"test is not known here \(known: local, prod\)"):
         choose_cluster(name="test")
@@ -91,20 +91,20 @@ def test_several_clusters_need_a_choice(monkeypatch: pytest.MonkeyPatch, tmp_pat
 
 def test_the_owner_of_a_master_needs_no_login(tmp_path: Path) -> None:
     identity = a_master(tmp_path / "machine", "prod")
-    assert resolve_masters(None, None, 1).identity == identity
-    assert resolve_masters(None, tmp_path / "machine", 1).identity == identity
+    assert resolve_masters(Target()).identity == identity
+    assert resolve_masters(Target(directory=tmp_path / "machine")).identity == identity
     login = a_login(tmp_path / "clusters" / "prod", "prod:1")
-    assert resolve_masters(None, None, 1).identity == login
+    assert resolve_masters(Target()).identity == login
 
 
 def test_clusters_with_the_same_name_are_told_apart_by_their_authority(tmp_path: Path) -> None:
     a_master(tmp_path / "machine", "prod", b"two")
     a_login(tmp_path / "clusters" / "prod", "prod:1")
     with pytest.raises(InvalidUsage, match="TRIMAST_IDENTITY"):
-        resolve_masters(None, None, 1)
+        resolve_masters(Target())
 
 
 def test_a_login_that_missed_a_rotation_does_not_hide_the_master(tmp_path: Path) -> None:
     identity = a_master(tmp_path / "machine", "prod", b"two")
     a_login(tmp_path / "clusters" / "prod", "master:1")
-    assert resolve_masters(None, None, 1).identity == identity
+    assert resolve_masters(Target()).identity == identity

@@ -6,14 +6,13 @@ from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from http.client import HTTPException
-from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 from urllib.parse import urlencode
 
 import click
 
 from trimast.cli.cluster.member_changes import Member, fetch_members
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.output import Row, json_option
 from trimast.cli.task.agent_http import open_from_agent
@@ -42,15 +41,7 @@ from trimast.net.errors import error_from_response
 @click.option("--launches", is_flag=True, help="Show launches and reservations by frameworks.")
 @json_option
 def audit(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    by: str,
-    last: int,
-    verify: bool,
-    attempts: bool,
-    launches: bool,
-    as_json: bool,
+    target: Target, by: str, last: int, verify: bool, attempts: bool, launches: bool, as_json: bool
 ) -> None:
     """Print the audit log, newest entry last.
 
@@ -61,7 +52,7 @@ def audit(
     """
     if attempts and launches:
         raise InvalidUsage("choose either --attempts or --launches")
-    masters = resolve_masters(master, directory, timeout_s, waits=verify)
+    masters = resolve_masters(target, waits=verify)
     if verify:
         with cli_errors():
             verdict = check_audit(masters)

@@ -1,12 +1,10 @@
 """`trimast access`, `grant` and `account`: shows and changes who may use the cluster."""
 
-from pathlib import Path
-
 import click
 
 from trimast.cli.auth.requests import change_access, grant_permissions, show_access
 from trimast.cli.auth.tokens import format_time_left
-from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import InvalidUsage
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.access import Grant, Level
@@ -24,9 +22,9 @@ NOTHING = "nothing"
 @click.command()
 @masters_options
 @json_option
-def access(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+def access(target: Target, as_json: bool) -> None:
     """List machines, users and tokens, with their permissions."""
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     reply = show_access(masters)
     grants = reply["grants"]
     rows = [_identity_row(identity, grants) for identity in reply["identities"]]
@@ -61,14 +59,7 @@ def access(master: str | None, directory: Path | None, timeout_s: float, as_json
 )
 @masters_options
 def grant(
-    client: str,
-    level: str,
-    roles: str,
-    users: str,
-    priority_max: int,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    client: str, level: str, roles: str, users: str, priority_max: int, target: Target
 ) -> None:
     """Grant permissions to a user or a framework.
 
@@ -76,7 +67,7 @@ def grant(
     controls all jobs and the masters. An admin also manages access and backups. `nothing` removes
     all permissions.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     if level == NOTHING:
         change_access(masters, "DELETE", f"/v1/grants/{quote_name(client)}")
     else:
@@ -89,14 +80,7 @@ def grant(
 @click.argument("login", default="")
 @click.option("--assigned", is_flag=True, help="Return to the uid that the masters have assigned.")
 @masters_options
-def account(
-    user: str,
-    login: str,
-    assigned: bool,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
+def account(user: str, login: str, assigned: bool, target: Target) -> None:
     """Run the tasks of a user as the existing Unix account LOGIN.
 
     The account must exist on all agents. Running tasks do not change. `trimast access` shows the
@@ -104,7 +88,7 @@ def account(
     """
     if bool(login) == assigned:
         raise InvalidUsage("give either the name of a Unix account or --assigned")
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     change_access(masters, "PUT", f"/v1/accounts/{quote_name(user)}", {"login": login})
 
 

@@ -4,7 +4,6 @@ import asyncio
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 import aiohttp
@@ -13,7 +12,7 @@ import click
 from trimast.cli.auth.requests import revoke_identity, show_access
 from trimast.cli.cluster.frameworks import tear_down
 from trimast.cli.cluster.masters import master_rows
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, run_async
 from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
 from trimast.model.identity import IdentityKind
@@ -184,15 +183,7 @@ SHOWN_MAX = 20
     "--destroy-volumes", is_flag=True, help="With --cancel: also destroy volumes and their data."
 )
 @masters_options
-def revoke(
-    kind: str,
-    name: str,
-    cancel: bool,
-    destroy_volumes: bool,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
+def revoke(kind: str, name: str, cancel: bool, destroy_volumes: bool, target: Target) -> None:
     """Revoke an identity immediately on all its machines, and close its connections.
 
     A user also loses all permissions and unused tokens, and nobody else can take the name. The
@@ -201,7 +192,7 @@ def revoke(
     """
     if destroy_volumes and not cancel:
         raise InvalidUsage("--destroy-volumes needs --cancel")
-    masters = resolve_masters(master, directory, timeout_s, waits=cancel)
+    masters = resolve_masters(target, waits=cancel)
     run_async(
         lambda: _revoke(masters, IdentityKind(kind), name, cancels=cancel, destroys=destroy_volumes)
     )

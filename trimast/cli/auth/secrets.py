@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from trimast.cli.completion import complete_role
-from trimast.cli.connection import masters_options, open_api
+from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage
 from trimast.cli.output import json_option, print_rows
 from trimast.model.jobs.secrets import VALUE_BYTES_MAX, validate_secret_name
@@ -39,20 +39,13 @@ def secret() -> None:
 @click.option("--file", type=click.Path(path_type=Path), help="Read the value from this file.")
 @_role_option
 @masters_options
-def set_secret(
-    name: str,
-    file: Path | None,
-    role: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
+def set_secret(name: str, file: Path | None, role: str, target: Target) -> None:
     """Create or replace a secret, with the value from standard input, a prompt or a file."""
     if click.get_current_context().args or "=" in name:
         raise InvalidUsage(_NO_ARGUMENT)
     path = _path_of(name)
     body = {"value": b64encode(_read_value(name, file)).decode()}
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         jobs = api.write("PUT", path, body, role=role)["jobs"]
     click.echo(f"the secret {name} is set", err=True)
     for job in jobs:
@@ -62,11 +55,9 @@ def set_secret(
 @secret.command("list")
 @masters_options
 @json_option
-def list_secrets(
-    master: str | None, directory: Path | None, timeout_s: float, as_json: bool
-) -> None:
+def list_secrets(target: Target, as_json: bool) -> None:
     """List your secrets and those of your roles, without their values."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         rows = list(api.list("/v1/secrets"))
     if not as_json:
         for row in rows:
@@ -82,18 +73,10 @@ def list_secrets(
 @click.option("--user", default="", metavar="USER", help="Its owner, if you are an administrator.")
 @click.option("--force", is_flag=True, help="Delete it even if unfinished jobs use it.")
 @masters_options
-def delete_secret(
-    name: str,
-    role: str,
-    user: str,
-    force: bool,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
+def delete_secret(name: str, role: str, user: str, force: bool, target: Target) -> None:
     """Delete a secret. Running tasks keep its value."""
     path = _path_of(name)
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         api.write("DELETE", path, role=role, user=user, force=force)
     click.echo(f"the secret {name} is deleted", err=True)
 

@@ -9,7 +9,7 @@ from trimast.auth.authority import is_generated
 from trimast.auth.bootstrap import provision_cluster
 from trimast.cli.auth.ca_options import ca_options, load_ca, read_ca_files
 from trimast.cli.auth.requests import change_access, show_access
-from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import addresses_at
 from trimast.model.addresses import is_host
@@ -95,14 +95,7 @@ def provision(
     "--generate", is_flag=True, help="Replace your own CA by one that the cluster creates."
 )
 @masters_options
-def rotate(
-    ca_cert: Path | None,
-    ca_key: Path | None,
-    generate: bool,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
+def rotate(ca_cert: Path | None, ca_key: Path | None, generate: bool, target: Target) -> None:
     """Replace the certificate authority of a running cluster, in three steps.
 
     Each invocation performs the next step. Wait at least two minutes between steps, so that running
@@ -114,7 +107,7 @@ def rotate(
     files = read_ca_files(ca_cert, ca_key)
     if files is not None and generate:
         raise InvalidUsage("--generate and --ca-cert cannot be combined")
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     access = show_access(masters)
     authorities = access["authorities"]
     is_switched = access["has_retired_authority"]

@@ -15,7 +15,7 @@ from trimast.cli.auth.requests import (
     read_secret,
     show_access,
 )
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.token_input import (
     STANDARD_INPUT,
@@ -101,17 +101,10 @@ def _create(
 @masters_options
 @token_options
 @_uses_option(IdentityKind.MASTER)
-def for_masters(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    valid: str,
-    secret_file: Path | None,
-    uses: int,
-) -> None:
+def for_masters(target: Target, valid: str, secret_file: Path | None, uses: int) -> None:
     """Create a token with which new masters join; see trimast join."""
     secret = _read_chosen_secret(secret_file)
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     _create(masters, IdentityKind.MASTER, valid, uses=uses, secret=secret)
 
 
@@ -134,18 +127,11 @@ def for_masters(
     "registration]",
 )
 def for_agents(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    valid: str,
-    secret_file: Path | None,
-    uses: int,
-    resources: str,
-    attributes: str,
+    target: Target, valid: str, secret_file: Path | None, uses: int, resources: str, attributes: str
 ) -> None:
     """Create a token with which new agents join; see trimast join."""
     secret = _read_chosen_secret(secret_file)
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     _create(
         masters,
         IdentityKind.AGENT,
@@ -181,9 +167,7 @@ def for_agents(
 )
 def for_user(
     name: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
     valid: str,
     secret_file: Path | None,
     uses: int,
@@ -194,7 +178,7 @@ def for_user(
     """Create a login token for a user or a framework; see trimast login."""
     if not is_name(name):
         raise InvalidUsage(f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'")
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     secret = _read_chosen_secret(secret_file)
     expiry: dict[str, Any] = {}  # Masters of release 1.0 refuse the field.
     if login_for is not None:
@@ -220,13 +204,11 @@ def for_user(
 @token_argument
 @click.option("--id", "token_id", metavar="ID", help="The token's id in `trimast access`.")
 @masters_options
-def revoke(
-    given: str, token_id: str | None, master: str | None, directory: Path | None, timeout_s: float
-) -> None:
+def revoke(given: str, token_id: str | None, target: Target) -> None:
     """Invalidate a token before it expires. It is read from standard input or a file."""
     if token_id is not None and given != STANDARD_INPUT:
         raise InvalidUsage("pass either a token or --id")
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     if token_id is None:
         digest = read_token(given).digest.hex()
     else:

@@ -2,12 +2,11 @@
 
 import sys
 from itertools import groupby, takewhile
-from pathlib import Path
 
 import click
 
 from trimast.cli.completion import complete_agent
-from trimast.cli.connection import masters_options, open_api
+from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, pluralize, print_rows
 from trimast.model.strings import printable
@@ -27,16 +26,9 @@ COLUMNS = (
     "--label", "labels", multiple=True, metavar="KEY[=VALUE]", help="Only with this attribute."
 )
 @json_option
-def agents(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    state: str | None,
-    labels: tuple[str, ...],
-    as_json: bool,
-) -> None:
+def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: bool) -> None:
     """List agents."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         rows = list(api.list("/v1/agents", state=state, label=labels))
     distrusted = [row for row in rows if row["distrusted"]]
     if state or labels:
@@ -62,14 +54,7 @@ def agents(
     "--deadline", help="Kill remaining tasks after this duration, such as 10m.  [default: never]"
 )
 @masters_options
-def drain(
-    agent: str,
-    deadline: str | None,
-    waits: bool,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
+def drain(agent: str, deadline: str | None, waits: bool, target: Target) -> None:
     """Stop scheduling tasks on an agent, and migrate its services to other agents.
 
     Other tasks run until they finish or the deadline passes. AGENT is an id, or a hostname if only
@@ -81,7 +66,7 @@ def drain(
         deadline_ms = None if deadline is None else duration_ms(deadline)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--deadline") from None
-    with open_api(master, directory, timeout_s, waits=waits) as api:
+    with open_api(target, waits=waits) as api:
         agent_id = _resolve(api, agent)
         api.write("POST", f"{_path(agent_id)}/drain", {"deadline_ms": deadline_ms})
         click.echo(f"{agent_id} accepts no new tasks; see: trimast agents", err=True)
@@ -110,9 +95,9 @@ def _warn_about_results(agent_id: str, results: dict[str, int]) -> None:
 @click.command()
 @click.argument("agent", shell_complete=complete_agent)
 @masters_options
-def activate(agent: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+def activate(agent: str, target: Target) -> None:
     """Let a drained agent accept tasks again."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         agent_id = _resolve(api, agent)
         api.write("POST", f"{_path(agent_id)}/activate")
     click.echo(f"{agent_id} accepts tasks", err=True)
@@ -121,12 +106,12 @@ def activate(agent: str, master: str | None, directory: Path | None, timeout_s: 
 @click.command()
 @click.argument("agent_id", shell_complete=complete_agent)
 @masters_options
-def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+def remove(agent_id: str, target: Target) -> None:
     """Remove an unreachable agent permanently.
 
     Its tasks are reported as gone, and job instances are rescheduled on other agents.
     """
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
 
         def find_outcome(api: ApiClient) -> Document:
             if list(api.list("/v1/agents", name=agent_id)):
@@ -140,14 +125,14 @@ def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s:
 @click.command("release-brake")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @masters_options
-def release_brake(master: str | None, directory: Path | None, timeout_s: float, yes: bool) -> None:
+def release_brake(target: Target, yes: bool) -> None:
     """Confirm that the agents which are missing now are lost.
 
     While most agents are unresponsive, the leader suspects the network, and the brake keeps it from
     giving up on their tasks. After the release, jobs and frameworks replace those tasks. If the
     machines are in fact running, their work is done twice.
     """
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         brake = api.get("/v1/brake")
     if not brake["is_engaged"]:
         click.echo("the brake is not engaged; nothing was changed", err=True)
@@ -173,20 +158,13 @@ def release_brake(master: str | None, directory: Path | None, timeout_s: float, 
 )
 @click.option("--attributes", default="", help="Its attributes, such as rack:r1;zone:a.")
 @masters_options
-def trust(
-    agent_id: str,
-    resources: str,
-    attributes: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
+def trust(agent_id: str, resources: str, attributes: str, target: Target) -> None:
     """Accept the resources and attributes that an agent now claims, such as after an upgrade.
 
     An agent with a certificate is limited to the values of its first registration. With --resources
     or --attributes, only the given values change, regardless of what the agent claims.
     """
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         wanted = {"resources": resources, "attributes": attributes}
         trusted = api.write("POST", f"{_path(agent_id)}/trust", wanted)
     what = f"{trusted['resources']} and {trusted['attributes'] or 'no attributes'}"

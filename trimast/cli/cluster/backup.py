@@ -14,7 +14,7 @@ from typing import Final
 import click
 
 from trimast.auth.recovery_key import new_recovery_key
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors, run_async
 from trimast.cli.leader import connect_to_leader, poll_masters
 from trimast.cli.servers import exec_module
@@ -71,9 +71,7 @@ class BackupSummary:
     help="Print a new recovery key, and encrypt all later backups for it.",
 )
 def backup(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
     out: Path | None,
     force: bool,
     any_master: bool,
@@ -95,7 +93,7 @@ def backup(
     if new_key:
         if out or data_dir or checked:
             raise click.UsageError("--new-key cannot be combined with --out, --check or --data-dir")
-        replace_recovery_key(resolve_masters(master, directory, timeout_s))
+        replace_recovery_key(resolve_masters(target))
         click.echo(
             "\nEarlier backups need the earlier key. Make a new one: trimast backup --out FILE"
         )
@@ -120,7 +118,7 @@ def backup(
         raise InvalidUsage(
             f"{out} already exists; choose another name, or pass --force to overwrite it"
         )
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     written = run_async(lambda: _fetch(masters, out, any_master=any_master))
     head = written.head
     current = "current" if head.leading else "possibly stale"

@@ -14,7 +14,7 @@ import click
 
 from trimast.auth.identity_directory import write_private
 from trimast.cli.cluster.status import diagnosis_to_json, examine, fetch
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.machines.directories import machine
 from trimast.model.status import RECENT_LOG_PATH
@@ -54,25 +54,19 @@ _SECRETS: Final = re.compile(
     show_default=True,
     help="Collect the logs and metrics of at most this many agents.",
 )
-def debug(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    output: Path | None,
-    agents_max: int,
-) -> None:
+def debug(target: Target, output: Path | None, agents_max: int) -> None:
     """Write a support bundle: the status, and the logs, metrics and settings of all processes.
 
     It contains no keys, tokens, environments or output of tasks. It does contain the names of
     hosts, users and jobs. If parts are missing, the rest is written, and the exit code is 1.
     """
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     output = output or Path(time.strftime("trimast-debug-%Y%m%dT%H%M%SZ.tar.gz", time.gmtime()))
     if output.exists():
         raise InvalidUsage(f"{output} exists already; choose another --output")
     bundle = Bundle()
     bundle.collect(masters, agents_max)
-    bundle.add_local_logs(directory)
+    bundle.add_local_logs(target.directory)
     write_private(output, bundle.to_archive(output.name.removesuffix(".tar.gz")))
     click.echo(f"wrote {output} with {len(bundle.files)} files")
     if bundle.errors:

@@ -4,14 +4,13 @@ import asyncio
 import json
 import time
 from collections.abc import AsyncIterator, Mapping
-from pathlib import Path
 from typing import Any, Final
 
 import aiohttp
 import click
 
 from trimast.cli.cluster.masters import master_rows
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, run_async
 from trimast.cli.leader import connect_to_leader
 from trimast.model.strings import printable
@@ -38,16 +37,9 @@ Event = Mapping[str, Any]
 )
 @click.option("--follow/--no-follow", default=True, help="Wait for new events.  [default: follow]")
 @click.option("--json", "as_json", is_flag=True, help="Print each event as a line of JSON.")
-def events(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    first: int | None,
-    follow: bool,
-    as_json: bool,
-) -> None:
+def events(target: Target, first: int | None, follow: bool, as_json: bool) -> None:
     """Stream cluster events, one per line, each with its log index."""
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     after = None if first is None else max(0, first - 1)
     run_async(lambda: _print_events(masters, after, follow=follow, as_json=as_json))
 

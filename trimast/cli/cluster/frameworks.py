@@ -1,10 +1,8 @@
 """Commands that list frameworks and their offers, and tear a framework down."""
 
-from pathlib import Path
-
 import click
 
-from trimast.cli.connection import masters_options, open_api
+from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
 from trimast.net.api_client import ApiClient, Document, quote_name
@@ -17,11 +15,9 @@ COLUMNS = ("id", "state", "name", "user", "tasks", "used", "failover_timeout_ms"
 @masters_options
 @completed_option
 @json_option
-def frameworks(
-    master: str | None, directory: Path | None, timeout_s: float, completed: bool, as_json: bool
-) -> None:
+def frameworks(target: Target, completed: bool, as_json: bool) -> None:
     """List frameworks."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         rows = list(api.list("/v1/frameworks", completed=completed))
     print_rows(
         rows,
@@ -44,11 +40,9 @@ def framework() -> None:
 @framework.command("teardown")
 @click.argument("framework_id")
 @masters_options
-def teardown(
-    framework_id: str, master: str | None, directory: Path | None, timeout_s: float
-) -> None:
+def teardown(framework_id: str, target: Target) -> None:
     """Remove a framework and kill its tasks. The framework cannot subscribe again."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         tear_down(api, framework_id)
     click.echo(f"{framework_id} has been removed", err=True)
 
@@ -72,8 +66,8 @@ OFFER_COLUMNS = ("id", "state", "framework_id", "agent_id", "resources")
 @click.command()
 @masters_options
 @json_option
-def offers(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+def offers(target: Target, as_json: bool) -> None:
     """List offers that have been neither accepted nor declined."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         rows = list(api.list("/v1/offers"))
     print_rows(rows, OFFER_COLUMNS, as_json=as_json, empty_message="no outstanding offers")

@@ -3,12 +3,11 @@
 import json
 import sys
 import time
-from pathlib import Path
 from typing import Any
 
 import click
 
-from trimast.cli.connection import masters_options, open_api
+from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import format_duration, print_rows
 
@@ -26,9 +25,9 @@ def hold() -> None:
 @hold.command("list")
 @masters_options
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-def list_held(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+def list_held(target: Target, as_json: bool) -> None:
     """List what the release would run again, roll back or kill."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         held = api.get("/v1/hold")
     if as_json:
         click.echo(json.dumps(held, indent=2))
@@ -45,9 +44,9 @@ def list_held(master: str | None, directory: Path | None, timeout_s: float, as_j
 @hold.command()
 @masters_options
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def release(master: str | None, directory: Path | None, timeout_s: float, yes: bool) -> None:
+def release(target: Target, yes: bool) -> None:
     """Release the held jobs, and kill the tasks that the backup does not know."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         held = api.get("/v1/hold")
     if not held["is_held"]:
         click.echo(_NOTHING_HELD)

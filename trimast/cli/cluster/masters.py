@@ -1,14 +1,13 @@
 """`trimast masters`: queries each master for its role, term and log position."""
 
 from operator import itemgetter
-from pathlib import Path
 
 import click
 import msgspec
 
 from trimast.auth.identity_directory import masters_in
 from trimast.cli.cluster.diagnosis import judge_masters
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import LeaderMissing, cli_errors
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.impairment import Impairment
@@ -38,12 +37,12 @@ _DISK_STATES: dict[str | None, str] = {
 @click.command()
 @masters_options
 @json_option
-def masters(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+def masters(target: Target, as_json: bool) -> None:
     """List all masters, including unreachable ones.
 
     A master that is much slower than the others counts as unreachable, unless you raise --timeout.
     """
-    chosen = resolve_masters(master, directory, timeout_s)
+    chosen = resolve_masters(target)
     with cli_errors():
         rows = master_rows(chosen)
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")

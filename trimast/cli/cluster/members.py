@@ -2,14 +2,13 @@
 
 import json
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 import click
 
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.cluster.member_changes import Member, change_membership, parse_member
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import cli_errors
 from trimast.cli.machines.promotion import admit_waiting
 from trimast.cli.output import Row, json_option, print_rows
@@ -31,11 +30,9 @@ retry_timeout_option = click.option(
 @click.command("list")
 @masters_options
 @json_option
-def list_members(
-    master: str | None, directory: Path | None, timeout_s: float, as_json: bool
-) -> None:
+def list_members(target: Target, as_json: bool) -> None:
     """List the masters, including those that are still catching up."""
-    chosen = resolve_masters(master, directory, timeout_s)
+    chosen = resolve_masters(target)
     with cli_errors():
         rows = _rows(chosen)
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
@@ -46,14 +43,7 @@ def list_members(
 @masters_options
 @retry_timeout_option
 @json_option
-def add(
-    new: tuple[str, ...],
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    retry_timeout_s: float,
-    as_json: bool,
-) -> None:
+def add(new: tuple[str, ...], target: Target, retry_timeout_s: float, as_json: bool) -> None:
     """Add masters, such as m4=10.0.0.4:5053/10.0.0.4:5052/10.0.0.4:5050.
 
     First start each new master with an empty data directory: `trimast master --id m4 --peers ...`,
@@ -61,7 +51,7 @@ def add(
     """
     added = [_parse_member(text) for text in new]
     _change(
-        resolve_masters(master, directory, timeout_s, waits=True),
+        resolve_masters(target, waits=True),
         retry_timeout_s,
         added,
         (),
@@ -74,19 +64,12 @@ def add(
 @masters_options
 @retry_timeout_option
 @json_option
-def remove(
-    gone: tuple[str, ...],
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    retry_timeout_s: float,
-    as_json: bool,
-) -> None:
+def remove(gone: tuple[str, ...], target: Target, retry_timeout_s: float, as_json: bool) -> None:
     """Remove masters, including stopped ones or the leader. They can then be shut down.
 
     Masters that have joined and are waiting for an odd number of voters are promoted now.
     """
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     _change(masters, retry_timeout_s, (), gone, as_json)
     with cli_errors():
         admit_waiting(masters)
@@ -98,22 +81,14 @@ def remove(
 @masters_options
 @retry_timeout_option
 @json_option
-def replace(
-    gone: str,
-    new: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    retry_timeout_s: float,
-    as_json: bool,
-) -> None:
+def replace(gone: str, new: str, target: Target, retry_timeout_s: float, as_json: bool) -> None:
     """Replace a running or stopped master with a new one in a single step.
 
     Use the same id to move a master to another address, with an empty data directory.
     """
     member = _parse_member(new)
     removed = [] if member["id"] == gone else [gone]
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     _change(masters, retry_timeout_s, [member], removed, as_json)
 
 

@@ -1,12 +1,11 @@
 """`trimast pool`: machines that are requested when work waits, and released when they idle."""
 
 from collections import Counter
-from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from trimast.cli.connection import masters_options, open_api
+from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.output import Row, format_duration, json_option, print_rows
 from trimast.model.strings import printable
 from trimast.net.api_client import quote_name
@@ -24,9 +23,9 @@ def pool() -> None:
 @pool.command("list")
 @masters_options
 @json_option
-def list_pools(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+def list_pools(target: Target, as_json: bool) -> None:
     """List the pools of machines on demand. With --json, all settings are shown."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         rows = list(api.list("/v1/pools"))
     if not as_json:
         rows = [{**row, "machines": _count_stages(row)} for row in rows]
@@ -43,9 +42,9 @@ def _count_stages(row: Row) -> str:
 @pool.command()
 @masters_options
 @json_option
-def machines(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+def machines(target: Target, as_json: bool) -> None:
     """List the machines of all pools, and why each one is in its stage."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         pools = list(api.list("/v1/pools"))
     rows = [{**machine, "pool": row["name"]} for row in pools for machine in row["machines"]]
     if not as_json:
@@ -75,14 +74,7 @@ def machines(master: str | None, directory: Path | None, timeout_s: float, as_js
     help="A variable for the hook; repeatable. These replace all earlier ones.",
 )
 @masters_options
-def set_pool(
-    name: str,
-    env: tuple[str, ...],
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    **given: Any,
-) -> None:
+def set_pool(name: str, env: tuple[str, ...], target: Target, **given: Any) -> None:
     """Create or change a pool, and end its pause. Omitted settings are unchanged.
 
     A new pool needs --hook, --resources and --max.
@@ -92,7 +84,7 @@ def set_pool(
         raise click.BadParameter("must look like SBATCH_PARTITION=batch", param_hint="--env")
     if env:
         settings["env"] = dict(assignment.split("=", 1) for assignment in env)
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         change = api.write("PUT", f"/v1/pools/{quote_name(name)}", settings)
     for warning in change["warnings"]:
         click.echo(f"trimast: {printable(warning)}", err=True)
@@ -101,16 +93,16 @@ def set_pool(
 @pool.command()
 @click.argument("name")
 @masters_options
-def resume(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+def resume(name: str, target: Target) -> None:
     """End the pause or backoff of a pool whose hook has failed."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         api.write("PUT", f"/v1/pools/{quote_name(name)}", {})
 
 
 @pool.command()
 @click.argument("name")
 @masters_options
-def remove(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+def remove(name: str, target: Target) -> None:
     """Remove a pool. Release its machines first, with --min 0 --max 0."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         api.write("DELETE", f"/v1/pools/{quote_name(name)}")

@@ -21,7 +21,7 @@ from trimast.auth.known_clusters import clusters_directory
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.auth.requests import grant_permissions, new_token, show_access
 from trimast.cli.cluster.status import examine
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, run_async
 from trimast.model.access import Level
 from trimast.model.identity import MEMBER_HOST, IdentityKind
@@ -63,9 +63,7 @@ RUNBOOK: Final = "docs/runbook.md"
     help="Name of the viewer that is created for Prometheus if you are an administrator.",
 )
 def prometheus(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
     output_dir: Path | None,
     alertmanagers: tuple[str, ...],
     runbook_url: str,
@@ -76,7 +74,7 @@ def prometheus(
     Run this on the Prometheus host, as a viewer or an administrator. Prometheus gets a viewer's
     certificate, which is valid for as long as the cluster's certificate authority.
     """
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     diagnosis = examine(masters)
     addresses = [row.http for row in diagnosis.masters]
     output = output_dir or (clusters_directory() / ".prometheus" / diagnosis.cluster).absolute()

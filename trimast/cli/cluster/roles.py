@@ -2,13 +2,12 @@
 
 from collections.abc import Sequence
 from operator import itemgetter
-from pathlib import Path
 from typing import Final
 
 import click
 
 from trimast.cli.completion import complete_role
-from trimast.cli.connection import masters_options, open_api
+from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.resource_syntax import NO_QUANTITIES
 from trimast.model.resources import NOTHING
@@ -36,12 +35,12 @@ def role() -> None:
 @role.command("list")
 @masters_options
 @json_option
-def list_roles(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
+def list_roles(target: Target, as_json: bool) -> None:
     """List roles with their settings and current usage.
 
     The numbers of a role include those of its descendants.
     """
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         rows = list(api.list("/v1/roles"))
     columns: Sequence[str] = COLUMNS
     if not as_json:
@@ -82,13 +81,11 @@ def set_role(
     limit: str | None,
     guarantee: str | None,
     force: bool,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
 ) -> None:
     """Set the weight or quota of a role. Omitted settings are unchanged."""
     given = {"weight": weight, "limit": limit, "guarantee": guarantee, "force": force}
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         settings = {key: value for key, value in given.items() if value is not None}
         api.write("PUT", f"/v1/roles/{quote_name(name)}", settings)
 
@@ -96,9 +93,9 @@ def set_role(
 @role.command()
 @click.argument("name", shell_complete=complete_role)
 @masters_options
-def remove(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+def remove(name: str, target: Target) -> None:
     """Remove all settings of a role. Its frameworks and jobs keep running."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         api.write("DELETE", f"/v1/roles/{quote_name(name)}")
     click.echo(f"{name} has no settings", err=True)
 
@@ -120,9 +117,7 @@ USAGE_COLUMNS = ("name", "cpu_hours", "mem_gib_hours", "gpu_hours")
 @click.option("--by", type=click.Choice(["role", "user", "job"]), default="role", show_default=True)
 @masters_options
 @json_option
-def usage(
-    since: str, by: str, master: str | None, directory: Path | None, timeout_s: float, as_json: bool
-) -> None:
+def usage(since: str, by: str, target: Target, as_json: bool) -> None:
     """Print CPU, memory and GPU hours by role, user or job.
 
     Running tasks are included. The first day of the period is counted in full.
@@ -131,7 +126,7 @@ def usage(
         since_ms = duration_ms(since)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--since") from None
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         found = api.list("/v1/usage", period_ms=since_ms, by=by)
         rows = sorted(found, key=itemgetter("cpu_hours"), reverse=True)
     print_rows(

@@ -3,14 +3,13 @@
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
-from pathlib import Path
 from typing import Any, Final
 
 import click
 import msgspec
 
 from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors
 from trimast.cli.output import format_duration, json_option, pluralize
 from trimast.model.status import (
@@ -32,9 +31,7 @@ RESPONSE_TIMEOUT_S: Final = 5.0
 @click.argument("job", required=False, metavar="")
 @masters_options
 @json_option
-def status(
-    job: str | None, master: str | None, directory: Path | None, timeout_s: float, as_json: bool
-) -> int:
+def status(job: str | None, target: Target, as_json: bool) -> int:
     """Show the health of the cluster, and the command that fixes each problem.
 
     This works without a leader. The exit code is 0 if the cluster is healthy, 1 if it has a
@@ -42,7 +39,7 @@ def status(
     """
     if job is not None:
         raise click.UsageError(f"this shows the cluster; did you mean `trimast job show {job}`?")
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     try:
         diagnosis = examine(masters)
     except Failed as error:

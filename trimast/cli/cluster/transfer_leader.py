@@ -1,10 +1,8 @@
 """`trimast transfer-leader`: moves leadership to another master."""
 
-from pathlib import Path
-
 import click
 
-from trimast.cli.connection import masters_options, open_api
+from trimast.cli.connection import Target, masters_options, open_api
 
 
 @click.command("transfer-leader")
@@ -15,8 +13,8 @@ from trimast.cli.connection import masters_options, open_api
     metavar="ID",
     help="Id of the next leader.  [default: the most up-to-date master]",
 )
-def transfer_leader(master: str | None, directory: Path | None, timeout_s: float, to: str) -> None:
+def transfer_leader(target: Target, to: str) -> None:
     """Transfer leadership to another master and wait for it. No request is lost."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         leader = api.write("POST", "/v1/leader/transfer", {"to": to})
     click.echo(f"{leader['id']} is the leader", err=True)

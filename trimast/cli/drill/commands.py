@@ -9,14 +9,14 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from statistics import median
 from typing import Any, Final
 
 import click
 
-from trimast.cli.connection import CommandT, Masters, masters_options, resolve_masters
+from trimast.cli.connection import CommandT, Masters, Target, masters_options, resolve_masters
 from trimast.cli.drill.canary import START_TIMEOUT_S, Canary, Damage
 from trimast.cli.drill.faults import AgentFault, Fault, LeaderFault, Recovery
 from trimast.cli.errors import Failed, InvalidUsage, SignalReceived, run_async
@@ -31,9 +31,7 @@ ROUND_MAX_S: Final = RECOVERY_MAX_S + 2 * round(START_TIMEOUT_S)
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    master: str | None
-    directory: Path | None
-    timeout_s: float
+    target: Target
     yes: bool
     as_json: bool
     times: int = 1
@@ -51,10 +49,9 @@ class Round:
 _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
-def _drill_options(command: CommandT) -> CommandT:
+def _drill_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    command = masters_options(json_option(command))
     for option in (
-        json_option,
-        masters_options,
         click.option(
             "--temporary", is_flag=True, help="Drill a new local cluster, and delete it afterwards."
         ),
@@ -158,11 +155,11 @@ def kill_leader(**given: Any) -> None:
     is one round of `trimast drill kill-leader`.
     """
     options = Options(**given)
-    directory = resolve_masters(options.master, options.directory, options.timeout_s).directory
+    directory = resolve_masters(options.target).directory
     if directory is None:
         _run(options, LeaderFault)
     else:
-        kill_local_leader(directory, options.timeout_s, as_json=options.as_json)
+        kill_local_leader(directory, options.target.timeout_s, as_json=options.as_json)
 
 
 def _run(options: Options, new_fault: Callable[[Masters], Fault]) -> None:
@@ -197,15 +194,15 @@ def _run(options: Options, new_fault: Callable[[Masters], Fault]) -> None:
 @contextmanager
 def _choose_cluster(options: Options) -> Iterator[Masters]:
     if not options.temporary:
-        yield resolve_masters(options.master, options.directory, options.timeout_s, waits=True)
+        yield resolve_masters(options.target, waits=True)
         return
-    if options.master or options.directory:
+    if options.target.master or options.target.directory:
         raise InvalidUsage("--temporary cannot be combined with --master or --dir")
     directory = Path(tempfile.mkdtemp(prefix="trimast-drill-"))
     try:
         run_async(lambda: bring_up(directory, agents=3, resources=TEMPORARY_CLUSTER_RESOURCES))
         try:
-            yield resolve_masters(None, directory, options.timeout_s, waits=True)
+            yield resolve_masters(replace(options.target, directory=directory), waits=True)
         finally:
             bring_down(directory)
     finally:

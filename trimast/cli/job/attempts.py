@@ -1,13 +1,12 @@
 """`trimast job attempts`: lists the finished attempts of a job."""
 
 import json
-from pathlib import Path
 from typing import Final
 
 import click
 
 from trimast.cli.completion import complete_job
-from trimast.cli.connection import masters_options, open_jobs
+from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.job.commands import parse_instance
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.jobs.report import format_time
@@ -19,14 +18,12 @@ COLUMNS: Final = ("task", "decides", "reason", "exit", "agent", "took", "cpu", "
 @click.argument("name", shell_complete=complete_job)
 @json_option
 @masters_options
-def attempts(
-    name: str, as_json: bool, master: str | None, directory: Path | None, timeout_s: float
-) -> None:
+def attempts(name: str, as_json: bool, target: Target) -> None:
     """List where and how long each attempt ran, what it used, and why it ended.
 
     NAME.3 selects one instance. The attempt that decides an instance is its result.
     """
-    with open_jobs(master, directory, timeout_s) as client:
+    with open_jobs(target) as client:
         found = client.attempts(*parse_instance(name))
     if as_json:
         print(json.dumps(found, indent=2))

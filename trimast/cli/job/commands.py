@@ -3,13 +3,12 @@
 import json
 import sys
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 import click
 
 from trimast.cli.completion import complete_job
-from trimast.cli.connection import masters_options, open_jobs, resolve_masters
+from trimast.cli.connection import Target, masters_options, open_jobs, resolve_masters
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.lazy_group import LazyGroup
@@ -59,20 +58,13 @@ def job() -> None:
 @masters_options
 @click.option("--addresses", is_flag=True, help="Print only HOST:PORT of each healthy instance.")
 @json_option
-def show(
-    name: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    addresses: bool,
-    as_json: bool,
-) -> None:
+def show(name: str, target: Target, addresses: bool, as_json: bool) -> None:
     """Show a job's progress, time left, durations, failure groups and active instances.
 
     NAME.3 selects one instance.
     """
     name, number = parse_instance(name)
-    with open_jobs(master, directory, timeout_s) as client:
+    with open_jobs(target) as client:
         shown = client.show(name, number)
         if number is not None and not (shown["instances"] or shown["failures"]):
             shown["instances"] = [client.instance(name, number)]
@@ -93,18 +85,12 @@ def show(
 @names_argument
 @click.option("--rollout", is_flag=True, help="Wait until services are rolled out, not stopped.")
 @masters_options
-def wait(
-    names: tuple[str, ...],
-    rollout: bool,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-) -> None:
+def wait(names: tuple[str, ...], rollout: bool, target: Target) -> None:
     """Wait for jobs to finish, and exit with the first nonzero exit code.
 
     This waits as long as the jobs take: --timeout applies to each request to the masters.
     """
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     with cli_errors(), masters.jobs() as client:
         found = client.states([_require_job(name, "wait") for name in names])
         if rollout and (others := [row["name"] for row in found if not row["is_service"]]):
@@ -122,11 +108,9 @@ def wait(
 @click.argument("count", type=click.IntRange(0))
 @click.option("--wait", "waits", is_flag=True, help="Wait until that many instances are healthy.")
 @masters_options
-def scale(
-    name: str, count: int, waits: bool, master: str | None, directory: Path | None, timeout_s: float
-) -> None:
+def scale(name: str, count: int, waits: bool, target: Target) -> None:
     """Change the number of instances of a service, down to 0."""
-    masters = resolve_masters(master, directory, timeout_s, waits=waits)
+    masters = resolve_masters(target, waits=waits)
     with cli_errors(), masters.jobs() as client:
         result = client.scale(_require_job(name, "scale"), count)
         verb = "is scaled to" if result["is_changed"] else "already has"
@@ -163,9 +147,7 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
     @masters_options
     def command(
         names: tuple[str, ...],
-        master: str | None,
-        directory: Path | None,
-        timeout_s: float,
+        target: Target,
         reason: str = "",
         lost: bool = False,
         like: int | None = None,
@@ -176,7 +158,7 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
             raise InvalidUsage("name the instance to move, as in: trimast job move web.3")
         if action not in ("cancel", "move"):
             names = tuple(_require_job(name, action) for name in names)
-        with open_jobs(master, directory, timeout_s) as client:
+        with open_jobs(target) as client:
             if lost:
                 sys.exit(_retry_lost(client, names))
             details = {} if like is None else {"like": like}

@@ -1,11 +1,9 @@
 """`trimast explain`: explains why a job is waiting, or why a framework gets no offers."""
 
-from pathlib import Path
-
 import click
 
 from trimast.cli.completion import complete_job
-from trimast.cli.connection import masters_options, open_jobs, resolve_masters
+from trimast.cli.connection import Target, masters_options, open_jobs, resolve_masters
 from trimast.cli.errors import cli_errors
 from trimast.model.strings import printable
 from trimast.net.api_client import quote_name
@@ -29,20 +27,18 @@ def explain() -> None:
 @explain.command("job")
 @click.argument("name", shell_complete=complete_job)
 @masters_options
-def explain_job(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+def explain_job(name: str, target: Target) -> None:
     """Explain why instances of a job are waiting."""
-    with open_jobs(master, directory, timeout_s) as client:
+    with open_jobs(target) as client:
         print("\n".join(map(printable, client.explain(name))))
 
 
 @explain.command("framework")
 @click.argument("framework_id")
 @masters_options
-def explain_framework(
-    framework_id: str, master: str | None, directory: Path | None, timeout_s: float
-) -> None:
+def explain_framework(framework_id: str, target: Target) -> None:
     """Explain why a framework gets no offers, or which it will get."""
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     with cli_errors(), masters.api() as api:
         lines = api.get(f"/v1/frameworks/{quote_name(framework_id)}/explanation")["lines"]
     print("\n".join(map(printable, lines)))

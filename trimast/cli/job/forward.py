@@ -4,7 +4,6 @@ import asyncio
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 from random import Random
 from typing import Final
 
@@ -12,7 +11,7 @@ import click
 
 from trimast.auth.local_users import LocalUsers
 from trimast.cli.completion import complete_job
-from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors, run_async
 from trimast.jobs.api import JobApi, has_finished
 from trimast.model.addresses import split_host_port
@@ -38,15 +37,13 @@ _PIECE_BYTES: Final = 64 * 1024
     help="The local port.  [default: any free port]",
 )
 @masters_options
-def forward(
-    name: str, port: int, master: str | None, directory: Path | None, timeout_s: float
-) -> None:
+def forward(name: str, port: int, target: Target) -> None:
     """Forward a port on 127.0.0.1 to a service, until interrupted.
 
     Each connection goes to a healthy instance. Only processes of this Unix user and of root can use
     the port. The agents must be reachable from this machine.
     """
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
 
     async def run() -> None:
         with masters.jobs() as client:

@@ -2,12 +2,11 @@
 
 import time
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from trimast.cli.connection import masters_options, open_jobs
+from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.output import (
     Row,
     completed_option,
@@ -36,16 +35,9 @@ EXPLAINED_MAX: Final = 20
 @completed_option
 @json_option
 @masters_options
-def jobs(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    completed: bool,
-    as_json: bool,
-    **filters: Any,
-) -> None:
+def jobs(target: Target, completed: bool, as_json: bool, **filters: Any) -> None:
     """List the jobs that are waiting or running."""
-    with open_jobs(master, directory, timeout_s) as client:
+    with open_jobs(target) as client:
         found = list(client.api.list("/v1/jobs", completed=completed, **filters))
         if not as_json:
             waiting = [job for job in found if job["state"] == "waiting" and not job["reason"]]

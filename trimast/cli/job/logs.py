@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from trimast.cli.completion import complete_job
-from trimast.cli.connection import masters_options, open_jobs
+from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.job.commands import parse_instance
 from trimast.cli.output import Row, pluralize
@@ -63,9 +63,7 @@ def logs(
     is_stderr: bool,
     out: Path | None,
     is_partial: bool,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
 ) -> None:
     """Print the output of a job, ordered by instance number.
 
@@ -78,7 +76,7 @@ def logs(
     """
     if follow and out is not None:
         raise InvalidUsage("--follow and --out are mutually exclusive")
-    with open_jobs(master, directory, timeout_s, waits=True) as client:
+    with open_jobs(target, waits=True) as client:
         for name, number in map(parse_instance, names):
             if follow:
                 with closing(_Follower(client, number, is_stderr=is_stderr)) as follower:
@@ -339,7 +337,7 @@ def _print_message(text: str) -> None:
 
 @click.command()
 @click.argument("name", shell_complete=complete_job)
-@click.argument("target", metavar="[DIR]", type=click.Path(path_type=Path), required=False)
+@click.argument("destination", metavar="[DIR]", type=click.Path(path_type=Path), required=False)
 @click.option(
     "--file",
     "pattern",
@@ -350,13 +348,7 @@ def _print_message(text: str) -> None:
 @partial_option
 @masters_options
 def fetch(
-    name: str,
-    target: Path | None,
-    pattern: str,
-    is_partial: bool,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    name: str, destination: Path | None, pattern: str, is_partial: bool, target: Target
 ) -> None:
     """Copy the files that the deciding attempts have written to DIR/NUMBER/.
 
@@ -364,17 +356,17 @@ def fetch(
     a service, unfinished instances contribute what their latest attempt has written so far. The
     command fails if DIR/NUMBER/ has other matching files, such as those of an earlier job.
     """
-    with open_jobs(master, directory, timeout_s, waits=True) as client:
+    with open_jobs(target, waits=True) as client:
         found = locate(client, *parse_instance(name))
         undecided = Gaps() if found.job["is_service"] else found.undecided
         if not is_partial:
             _report(found, undecided, is_partial=False)
-        target = target or Path(found.job["name"])
+        destination = destination or Path(found.job["name"])
         try:
-            fetched, gaps = outputs.fetch(found, pattern, target)
-            stale = outputs.find_stale(found, pattern, target, fetched)
+            fetched, gaps = outputs.fetch(found, pattern, destination)
+            stale = outputs.find_stale(found, pattern, destination, fetched)
         except OSError as error:
-            raise Failed(f"{error.filename or target}: {error.strerror}") from None
+            raise Failed(f"{error.filename or destination}: {error.strerror}") from None
         outputs.confirm_job(client, found)
         gaps.merge(undecided)
         _report(found, gaps, is_partial=is_partial)
@@ -382,7 +374,7 @@ def fetch(
     _report_stale(found.job, stale, is_partial=is_partial)
     if not (fetched or is_partial):
         raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")
-    click.echo(f"copied {pluralize(len(fetched), 'file')} to {target}", err=True)
+    click.echo(f"copied {pluralize(len(fetched), 'file')} to {destination}", err=True)
     if pattern == "*" and {path.name for path in fetched} == {"stdout", "stderr"}:
         note = "the sandboxes have only stdout and stderr; files written elsewhere are not copied"
         click.echo(f"note: {note}", err=True)

@@ -10,7 +10,7 @@ from typing import Any, BinaryIO, Final
 
 import click
 
-from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_signals
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
@@ -94,9 +94,7 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
 @masters_options
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- CMD ...")
 def submit(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
     each_line: BinaryIO | None,
     waits: bool,
     command: tuple[str, ...],
@@ -119,7 +117,7 @@ def submit(
         fields["items"] = _read_lines(each_line)
     if waits and "cron" in fields:
         raise InvalidUsage("a cron job never finishes: submit it without --wait")
-    masters = resolve_masters(master, directory, timeout_s, waits=waits)
+    masters = resolve_masters(target, waits=waits)
     if not is_job_file:
         fields = _prepare_script(fields, is_local=masters.is_local)
         if each_line is not None and not mentions_item(fields):
@@ -234,9 +232,7 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
 @click.option("--json", "as_json", is_flag=True, help="Print the result of the job as JSON.")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- CMD ...")
 def run(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
     has_terminal: bool,
     ignores_stdin: bool,
     as_json: bool,
@@ -253,7 +249,7 @@ def run(
     code. The usual options of srun and docker run, such as --mem, --time and -it, are accepted too.
     """
     fields = build_job_fields(command, options)
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     fields = _prepare_script(fields, is_local=masters.is_local)
     _note_sandboxed_output(fields, is_local=masters.is_local)
     task_input = _connect_input(fields, has_terminal=has_terminal, ignores_stdin=ignores_stdin)

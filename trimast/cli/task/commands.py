@@ -4,13 +4,12 @@ import sys
 import time
 from collections import deque
 from io import BytesIO
-from pathlib import Path
 from typing import Final
 
 import click
 
 from trimast.cli.completion import complete_task
-from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import Row
@@ -68,9 +67,7 @@ task.add_command(attach)
 )
 def logs(
     task_id: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
     framework_id: str,
     is_stderr: bool,
     follow: bool,
@@ -81,7 +78,7 @@ def logs(
     With --follow, wait for a job instance that has not started yet. What the agent no longer has
     is read from the job's result store.
     """
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     name = "stderr" if is_stderr else "stdout"
     begun: list[tuple[str, TaskOutput]] = []
     missed: list[int] = []
@@ -143,16 +140,9 @@ def logs(
     metavar="SECONDS",
     help="Time from SIGTERM to SIGKILL.  [default: the task's own]",
 )
-def kill(
-    task_id: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    framework_id: str,
-    grace_s: float | None,
-) -> None:
+def kill(task_id: str, target: Target, framework_id: str, grace_s: float | None) -> None:
     """Kill a task, without waiting for it to exit."""
-    masters = resolve_masters(master, directory, timeout_s)
+    masters = resolve_masters(target)
     row = _find_active_task(masters, task_id, framework_id)
     grace_ms = None if grace_s is None else round(grace_s * 1000)
     body = {"grace_ms": grace_ms}
@@ -175,22 +165,18 @@ def _path(row: Row) -> str:
 @click.argument("task_id", shell_complete=complete_task)
 @masters_options
 @framework_option
-def pause(
-    task_id: str, master: str | None, directory: Path | None, timeout_s: float, framework_id: str
-) -> None:
+def pause(task_id: str, target: Target, framework_id: str) -> None:
     """Pause a running task. It keeps its resources until it is resumed or killed."""
-    _pause(resolve_masters(master, directory, timeout_s), task_id, framework_id, paused=True)
+    _pause(resolve_masters(target), task_id, framework_id, paused=True)
 
 
 @task.command("resume")
 @click.argument("task_id", shell_complete=complete_task)
 @masters_options
 @framework_option
-def resume(
-    task_id: str, master: str | None, directory: Path | None, timeout_s: float, framework_id: str
-) -> None:
+def resume(task_id: str, target: Target, framework_id: str) -> None:
     """Resume a paused task."""
-    _pause(resolve_masters(master, directory, timeout_s), task_id, framework_id, paused=False)
+    _pause(resolve_masters(target), task_id, framework_id, paused=False)
 
 
 def _pause(masters: Masters, task_id: str, framework_id: str, *, paused: bool) -> None:

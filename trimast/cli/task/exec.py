@@ -10,7 +10,6 @@ import sys
 import termios
 import tty
 from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -18,7 +17,7 @@ import aiohttp
 import click
 
 from trimast.cli.completion import complete_task
-from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.cli.task.lookup import framework_option, locate_task
 from trimast.jobs.description import check_description
@@ -38,9 +37,7 @@ CONNECT_TIMEOUT_S: Final = 10.0
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- CMD ...")
 def execute(
     task_id: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
     framework_id: str,
     has_stdin: bool,
     has_terminal: bool,
@@ -55,7 +52,7 @@ def execute(
     """
     with cli_errors():
         check_description({"command": command})
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     row, agent = locate_task(masters, task_id, framework_id)
     path = f"/exec/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     try:
@@ -128,15 +125,13 @@ async def _detail(response: aiohttp.ClientResponse) -> str:
 @click.argument("task_id", shell_complete=complete_task)
 @masters_options
 @framework_option
-def attach(
-    task_id: str, master: str | None, directory: Path | None, timeout_s: float, framework_id: str
-) -> None:
+def attach(task_id: str, target: Target, framework_id: str) -> None:
     """Connect to the terminal of a running task. Ctrl-P Ctrl-Q detaches.
 
     The task must have been started with a terminal (`tty_info`). For other tasks, use `trimast task
     logs`, or open a shell with `trimast task exec --tty`.
     """
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
+    masters = resolve_masters(target, waits=True)
     row, agent = locate_task(masters, task_id, framework_id)
     path = f"/attach/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     run_async(lambda: use_terminal(agent, path))

@@ -11,7 +11,7 @@ from typing import Any, BinaryIO, Final
 
 import click
 
-from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.cli.task.agent_http import open_from_agent
@@ -38,7 +38,7 @@ OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
 @json_option
 @click.option(
     "--download",
-    "target",
+    "destination",
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
     metavar="FILE",
     help="Download the file at PATH to this file; - is stdout.",
@@ -46,20 +46,18 @@ OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
 def files(
     task_id: str,
     path: str,
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
+    target: Target,
     framework_id: str,
     as_json: bool,
-    target: Path | None,
+    destination: Path | None,
 ) -> None:
     """List a directory of a task's sandbox, or download a file.
 
     PATH is relative to the sandbox; default: the sandbox itself. If the agent no longer has the
     sandbox, this reads the job's result store, which has only the results.
     """
-    masters = resolve_masters(master, directory, timeout_s, waits=True)
-    download = None if target is None else _Download(target)
+    masters = resolve_masters(target, waits=True)
+    download = None if destination is None else _Download(destination)
 
     def from_agent() -> None:
         row, agent = locate_task(masters, task_id, framework_id)
@@ -119,11 +117,11 @@ def _row(entry: dict[str, Any], as_json: bool) -> Row:
 
 
 class _Download:
-    """The target of a download, which a second source may replace unless it was printed."""
+    """The destination of a download, which a second source may replace unless it was printed."""
 
-    def __init__(self, target: Path) -> None:
-        self._target = target
-        self._is_stdout = str(target) == "-"
+    def __init__(self, destination: Path) -> None:
+        self._destination = destination
+        self._is_stdout = str(destination) == "-"
         self._written = 0
 
     def write(self, chunks: Iterable[bytes], size: int) -> None:
@@ -137,26 +135,26 @@ class _Download:
                     self._written += out.write(chunk)
                 if self._written != size:
                     raise Failed(
-                        f"{self._target}: only {self._written} of {size} bytes received; the file "
-                        "was truncated meanwhile"
+                        f"{self._destination}: only {self._written} of {size} bytes received; "
+                        "the file was truncated meanwhile"
                     )
         except OSError as error:
-            raise Failed(f"{self._target}: {error.strerror or error}") from error
+            raise Failed(f"{self._destination}: {error.strerror or error}") from error
 
     @contextmanager
     def _open(self) -> Iterator[BinaryIO]:
-        """Open the target. A regular file is replaced only by a complete download."""
+        """Open the destination. A regular file is replaced only by a complete download."""
         if self._is_stdout:
             yield sys.stdout.buffer
-        elif self._target.exists() and not self._target.is_file():
-            with self._target.open("wb") as out:
+        elif self._destination.exists() and not self._destination.is_file():
+            with self._destination.open("wb") as out:
                 yield out
         else:
-            target = self._target.resolve()
-            draft = target.with_name(f".trimast-{os.getpid()}")
+            destination = self._destination.resolve()
+            draft = destination.with_name(f".trimast-{os.getpid()}")
             try:
                 with draft.open("wb") as out:
                     yield out
-                draft.replace(target)
+                draft.replace(destination)
             finally:
                 draft.unlink(missing_ok=True)

@@ -1,11 +1,10 @@
 """`trimast tasks`: lists tasks."""
 
-from pathlib import Path
 from typing import Any
 
 import click
 
-from trimast.cli.connection import masters_options, open_api
+from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.output import Row, completed_option, format_empty_listing, json_option, print_rows
 
 COLUMNS = (
@@ -38,16 +37,9 @@ TABLE_COLUMNS = (*COLUMNS[:6], "gpus", *COLUMNS[6:8])
 @click.option("--label", multiple=True, metavar="KEY[=VALUE]", help="Only tasks with this label.")
 @completed_option
 @json_option
-def tasks(
-    master: str | None,
-    directory: Path | None,
-    timeout_s: float,
-    completed: bool,
-    as_json: bool,
-    **filters: Any,
-) -> None:
+def tasks(target: Target, completed: bool, as_json: bool, **filters: Any) -> None:
     """List tasks. A terminal --state implies --completed."""
-    with open_api(master, directory, timeout_s) as api:
+    with open_api(target) as api:
         rows = list(api.list("/v1/tasks", completed=completed, **filters))
     columns = COLUMNS if as_json else TABLE_COLUMNS
     if not as_json:
