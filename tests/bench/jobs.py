@@ -102,8 +102,34 @@ def summary_of(rounds: list[Round]) -> dict[str, Any]:
     }
 
 
-def _on_agents(cpu_ms: dict[str, float]) -> float:
-    return cpu_ms["agents"] + cpu_ms["launchers"]
+def compare(other: str, count: int, rounds: int, *, as_json: bool) -> None:
+    """Print the ratios of this build to another one.
+
+    The speed of a machine drifts by more than the builds differ. So each round measures both
+    builds, and they take turns at being first.
+    """
+    size = ("--count", str(count), "--rounds", "1")
+    pairs = []
+    with checkouts(other) as builds:
+        order = [0, 1]
+        for _ in range(rounds):
+            figures = {index: figures_in(builds[index], __spec__.name, *size) for index in order}
+            pairs.append((figures[0], figures[1]))
+            order.reverse()
+    ratios = {
+        name: Median(current[name] / baseline[name] for current, baseline in pairs)
+        for name in ("tasks_per_s", "cpu_ms_per_task")
+    }
+    for kind in ("leader", "followers", "agents", "launchers", "tasks"):
+        ratios[f"cpu_ms_of_{kind}"] = Median(
+            current["cpu_ms_by_process"][kind] / baseline["cpu_ms_by_process"][kind]
+            for current, baseline in pairs
+        )
+    if as_json:
+        print(json.dumps(ratios))
+        return
+    for name, ratio in ratios.items():
+        print(f"{name}: {ratio:.2f} x {other}")
 
 
 def main() -> None:
@@ -115,24 +141,18 @@ def main() -> None:
     parser.add_argument("--against", metavar="BUILD", help=AGAINST)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory(prefix="trimast-bench-") as directory,
-        checkouts(options.against) as [_, *others],
-    ):
+    if options.against:
+        compare(options.against, options.count, options.rounds, as_json=options.json)
+        return
+    with tempfile.TemporaryDirectory(prefix="trimast-bench-") as directory:
         found = summary_of(asyncio.run(bench(Path(directory), options.count, options.rounds)))
-        for other in others:
-            size = ("--count", str(options.count), "--rounds", str(options.rounds))
-            figures = figures_in(other, __spec__.name, *size)
-            found["other_per_s"] = figures["tasks_per_s"]
-            found["other_cpu_ms_per_task"] = figures["cpu_ms_per_task"]
-            found["other_cpu_ms_by_process"] = figures["cpu_ms_by_process"]
     if options.json:
         print(json.dumps(found))
         return
     print(f"array of {options.count} x {' '.join(COMMAND)}, 3 masters, 2 agents")
     print(f"  tasks per second: {found['tasks_per_s']:.0f}")
     peers = {"xargs -P2": "xargs_per_s", "HyperQueue": "hyperqueue_per_s"}
-    for name, peer in {**peers, str(options.against): "other_per_s"}.items():
+    for name, peer in peers.items():
         if found.get(peer):
             ratio = found["tasks_per_s"] / found[peer]
             print(f"  {ratio:.2f} x {name}, which runs {found[peer]:.0f}")
@@ -140,12 +160,6 @@ def main() -> None:
     print(f"  ms of CPU per task: {found['cpu_ms_per_task']:.2f}; {by_process}")
     if found["hyperqueue_per_s"]:
         print(f"    HyperQueue: {found['hyperqueue_cpu_ms_per_task']:.2f} ms")
-    if options.against:
-        ratio = _on_agents(found["cpu_ms_by_process"]) / _on_agents(
-            found["other_cpu_ms_by_process"]
-        )
-        print(f"    {options.against}: {found['other_cpu_ms_per_task']:.2f} ms")
-        print(f"    agents and launchers: {ratio:.2f} x")
 
 
 if __name__ == "__main__":
