@@ -196,8 +196,8 @@ def _choose_cluster(options: Options) -> Iterator[Masters]:
     if not options.temporary:
         yield resolve_masters(options.target, waits=True)
         return
-    if options.target.master or options.target.directory:
-        raise InvalidUsage("--temporary cannot be combined with --master or --dir")
+    if options.target.cluster or options.target.master or options.target.directory:
+        raise InvalidUsage("--temporary cannot be combined with --cluster, --master or --dir")
     directory = Path(tempfile.mkdtemp(prefix="trimast-drill-"))
     try:
         run_async(lambda: bring_up(directory, agents=3, resources=TEMPORARY_CLUSTER_RESOURCES))
