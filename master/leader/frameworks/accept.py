@@ -188,8 +188,8 @@ def _validate_offers(
     offers = [
         state.ledger.open_offers[offer_id].offer for offer_id in offer_ids if is_open[offer_id]
     ]
-    agents = {offer.agent_id for offer in offers}
-    roles = {offer.role for offer in offers}
+    agents = sorted({offer.agent_id for offer in offers})
+    roles = sorted({offer.role for offer in offers})
     named = next(iter(agents), None) or _agent_named(event)
     closed = [offer_id for offer_id in offer_ids if not is_open[offer_id]]
     if closed and (invalid := _find_invalid_offer(state, stream, closed, named)) is not None:
