@@ -83,7 +83,7 @@ class Leader:
             case ev.OperationAcknowledged():
                 return on_operation_acknowledged(state, event, now_ms)
             case ev.OperationStatesRequested():
-                return on_operation_states_requested(state, event)
+                return on_operation_states_requested(state, event, now_ms)
             case ev.StateCheckRequested():
                 return on_state_check_requested(state, event, now_ms)
             case ev.TeardownRequested():

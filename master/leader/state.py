@@ -30,20 +30,6 @@ OperationKey = tuple[FrameworkId, OperationId]
 
 
 @dataclass(slots=True)
-class OperationDelivery:
-    """The unacknowledged result of an operation.
-
-    Attributes:
-        retry_at_ms: The time of the next attempt.
-        attempts: The number of times it was sent.
-    """
-
-    uuid: bytes
-    retry_at_ms: int
-    attempts: int = 1
-
-
-@dataclass(slots=True)
 class Accept:
     """An ACCEPT whose steps are being executed.
 
@@ -112,8 +98,8 @@ class LeaderState:
     accepts: dict[int, Accept] = field(default_factory=dict)
     paused_accepts: deque[int] = field(default_factory=deque)
     accepted: dict[TaskKey, bool] = field(default_factory=dict)
-    deliveries: Deliveries = field(default_factory=Deliveries)
-    operation_deliveries: dict[OperationKey, OperationDelivery] = field(default_factory=dict)
+    deliveries: Deliveries[TaskKey] = field(default_factory=Deliveries)
+    operation_deliveries: Deliveries[OperationKey] = field(default_factory=Deliveries)
     postponed: dict[Command, None] = field(default_factory=dict)
     retiring: dict[FrameworkId, deque[TaskId]] = field(default_factory=dict)
     removing: dict[AgentId, deque[TaskKey]] = field(default_factory=dict)

@@ -2,33 +2,35 @@
 
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import NamedTuple
+from typing import Final, Generic, NamedTuple, TypeVar
 
-from trimast.model.ids import TaskKey
+RETRIES_PER_BATCH: Final = 200
+
+_Key = TypeVar("_Key")
 
 
-class Delivery(NamedTuple):
-    """A status update that awaits acknowledgement.
+class Delivery(NamedTuple, Generic[_Key]):
+    """The status update of a task or an operation that awaits acknowledgement.
 
     Attributes:
         attempts: The number of times that it was sent.
         retry_at_ms: The time of the next attempt.
     """
 
-    key: TaskKey
+    key: _Key
     uuid: bytes
     attempts: int
     retry_at_ms: int
 
 
 @dataclass(slots=True)
-class Deliveries:
+class Deliveries(Generic[_Key]):
     """The unacknowledged updates, in one queue per attempt count.
 
     All updates in a queue have the same delay, so the first one is always due first.
     """
 
-    _queues: dict[int, dict[bytes, Delivery]] = field(default_factory=dict)
+    _queues: dict[int, dict[bytes, Delivery[_Key]]] = field(default_factory=dict)
 
     def __contains__(self, uuid: bytes) -> bool:
         return any(uuid in queue for queue in self._queues.values())
@@ -36,7 +38,7 @@ class Deliveries:
     def __len__(self) -> int:
         return sum(len(queue) for queue in self._queues.values())
 
-    def add(self, delivery: Delivery) -> None:
+    def add(self, delivery: Delivery[_Key]) -> None:
         self.remove(delivery.uuid)
         self._queues.setdefault(delivery.attempts, {})[delivery.uuid] = delivery
 
@@ -47,9 +49,9 @@ class Deliveries:
                     del self._queues[attempts]
                 return
 
-    def take_due(self, now_ms: int, limit: int) -> list[Delivery]:
+    def take_due(self, now_ms: int, limit: int) -> list[Delivery[_Key]]:
         """Remove and return up to `limit` deliveries that are due."""
-        due: list[Delivery] = []
+        due: list[Delivery[_Key]] = []
         for queue in self._queues.values():
             for delivery in islice(queue.values(), limit - len(due)):
                 if delivery.retry_at_ms > now_ms:

@@ -1,14 +1,19 @@
 """Sends operation results to frameworks, and retries until they are acknowledged."""
 
+from functools import partial
+
 from trimast.master.leader.effects import LeaderEffect, SendOperationUpdate, propose
 from trimast.master.leader.events import OperationAcknowledged
+from trimast.master.leader.frameworks.deliveries import RETRIES_PER_BATCH, Delivery
+from trimast.master.leader.frameworks.paced_responses import respond_in_batches
 from trimast.master.leader.periodic import PeriodicTask
-from trimast.master.leader.state import LeaderState, OperationDelivery
+from trimast.master.leader.presence import FrameworkStream
+from trimast.master.leader.state import LeaderState
 from trimast.master.leader.steps import InvalidOperation
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import OperationRecord
 from trimast.master.registry.reservations import AcknowledgeOperation
-from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.ids import AgentId, FrameworkId, OperationId
 from trimast.model.operation import Operation, OperationState, OperationUpdate
 from trimast.model.refusal import RefusalReason, Refused
 
@@ -23,40 +28,48 @@ def send_operation_update(
         return []
     retry_at_ms = now_ms + state.settings.report_retry_first_ms
     key = (record.framework_id, operation_id)
-    state.operation_deliveries[key] = OperationDelivery(record.uuid, retry_at_ms)
+    state.operation_deliveries.add(Delivery(key, record.uuid, 1, retry_at_ms))
     return [SendOperationUpdate(stream.stream_id, finished_update(record))]
 
 
 def send_operation_updates(
-    state: LeaderState, framework_id: FrameworkId, now_ms: int
+    state: LeaderState, stream: FrameworkStream, now_ms: int
 ) -> list[LeaderEffect]:
     """Send all unacknowledged results to a framework that has just subscribed."""
-    return [
-        effect
-        for record in state.registry.operations_of(framework_id)
-        for effect in send_operation_update(state, record, now_ms)
-    ]
+    operation_ids = tuple(state.registry.operations.get(stream.framework_id, ()))
+    send = partial(_send_if_unacknowledged, state, stream.framework_id)
+    return respond_in_batches(stream, operation_ids, send, now_ms)
+
+
+def _send_if_unacknowledged(
+    state: LeaderState, framework_id: FrameworkId, operation_id: OperationId, now_ms: int
+) -> list[LeaderEffect]:
+    record = state.registry.operation(framework_id, operation_id)
+    if record is None:
+        return []
+    return send_operation_update(state, record, now_ms)
 
 
 def repeat_operation_updates(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    overdue = [
-        (key, delivery)
-        for key, delivery in state.operation_deliveries.items()
-        if delivery.retry_at_ms <= now_ms
-    ]
+    """Resend overdue results with exponential backoff."""
     effects: list[LeaderEffect] = []
-    for key, delivery in overdue:
-        record = state.registry.operation(*key)
-        stream = state.frameworks.stream_of.get(key[0])
+    due = state.operation_deliveries.take_due(now_ms, RETRIES_PER_BATCH)
+    for delivery in due:
+        framework_id, operation_id = delivery.key
+        record = state.registry.operation(framework_id, operation_id)
+        stream = state.frameworks.stream_of.get(framework_id)
         if record is None or record.uuid != delivery.uuid or stream is None:
-            del state.operation_deliveries[key]
             continue
         wait_ms = state.settings.report_retry_first_ms << min(delivery.attempts, 30)
-        delivery.retry_at_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
-        delivery.attempts += 1
+        retry_at_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
+        state.operation_deliveries.add(
+            delivery._replace(attempts=delivery.attempts + 1, retry_at_ms=retry_at_ms)
+        )
         update = finished_update(record)
         effects.append(SendOperationUpdate(stream.stream_id, update, is_repeat=True))
-    state.reschedule(PeriodicTask.REPEAT_OPERATION_UPDATES, now_ms, is_more=False)
+    state.reschedule(
+        PeriodicTask.REPEAT_OPERATION_UPDATES, now_ms, is_more=len(due) == RETRIES_PER_BATCH
+    )
     return effects
 
 
@@ -99,7 +112,7 @@ def on_operation_acknowledgement_decided(
     """Stop resending the result, unless an overloaded log refused the acknowledgement."""
     is_refused = isinstance(outcome, Refused) and outcome.reason is RefusalReason.OVERLOADED
     if not is_refused:
-        state.operation_deliveries.pop((command.framework_id, command.operation_id), None)
+        state.operation_deliveries.remove(command.uuid)
     return []
 
 

@@ -149,20 +149,26 @@ def _state_of_unknown(state: LeaderState, agent_id: AgentId | None) -> tuple[Tas
 
 
 def on_operation_states_requested(
-    state: LeaderState, event: OperationStatesRequested
+    state: LeaderState, event: OperationStatesRequested, now_ms: int
 ) -> list[LeaderEffect]:
     stream = state.frameworks.subscribed(event.stream_id)
     if stream is None:
         return []
     framework_id = stream.framework_id
-    if not event.operations:
-        updates = [
-            _latest_operation_update(record)
-            for record in state.registry.operations_of(framework_id)
-        ]
-    else:
-        updates = [_reconcile(state, framework_id, *asked) for asked in event.operations]
-    return [SendOperationUpdate(stream.stream_id, update) for update in updates]
+
+    def report_if_known(operation_id: OperationId, _now_ms: int) -> list[LeaderEffect]:
+        record = state.registry.operation(framework_id, operation_id)
+        if record is None:
+            return []  # It was acknowledged between two batches.
+        return [SendOperationUpdate(stream.stream_id, _latest_operation_update(record))]
+
+    def report(query: tuple[OperationId, AgentId | None], _now_ms: int) -> list[LeaderEffect]:
+        return [SendOperationUpdate(stream.stream_id, _reconcile(state, framework_id, *query))]
+
+    if event.operations:
+        return respond_in_batches(stream, event.operations, report, now_ms)
+    operation_ids = tuple(state.registry.operations.get(framework_id, ()))
+    return respond_in_batches(stream, operation_ids, report_if_known, now_ms)
 
 
 def _latest_operation_update(record: OperationRecord) -> OperationUpdate:

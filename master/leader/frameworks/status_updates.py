@@ -1,12 +1,11 @@
 """Delivers status updates to frameworks and retries them until they are acknowledged."""
 
 from functools import partial
-from typing import Final
 
 from msgspec.structs import replace
 
 from trimast.master.leader.effects import LeaderEffect, SendUpdate
-from trimast.master.leader.frameworks.deliveries import Delivery
+from trimast.master.leader.frameworks.deliveries import RETRIES_PER_BATCH, Delivery
 from trimast.master.leader.frameworks.paced_responses import respond_in_batches
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import FrameworkStream
@@ -15,8 +14,6 @@ from trimast.master.registry.records import unreachable_since_ms
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
-
-RETRIES_PER_BATCH: Final = 200
 
 
 def deliver(state: LeaderState, update: StatusUpdate, now_ms: int) -> list[LeaderEffect]:
@@ -72,7 +69,7 @@ def retry_deliveries(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
-def _waiting_report(state: LeaderState, delivery: Delivery) -> StatusUpdate | None:
+def _waiting_report(state: LeaderState, delivery: Delivery[TaskKey]) -> StatusUpdate | None:
     task = state.registry.tasks.get(delivery.key)
     if task is None:
         return None

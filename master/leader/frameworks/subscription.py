@@ -127,7 +127,7 @@ def on_framework_admitted(
         SendHeartbeat(stream.stream_id),
     ]
     effects += deliver_all(state, stream, now_ms)
-    return effects + send_operation_updates(state, framework_id, now_ms)
+    return effects + send_operation_updates(state, stream, now_ms)
 
 
 def on_framework_disconnected(

@@ -6,12 +6,12 @@ from trimast.model.ids import FrameworkId, TaskId, TaskKey
 KEY = TaskKey(FrameworkId("f1"), TaskId("t1"))
 
 
-def a_delivery(uuid: bytes, retry_at_ms: int, attempts: int = 1) -> Delivery:
+def a_delivery(uuid: bytes, retry_at_ms: int, attempts: int = 1) -> Delivery[TaskKey]:
     return Delivery(KEY, uuid, attempts, retry_at_ms)
 
 
 def test_due_deliveries_are_returned_once() -> None:
-    deliveries = Deliveries()
+    deliveries = Deliveries[TaskKey]()
     late, early = a_delivery(b"late", 90, attempts=2), a_delivery(b"early", 10)
     deliveries.add(late)
     deliveries.add(early)
@@ -23,7 +23,7 @@ def test_due_deliveries_are_returned_once() -> None:
 
 
 def test_an_acknowledged_delivery_is_not_due_any_more() -> None:
-    deliveries = Deliveries()
+    deliveries = Deliveries[TaskKey]()
     deliveries.add(a_delivery(b"one", 10))
     assert b"one" in deliveries
     deliveries.remove(b"one")
@@ -33,7 +33,7 @@ def test_an_acknowledged_delivery_is_not_due_any_more() -> None:
 
 
 def test_a_repeated_delivery_is_stored_once() -> None:
-    deliveries = Deliveries()
+    deliveries = Deliveries[TaskKey]()
     deliveries.add(a_delivery(b"one", 10))
     deliveries.add(a_delivery(b"one", 30, attempts=2))
     assert len(deliveries) == 1

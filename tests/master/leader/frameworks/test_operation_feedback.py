@@ -1,8 +1,10 @@
 """Results of operations are repeated until acknowledged."""
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
+from msgspec import structs
 
 from tests.harness.leader.led_cluster import AGENT, FRAMEWORK, SETTINGS, STREAM
 from tests.harness.leader.operations import (
@@ -15,10 +17,12 @@ from tests.harness.leader.operations import (
     told,
 )
 from trimast.framework.operations import reserve, tracked
+from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.events import (
     FrameworkDisconnected,
     OffersAccepted,
     OperationAcknowledged,
+    OperationStatesRequested,
 )
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.steps import InvalidOperation
@@ -130,3 +134,26 @@ def test_a_new_instance_learns_of_operations_that_were_dropped() -> None:
     updates = {update.operation_id: update for update in told(cluster.release_log())}
     assert updates[OPERATION].state is OperationState.FINISHED
     assert updates[OperationId("op-2")].message == "Framework failed over"
+
+
+def test_many_unacknowledged_results_are_sent_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, _ = reserved()
+    [record] = cluster.registry.operations_of(FRAMEWORK)
+    for number in range(999):
+        operation = tracked(RESERVE, f"other-{number}")
+        cluster.registry.add_operation(structs.replace(record, operation=operation))
+    cluster.registry.changes.commit()
+    cluster.elect("m2")
+    batch_sizes = []
+    handle = type(cluster.leader).handle
+
+    def handle_and_count(*arguments: Any) -> list[LeaderEffect]:
+        effects = handle(*arguments)
+        batch_sizes.append(len(told(effects)))
+        return effects
+
+    monkeypatch.setattr(type(cluster.leader), "handle", handle_and_count)
+    assert len(told(cluster.framework_subscribes(info=DATABASE))) == 1_000
+    assert len(told(cluster.feed(OperationStatesRequested(STREAM, ())))) == 1_000
+    assert len(told(cluster.wait(2 * SETTINGS.report_retry_first_ms))) == 1_000
+    assert max(batch_sizes) <= 200
