@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from trimast.master.leader.jobs.queue import QueuePolicy
+from trimast.model.backoff import exponential_delay_ms
 
 MS_PER_AGENT: Final = 5
 """Pings are at least this far apart, and deadlines grow by this much with each agent."""
@@ -63,6 +64,12 @@ class LeaderSettings:
     def pong_timeout_ms(self, agents: int) -> int:
         """Return how long a ping may stay unanswered before the leader closes the link."""
         return min(self.agent_timeout_ms, max(PONG_TIMEOUT_MS, self.agent_ping_ms) + 2 * agents)
+
+    def report_retry_ms(self, attempt: int) -> int:
+        """Return the delay before an unacknowledged update is resent. The first attempt is 0."""
+        return exponential_delay_ms(
+            attempt, first_ms=self.report_retry_first_ms, max_ms=self.report_retry_max_ms
+        )
 
     @property
     def tick_ms(self) -> int:

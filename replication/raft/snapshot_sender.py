@@ -11,6 +11,7 @@ from typing import Final
 
 import structlog
 
+from trimast.model.backoff import exponential_delay_ms
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.storage.snapshot_file import SnapshotInfo
 from trimast.replication.storage.snapshot_store import SnapshotStore
@@ -20,8 +21,8 @@ from trimast.replication.transport.outbox import Outbox
 log = structlog.get_logger(__name__)
 
 _WINDOW_PARTS: Final = 8
-_RETRY_MIN_S: Final = 1.0
-_RETRY_MAX_S: Final = 60.0
+_RETRY_MIN_MS: Final = 1_000
+_RETRY_MAX_MS: Final = 60_000
 _QUIET_MAX_S: Final = 2.0
 
 
@@ -33,7 +34,7 @@ class _Transfer:
         sent_bytes, written_bytes: How much was sent, and how much the receiver has written.
         counts_from: The first sequence whose response may set the offset to resume from.
         contact_s: When the receiver was last probed or last responded.
-        not_before_s, retry_s: When to send again after a failure, and the next backoff delay.
+        not_before_s, failures: When to send again after a failure, and how many there have been.
     """
 
     snapshot: SnapshotInfo
@@ -43,7 +44,7 @@ class _Transfer:
     sent_bytes: int = 0
     written_bytes: int = 0
     not_before_s: float = float("-inf")
-    retry_s: float = _RETRY_MIN_S
+    failures: int = 0
 
 
 class SnapshotSender:
@@ -149,5 +150,8 @@ class SnapshotSender:
             return b""
 
     def _back_off(self, transfer: _Transfer) -> None:
-        transfer.not_before_s = self._now_s() + transfer.retry_s
-        transfer.retry_s = min(2 * transfer.retry_s, _RETRY_MAX_S)
+        delay_ms = exponential_delay_ms(
+            transfer.failures, first_ms=_RETRY_MIN_MS, max_ms=_RETRY_MAX_MS
+        )
+        transfer.not_before_s = self._now_s() + delay_ms / 1000
+        transfer.failures += 1

@@ -16,6 +16,7 @@ import structlog
 
 from trimast.auth.local_users import LocalUsers
 from trimast.model.addresses import host_in
+from trimast.model.backoff import exponential_delay_ms
 from trimast.model.identity import IdentityKind
 from trimast.net.listener import open_listener
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
@@ -499,14 +500,17 @@ class Dialer:
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
     async def _dial_forever(self, peer: str, address: PeerAddress) -> None:
-        delay_min_s = self._config.reconnect_delay_min_ms / 1000
-        delay_max_s = self._config.reconnect_delay_max_ms / 1000
-        delay_s = delay_min_s
+        attempt = 0
         for where in self._cycle_addresses(peer, address):
             if await self._dial(peer, where):
-                delay_s = delay_min_s
-            await asyncio.sleep(delay_s * (0.5 + self._random.random()))
-            delay_s = min(2 * delay_s, delay_max_s)
+                attempt = 0
+            delay_ms = exponential_delay_ms(
+                attempt,
+                first_ms=self._config.reconnect_delay_min_ms,
+                max_ms=self._config.reconnect_delay_max_ms,
+            )
+            await asyncio.sleep(delay_ms / 1000 * (0.5 + self._random.random()))
+            attempt += 1
 
     async def _announce_forever(self, peer: str, address: PeerAddress) -> None:
         for where in self._cycle_addresses(peer, address):

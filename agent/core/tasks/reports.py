@@ -17,6 +17,7 @@ from trimast.agent.core.timers import Timer, TimerKind
 from trimast.agent.core.write_ahead import write
 from trimast.model import agent_link
 from trimast.model.agent_link import ReportsTaken
+from trimast.model.backoff import exponential_delay_ms
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import ExecutorKey, TaskKey
 from trimast.model.jobs.info import JOBS
@@ -253,8 +254,10 @@ def _schedule_resend(state: AgentState, task: Task, now_ms: int) -> None:
     timer = Timer(TimerKind.RESEND, task.key)
     if not task.stream.unacknowledged or state.timers.is_set(timer):
         return
-    delay_ms = state.rules.resend_first_ms << min(task.stream.attempts, 32)
-    state.timers.set(timer, now_ms + min(delay_ms, state.rules.resend_max_ms))
+    delay_ms = exponential_delay_ms(
+        task.stream.attempts, first_ms=state.rules.resend_first_ms, max_ms=state.rules.resend_max_ms
+    )
+    state.timers.set(timer, now_ms + delay_ms)
 
 
 # Batching. Masters commit all reports about one task that arrive in one message as one log entry,

@@ -60,8 +60,7 @@ def repeat_operation_updates(state: LeaderState, now_ms: int) -> list[LeaderEffe
         stream = state.frameworks.stream_of.get(framework_id)
         if record is None or record.uuid != delivery.uuid or stream is None:
             continue
-        wait_ms = state.settings.report_retry_first_ms << min(delivery.attempts, 30)
-        retry_at_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
+        retry_at_ms = now_ms + state.settings.report_retry_ms(delivery.attempts)
         state.operation_deliveries.add(
             delivery._replace(attempts=delivery.attempts + 1, retry_at_ms=retry_at_ms)
         )

@@ -59,8 +59,7 @@ def retry_deliveries(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         stream = state.frameworks.stream_of.get(delivery.key[0])
         if report is None or stream is None:
             continue
-        wait_ms = state.settings.report_retry_first_ms << min(delivery.attempts, 30)
-        retry_at_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
+        retry_at_ms = now_ms + state.settings.report_retry_ms(delivery.attempts)
         state.deliveries.add(
             delivery._replace(attempts=delivery.attempts + 1, retry_at_ms=retry_at_ms)
         )

@@ -15,6 +15,7 @@ from trimast.master.leader.allocator.shares import within
 from trimast.master.leader.presence import FrameworkStream, OfferBackoff
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import Participant
+from trimast.model.backoff import exponential_delay_ms
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId
 from trimast.model.jobs.info import JOBS
@@ -74,7 +75,7 @@ def back_off_from_offer(state: LeaderState, opened: OpenOffer, now_ms: int) -> N
         return  # It is responsive, and may get this agent again after all other frameworks.
     backoff = state.frameworks.backoffs.setdefault(framework_id, OfferBackoff())
     backoff.ignored[offer.role, agent_id] = offer.offer_id
-    wait_ms = min(_next_wait_ms(backoff, opened, now_ms), LONGEST_WAIT_MS)
+    wait_ms = _next_wait_ms(backoff, opened, now_ms, max_ms=LONGEST_WAIT_MS)
     state.allocator.filters.add(holder_of(offer), agent_id, offer.resources, now_ms + wait_ms)
     shared = state.allocator.filters.shared.get(framework_id)
     if shared is None:
@@ -82,7 +83,7 @@ def back_off_from_offer(state: LeaderState, opened: OpenOffer, now_ms: int) -> N
     backoff = state.frameworks.backoffs.setdefault(shared.framework_id, OfferBackoff())
     if now_ms - backoff.counted_ms > LONGEST_WAIT_MS:
         backoff.times = 0  # The last ignored offer is old, and its framework may be gone.
-    wait_ms = min(_next_wait_ms(backoff, opened, now_ms), LONGEST_SHARED_WAIT_MS)
+    wait_ms = _next_wait_ms(backoff, opened, now_ms, max_ms=LONGEST_SHARED_WAIT_MS)
     state.allocator.filters.add(shared, agent_id, offer.resources, now_ms + wait_ms)
 
 
@@ -171,12 +172,12 @@ def ignored_offers(
     return found
 
 
-def _next_wait_ms(backoff: OfferBackoff, opened: OpenOffer, now_ms: int) -> int:
+def _next_wait_ms(backoff: OfferBackoff, opened: OpenOffer, now_ms: int, *, max_ms: int) -> int:
     # Offers that were open together count once, however many agents the framework has ignored.
     if opened.made_ms > backoff.counted_ms:
         backoff.times += 1
         backoff.counted_ms = now_ms
-    return FIRST_WAIT_MS << min(backoff.times - 1, 10)
+    return exponential_delay_ms(backoff.times - 1, first_ms=FIRST_WAIT_MS, max_ms=max_ms)
 
 
 def _has_responded(state: LeaderState, offer: Offer, since_ms: int) -> bool:

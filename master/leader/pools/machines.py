@@ -21,6 +21,7 @@ from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
 from trimast.master.registry.pools import MoveMachine, RequestMachines, is_in_use
 from trimast.master.registry.records import AgentState
+from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId, JobName
 from trimast.model.join_token import SECRET_BYTES
 from trimast.model.refusal import Refused
@@ -338,7 +339,9 @@ def on_hook_finished(state: LeaderState, event: HookFinished, now_ms: int) -> li
     if event.error:
         if machine.stage.is_leaving:
             failures, _ = memory.retries.get(name, (0, 0))
-            wait_ms = min(RELEASE_AGAIN_MAX_MS, RELEASE_AGAIN_MS << min(failures, 16))
+            wait_ms = exponential_delay_ms(
+                failures, first_ms=RELEASE_AGAIN_MS, max_ms=RELEASE_AGAIN_MAX_MS
+            )
             memory.retries[name] = failures + 1, now_ms + wait_ms
         return _move(state, machine, Stage.RELEASING, event.error, now_ms, is_failure=True)
     memory.retries.pop(name, None)

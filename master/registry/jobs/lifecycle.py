@@ -11,6 +11,7 @@ from trimast.master.registry.jobs.records import Instance, JobRecord, StopReason
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.records import KillRequest, TaskRecord
 from trimast.master.registry.state import RegistryState
+from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
 from trimast.model.status_update import StatusReason, StatusUpdate
@@ -148,7 +149,9 @@ def backoff_ms(instance: str, failures: int) -> int:
     A deterministic jitter subtracts up to half. Instances that failed together therefore do not
     restart together, and all masters compute the same delay.
     """
-    longest_ms = min(LONGEST_DELAY_MS, FIRST_DELAY_MS << min(failures - 1, 32))
+    longest_ms = exponential_delay_ms(
+        failures - 1, first_ms=FIRST_DELAY_MS, max_ms=LONGEST_DELAY_MS
+    )
     jitter = crc32(f"{instance}/{failures}".encode())
     # The checksum has 32 bits, so dividing it by 2**33 gives a fraction below one half.
     return longest_ms - (longest_ms * jitter >> 33)

@@ -6,7 +6,7 @@ import pytest
 
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.attributes import Attribute, attributes_from_text
-from trimast.model.backoff import retry_delay_ms
+from trimast.model.backoff import exponential_delay_ms, retry_delay_ms
 from trimast.model.ids import FrameworkId, TaskId, validate_id
 
 
@@ -46,3 +46,9 @@ def test_retry_delays_grow_up_to_a_maximum() -> None:
         ceiling_ms = min(1_000, 10 << attempt)
         delay_ms = retry_delay_ms(attempt, random, first_ms=10, max_ms=1_000)
         assert ceiling_ms // 2 <= delay_ms <= ceiling_ms
+
+
+def test_a_delay_doubles_up_to_its_maximum() -> None:
+    attempts = (0, 1, 2, 3, 10**12)
+    delays_ms = [exponential_delay_ms(attempt, first_ms=5, max_ms=30) for attempt in attempts]
+    assert delays_ms == [5, 10, 20, 30, 30]

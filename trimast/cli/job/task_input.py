@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol
 
 from trimast.cli.errors import Failed
 from trimast.cli.task.agent_http import AgentConnection, AgentUnreachable
+from trimast.model.backoff import exponential_delay_ms
 from trimast.net.http_peer import detail_in
 
 STDIN: Final = 0
@@ -89,7 +90,7 @@ def _read_available(file: int, stop: Event) -> bytes | None:
 
 def _post(agent: AgentConnection, path: str, data: bytes, stop: Event, **query: int) -> int | None:
     """Send input until the agent responds. Return the next offset, or None to stop sending."""
-    pause_s = 0.005
+    attempt = 0
     while not stop.is_set():
         with suppress(AgentUnreachable):
             response = agent.request("POST", path, data, **query)
@@ -101,8 +102,8 @@ def _post(agent: AgentConnection, path: str, data: bytes, stop: Event, **query: 
             if response.status not in _RETRY_STATUSES:
                 reason = detail_in(response.body)
                 raise Failed(f"the agent refused the input: {reason}; -n runs without input")
-        stop.wait(pause_s)
-        pause_s = min(2 * pause_s, 0.25)
+        stop.wait(exponential_delay_ms(attempt, first_ms=5, max_ms=250) / 1000)
+        attempt += 1
     return None
 
 
