@@ -31,7 +31,7 @@ from trimast.agent.launcher.proc_stat import (
     mark_of,
     stat_of,
 )
-from trimast.process.durable_files import sync_directory, write_all
+from trimast.process.durable_files import replace_file
 
 LAUNCHER_NAME: Final = "launcher"
 """The process name that distinguishes the launcher from its keeper in `ps` and `top`."""
@@ -147,12 +147,7 @@ def _write(directory: str, name: str, value: OrphanExit | list[Orphan]) -> None:
     path = os.path.join(orphans, name)
     try:
         os.makedirs(orphans, mode=0o700, exist_ok=True)
-        file = os.open(f"{path}.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        write_all(file, encode(value))
-        os.fsync(file)
-        os.close(file)
-        os.rename(f"{path}.new", path)
-        sync_directory(orphans)
+        replace_file(path, encode(value), draft=f"{path}.new", sync=True, mode=0o600)
     except OSError as error:
         # This task's exit status is lost, but the other tasks still need their parent.
         os.write(2, f"{path}: {error}\n".encode())

@@ -25,7 +25,7 @@ from trimast.auth.principal import current_user, working_for
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
 from trimast.process.disk_threads import DiskThreads
-from trimast.process.durable_files import sync_directory
+from trimast.process.durable_files import replace_file, sync_directory
 from trimast.process.fatal import start_critical_task
 from trimast.process.user_paths import change_owners, make_directory, open_beneath, open_directory
 
@@ -185,13 +185,7 @@ class Volumes:
         sync_directory(volume_path)
         sync_directory(volume_path.parent)
         self._make_directories(marker.parent)
-        new = self._root / _NEW
-        with open(new, "w", encoding="ascii") as file:
-            file.write(str(volume.fence))
-            file.flush()
-            os.fsync(file.fileno())
-        os.rename(new, marker)
-        sync_directory(marker.parent)
+        replace_file(marker, str(volume.fence).encode(), draft=self._root / _NEW, sync=True)
         log.info("volume_created", **_log_fields(volume), path=str(volume_path))
 
     def _move(self, volume_path: Path, where: str, volume: HeldVolume) -> Path:

@@ -12,7 +12,7 @@ from typing import Final
 AGENT: Final = Path(__file__).parents[2] / "agent"
 _FUNCTIONS: Final = {
     *("open", "chown", "lchown", "chmod", "truncate", "touch", "makedirs"),
-    *("read_text", "read_bytes", "write_text", "write_bytes"),
+    *("read_text", "read_bytes", "write_text", "write_bytes", "replace_file"),
     *("copyfile", "copy2", "copytree", "rmtree", "extract", "extractall"),
 }
 REVIEWED: Final = {

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from trimast.local.processes import ProcessIdentity, is_alive, own_local_directories
 from trimast.model.addresses import is_loopback, split_host_port
-from trimast.process.durable_files import sync_directory
+from trimast.process.durable_files import replace_file
 
 FILE_NAME: Final = "cluster.json"
 TARGETS_NAME: Final = "targets.json"
@@ -193,12 +193,7 @@ def save(cluster: ClusterFile) -> None:
 
 def write_atomically(path: Path, text: str) -> None:
     draft = path.with_name(f".{path.name}.{uuid.uuid4().hex}")
-    with draft.open("w", encoding="utf-8") as file:
-        file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    draft.replace(path)
-    sync_directory(path.parent)
+    replace_file(path, text.encode(), draft=draft, sync=True)
 
 
 def plan_cluster(

@@ -17,3 +17,34 @@ def sync_directory(path: "str | os.PathLike[str]") -> None:
         os.fsync(directory)
     finally:
         os.close(directory)
+
+
+def replace_file(
+    path: "str | os.PathLike[str]",
+    data: bytes,
+    *,
+    draft: "str | os.PathLike[str]",
+    sync: bool,
+    mode: int = 0o666,
+) -> None:
+    """Write `data` to `draft` and rename that to `path`, so that no reader sees a partial file.
+
+    Args:
+        draft: A path on the same file system. It is overwritten and links are followed, so it must
+            not be in a directory that an untrusted user can change.
+        sync: Whether the new file must survive a power failure once this returns.
+        mode: The permissions of a new draft, before the umask is applied.
+
+    Raises:
+        OSError: The file cannot be written. The draft may be left behind.
+    """
+    file = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
+    try:
+        write_all(file, data)
+        if sync:
+            os.fsync(file)
+    finally:
+        os.close(file)
+    os.rename(draft, path)
+    if sync:
+        sync_directory(os.path.dirname(path) or os.curdir)

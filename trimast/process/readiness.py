@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from trimast.process.durable_files import replace_file
+
 _US_IN_S: Final = 1_000_000
 _PINGS_PER_PERIOD: Final = 3
 """Pings for each watchdog interval: one may be late, and another lost."""
@@ -72,6 +74,5 @@ def write_ready_file(path: Path, **facts: str | bool | None) -> None:
             agent whether a leader has `registered` it since its start, and which of its claims are
             `distrusted`.
     """
-    new = path.with_name(f".{path.name}.new")
-    new.write_text(json.dumps(facts | {"pid": os.getpid()}) + "\n", encoding="ascii")
-    new.replace(path)
+    text = json.dumps(facts | {"pid": os.getpid()}) + "\n"
+    replace_file(path, text.encode(), draft=path.with_name(f".{path.name}.new"), sync=False)

@@ -16,6 +16,7 @@ from trimast.agent.runtime.podman.mounts import unpin_volumes
 from trimast.agent.sandbox.last_line import read_last_line
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
+from trimast.process.durable_files import replace_file
 from trimast.process.mounts import read_mounts
 
 _SUFFIX: Final = ".json"
@@ -115,9 +116,7 @@ class ContainerRecords:
         """
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = self._directory / f"{record.name}{_SUFFIX}"
-        new_path = path.with_suffix(".new")
-        new_path.write_bytes(encode(record))
-        new_path.rename(path)
+        replace_file(path, encode(record), draft=path.with_suffix(".new"), sync=False)
         self.work_directory(record.name).mkdir(exist_ok=True)
         # Written after the record: otherwise a crash in between would leave the secrets on disk.
         env_file = os.open(self.env_file(record.name), _NEW_FILE, 0o600)

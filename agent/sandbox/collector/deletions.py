@@ -8,6 +8,7 @@ from msgspec import DecodeError, json
 
 from trimast.agent.sandbox.collector.policy import Reason
 from trimast.model.ids import JobName
+from trimast.process.durable_files import replace_file
 
 JOBS_MAX: Final = 5_000
 _EXPLANATIONS: Final = {
@@ -47,6 +48,5 @@ class DeletionRecord:
     def save(self) -> None:
         """Write the file, if the disk permits. This blocks, and must not overlap with `add`."""
         with suppress(OSError):
-            new = self._path.with_suffix(".new")
-            new.write_bytes(json.encode(self._jobs))
-            new.replace(self._path)
+            draft = self._path.with_suffix(".new")
+            replace_file(self._path, json.encode(self._jobs), draft=draft, sync=False)
