@@ -4,7 +4,6 @@ import asyncio
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
@@ -15,6 +14,7 @@ from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.reservations import ConvertResources
 from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.refusal import Refused
+from trimast.model.units import format_iso_timestamp
 
 NAME: Final = "audit.jsonl"
 REASON_MAX: Final = 300
@@ -79,7 +79,7 @@ class AuditLog:
     def _write(
         self, at: tuple[int, int], at_ms: int, by: str, action: str, refusal: str | None
     ) -> None:
-        time = datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
+        time = format_iso_timestamp(at_ms)
         record: dict[str, str | int] = {"at": time, "index": at[0], "place": at[1]}
         record |= {"by": by, "action": action}
         if refusal is not None:

@@ -16,6 +16,7 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.server.peers import PeerDirectory
 from trimast.model.ids import JobName
+from trimast.model.strings import pluralize
 from trimast.net.content import ContentMissing, ContentUnavailable, copy_content
 from trimast.net.grpc_channel import open_channel
 from trimast.replication.replicated_log import LogStatus
@@ -64,7 +65,7 @@ class ContentReplicator:
         if not self._missing:
             return None
         error = next(iter(self._missing.values()))
-        count = "1 file" if len(self._missing) == 1 else f"{len(self._missing)} files"
+        count = pluralize(len(self._missing), "file")
         return f"this master lacks {count} of unfinished jobs: {error}"
 
     def may_get(self, name: str) -> bool:

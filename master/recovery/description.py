@@ -1,6 +1,5 @@
 """Describes a data directory or a backup, as JSON fields and as text."""
 
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
@@ -11,6 +10,7 @@ from trimast.master.recovery.data_directories import (
     registry_after,
 )
 from trimast.master.registry.summary import format_counts
+from trimast.model.units import format_timestamp
 from trimast.replication.recovery.inspection import READ_ERRORS, Damage, Findings
 from trimast.replication.storage.configuration_codec import as_fields
 
@@ -162,7 +162,7 @@ def backup_fields(path: str, backup: VerifiedBackup) -> dict[str, Any]:
 
 
 def backup_lines(fields: dict[str, Any]) -> list[str]:
-    made_at = format_time(fields["made_at_ms"])
+    made_at = format_timestamp(fields["made_at_ms"])
     verdict = "incomplete" if fields["incomplete_jobs"] else "intact"
     secrets = str(fields["secrets"])
     if fields["secrets"] and not fields["has_secrets_key"]:
@@ -185,13 +185,6 @@ def backup_lines(fields: dict[str, Any]) -> list[str]:
         f"  job files    {fields['files']}",
         f"  secrets      {secrets}",
     ]
-
-
-def format_time(wall_ms: int) -> str:
-    try:
-        return datetime.fromtimestamp(wall_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-    except (ValueError, OverflowError, OSError):
-        return f"{wall_ms} ms"
 
 
 def _configuration_lines(fields: dict[str, Any] | None, *, is_member: bool) -> list[str]:

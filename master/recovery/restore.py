@@ -45,7 +45,6 @@ from trimast.master.recovery.data_directories import (
     as_owner_of,
     count_records,
 )
-from trimast.master.recovery.description import format_time
 from trimast.master.recovery.encryption import key_option
 from trimast.master.registry.auth import KEYS_MAX
 from trimast.master.registry.auth_state import AccessState
@@ -58,6 +57,7 @@ from trimast.model.access import Grant, IdentityRecord, Level
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.ids import MasterId
+from trimast.model.units import format_timestamp
 from trimast.process.clock import wall_ms
 from trimast.replication.config import ID_PATTERN, PeerAddress
 from trimast.replication.membership import Configuration, Member
@@ -298,7 +298,7 @@ def _check_clock(backup: VerifiedBackup, now_ms: int) -> None:
     made_at_ms = backup.info.header.made_at_ms
     if now_ms < made_at_ms - _CLOCK_SKEW_MS:
         raise Failed(
-            f"the backup was made at {format_time(made_at_ms)}, but it is {format_time(now_ms)} "
+            f"the backup was made at {format_timestamp(made_at_ms)}, but it is {format_timestamp(now_ms)} "
             "here. Fencing numbers continue from the time: set the clock, then try again"
         )
 
@@ -378,7 +378,7 @@ def _write_files(backup: VerifiedBackup, directory: Path) -> None:
 
 def _describe(backup: VerifiedBackup) -> str:
     counts = format_counts(count_records(backup.state).as_fields())
-    return f"backup of {format_time(backup.info.header.made_at_ms)}: {counts}"
+    return f"backup of {format_timestamp(backup.info.header.made_at_ms)}: {counts}"
 
 
 def _warn_if_incomplete(backup: VerifiedBackup) -> None:

@@ -11,13 +11,13 @@ from trimast.master.leader.allocator.allocator import (
     is_worth_offering,
 )
 from trimast.master.leader.allocator.shares import within
-from trimast.master.leader.jobs.explanations import pluralize
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resource_kind import visible_to
 from trimast.model.resources import Resources
+from trimast.model.strings import pluralize
 
 SMALLEST_OFFER: Final = Resources.of({"cpus": CPUS_MILLI_MIN, "mem": MEM_MILLI_MIN})
 

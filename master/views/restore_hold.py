@@ -5,12 +5,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from trimast.master.leader.jobs.explanations import pluralize
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.backups import HELD_BY_RESTORE
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.ids import TaskKey
 from trimast.model.jobs.info import JOBS
+from trimast.model.strings import pluralize
 
 
 class HoldAction(StrEnum):

@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from datetime import UTC, datetime
 from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 from typing import Final
@@ -18,6 +17,7 @@ from aiohttp import web
 
 from trimast.auth.hash_chain import BYTES_MAX, ChainedFile
 from trimast.auth.principal import current_principal
+from trimast.model.units import format_iso_timestamp
 from trimast.process.clock import wall_ms
 
 NAME: Final = "access.jsonl"
@@ -100,7 +100,7 @@ class AccessLog:
         self._write(by, peer, action, {})
 
     def _write(self, by: str, peer: str, action: str, more: dict[str, str | int]) -> None:
-        at = datetime.fromtimestamp(self._now_ms() / 1000, UTC).isoformat(timespec="milliseconds")
+        at = format_iso_timestamp(self._now_ms())
         record = {"at": at, "by": by, "from": peer, "action": action[:TEXT_MAX]}
         self.file.append({**record, **more})
 

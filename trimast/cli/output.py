@@ -11,7 +11,6 @@ import click
 from trimast.model.strings import printable
 
 Row = Mapping[str, Any]
-_UNITS_S: Final = ((86_400, "d"), (3_600, "h"), (60, "m"))
 
 _COLOURS: Final = {
     "active": "green",
@@ -64,20 +63,6 @@ def print_rows(
         name for name in columns if name not in optional_columns or any(row[name] for row in rows)
     ]
     _print_table(rows, shown)
-
-
-def format_duration(duration_ms: int) -> str:
-    """Format a duration in the largest unit that fits at least twice: 90s, 5m, 47h, 3d."""
-    seconds = max(0, duration_ms) // 1000
-    found = (f"{seconds // unit_s}{name}" for unit_s, name in _UNITS_S if seconds >= 2 * unit_s)
-    return next(found, f"{seconds}s")
-
-
-def pluralize(number: int, noun: str) -> str:
-    """Return a number with its noun, as in "1 agent" and "3 agents"."""
-    if number == 1:
-        return f"1 {noun}"
-    return f"{number} {noun}s"
 
 
 def format_empty_listing(what: str, *, completed: bool) -> str:

@@ -16,12 +16,12 @@ from trimast.auth.local_users import LocalUsers
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors, run_async
-from trimast.cli.output import format_duration
 from trimast.mesos.proxy.driver_api import DriverApi, serve_zookeeper
 from trimast.mesos.proxy.liveness import MasterUnresponsive, await_while_responsive
 from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port, local_host
+from trimast.model.units import format_duration
 from trimast.net.errors import CannotListen, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, json_error, new_application

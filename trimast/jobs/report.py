@@ -3,28 +3,16 @@
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from trimast.model.strings import pluralize
+from trimast.model.units import format_elapsed
+
 Document = Mapping[str, Any]
 _STATES: Final = ("done", "running", "unreachable", "waiting", "failed", "cancelled")
 
 
-def format_time(time_ms: float) -> str:
-    """Format a duration with two or three digits: 85ms, 4.2s, 37s, 12m05s, 3h20m."""
-    seconds = round(time_ms / 1000)
-    if time_ms < 1_000:
-        return f"{time_ms:.0f}ms"
-    if time_ms < 9_950:
-        return f"{time_ms / 1000:.1f}s"
-    if seconds < 60:
-        return f"{seconds}s"
-    if seconds < 3_600:
-        return f"{seconds // 60}m{seconds % 60:02d}s"
-    return f"{seconds // 3_600}h{seconds // 60 % 60:02d}m"
-
-
 def describe_instances(job: Document) -> str:
     """Return the counts of a job's instances, such as "4 instances: 3 done, 1 running, ..."."""
-    noun = "instance" if job["count"] == 1 else "instances"
-    total = f"{job['count']} {noun}"
+    total = pluralize(job["count"], "instance")
     states: tuple[str, ...] = _STATES
     if job["is_service"]:
         states = ("healthy", "running", "unreachable", "waiting")
@@ -37,7 +25,7 @@ def describe_time_left(timing: Document) -> str:
     left_ms = timing["left_ms"]
     if left_ms is None:
         return ""
-    return f"about {format_time(max(1_000, left_ms))} left"
+    return f"about {format_elapsed(max(1_000, left_ms))} left"
 
 
 def describe_group(name: str, group: Document) -> str:
@@ -75,18 +63,18 @@ def describe_report(job: Document, report: Document) -> Iterator[tuple[str, str]
     durations = report["durations"]
     if not (job["is_service"] or job["is_cron"]):
         parts = (
-            f"{format_time(timing['elapsed_ms'])} elapsed",
-            timing["queued_ms"] >= 1_000 and f"{format_time(timing['queued_ms'])} of it queued",
+            f"{format_elapsed(timing['elapsed_ms'])} elapsed",
+            timing["queued_ms"] >= 1_000 and f"{format_elapsed(timing['queued_ms'])} of it queued",
             job["count"] > 1 and timing["per_second"] and _format_rate(timing["per_second"]),
             describe_time_left(timing),
         )
         yield "time", ", ".join(filter(None, parts))
     if durations and job["count"] > 1:
         figures = ("min", "median", "p95", "max")
-        yield "durations", ", ".join(f"{s} {format_time(durations[f'{s}_ms'])}" for s in figures)
+        yield "durations", ", ".join(f"{s} {format_elapsed(durations[f'{s}_ms'])}" for s in figures)
         for straggler in durations["stragglers"]:
             verb = "has run" if straggler["is_running"] else "took"
-            took = format_time(straggler["run_ms"])
+            took = format_elapsed(straggler["run_ms"])
             yield "slow", f"{name}.{straggler['number']} {verb} {took} on {_name_agent(straggler)}"
     for hint in report["sizing"]["hints"]:
         yield "sizing", hint

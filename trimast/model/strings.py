@@ -1,4 +1,4 @@
-"""Escapes strings for terminals, and validates them as arguments of a program."""
+"""Formats strings for terminals, and validates them as arguments of a program."""
 
 from typing import Final
 
@@ -19,6 +19,13 @@ def printable(text: str) -> str:
 def printable_lines(text: str) -> str:
     """Return the string with all control characters except line breaks escaped."""
     return "\n".join(map(printable, text.split("\n")))
+
+
+def pluralize(number: int, noun: str) -> str:
+    """Return a number with its noun, as in "1 agent" and "3 agents"."""
+    if number == 1:
+        return f"1 {noun}"
+    return f"{number} {noun}s"
 
 
 ARGUMENT_BYTES_MAX: Final = 128 * 1024 - 1

@@ -1,6 +1,7 @@
-"""Parses and formats durations such as `1h30m` or `2:00:00`, and memory sizes such as `2G`."""
+"""Parses and formats times, durations such as `1h30m`, and memory sizes such as `2G`."""
 
 import re
+from datetime import UTC, datetime
 from typing import Final
 
 _UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -37,6 +38,54 @@ def duration_text(milliseconds: int) -> str:
         if milliseconds and milliseconds % _UNIT_MS[unit] == 0:
             return f"{milliseconds // _UNIT_MS[unit]}{unit}"
     return f"{milliseconds}ms"
+
+
+def format_mesos_duration(milliseconds: int) -> str:
+    """Format a duration as Mesos does: a whole number of the largest possible unit."""
+    for unit_ms, unit in (
+        (86_400_000, "days"),
+        (3_600_000, "hrs"),
+        (60_000, "mins"),
+        (1000, "secs"),
+    ):
+        if milliseconds and milliseconds % unit_ms == 0:
+            return f"{milliseconds // unit_ms}{unit}"
+    return f"{milliseconds}ms"
+
+
+def format_duration(milliseconds: int) -> str:
+    """Format a duration in the largest unit that fits at least twice: 90s, 5m, 47h, 3d."""
+    for unit in ("d", "h", "m"):
+        if milliseconds >= 2 * _UNIT_MS[unit]:
+            return f"{milliseconds // _UNIT_MS[unit]}{unit}"
+    return f"{max(0, milliseconds) // 1000}s"
+
+
+def format_elapsed(time_ms: float) -> str:
+    """Format a duration with two or three digits: 85ms, 4.2s, 37s, 12m05s, 3h20m."""
+    seconds = round(time_ms / 1000)
+    if time_ms < 1_000:
+        return f"{time_ms:.0f}ms"
+    if time_ms < 9_950:
+        return f"{time_ms / 1000:.1f}s"
+    if seconds < 60:
+        return f"{seconds}s"
+    if seconds < 3_600:
+        return f"{seconds // 60}m{seconds % 60:02d}s"
+    return f"{seconds // 3_600}h{seconds // 60 % 60:02d}m"
+
+
+def format_timestamp(wall_ms: int) -> str:
+    """Format a Unix time as `2026-01-31 12:00:00 UTC`, or as a number if it is out of range."""
+    try:
+        return datetime.fromtimestamp(wall_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
+    except (ValueError, OverflowError, OSError):
+        return f"{wall_ms} ms"
+
+
+def format_iso_timestamp(wall_ms: int) -> str:
+    """Format a Unix time as `2026-01-31T12:00:00.000+00:00`, the form that audit logs store."""
+    return datetime.fromtimestamp(wall_ms / 1000, UTC).isoformat(timespec="milliseconds")
 
 
 AMOUNT_MAX: Final = 999_999_999

@@ -26,6 +26,7 @@ from trimast.model.addresses import host_in
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import format_mesos_duration
 
 _TIMEOUT_DETAILS: Final = {
     StatusReason.EXECUTOR_REGISTRATION_TIMEOUT: "within --executor-registration-ms",
@@ -224,7 +225,10 @@ def executor_environment(state: AgentState, executor: Executor) -> tuple[tuple[s
         ("MESOS_FRAMEWORK_ID", executor.key.framework_id),
         ("MESOS_EXECUTOR_ID", executor.executor_id),
         ("MESOS_CHECKPOINT", checkpoint),
-        ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", duration_text(shutdown_grace_ms(state, executor))),
+        (
+            "MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD",
+            format_mesos_duration(shutdown_grace_ms(state, executor)),
+        ),
         ("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", metadata.token),
         ("MESOS_HTTP_COMMAND_EXECUTOR", "0"),
         ("LIBPROCESS_IP", host_in(state.endpoint)),
@@ -243,16 +247,3 @@ def shutdown_grace_ms(state: AgentState, executor: Executor) -> int:
     if requested_ms is None:
         return state.rules.executor_shutdown_grace_ms
     return requested_ms
-
-
-def duration_text(milliseconds: int) -> str:
-    """Format a duration as Mesos does: a whole number of the largest possible unit."""
-    for unit_ms, unit in (
-        (86_400_000, "days"),
-        (3_600_000, "hrs"),
-        (60_000, "mins"),
-        (1000, "secs"),
-    ):
-        if milliseconds and milliseconds % unit_ms == 0:
-            return f"{milliseconds // unit_ms}{unit}"
-    return f"{milliseconds}ms"

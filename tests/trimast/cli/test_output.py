@@ -1,18 +1,11 @@
-"""Times and messages are printed for people and for scripts."""
+"""Listings and messages are printed for people and for scripts."""
 
 import json
 
 import pytest
 
 from trimast.cli.errors import Failed
-from trimast.cli.output import format_duration, print_rows
-
-
-@pytest.mark.parametrize(
-    ("seconds", "text"), [(0, "0s"), (119, "119s"), (120, "2m"), (7_200, "2h"), (172_800, "2d")]
-)
-def test_times_have_the_largest_useful_unit(seconds: int, text: str) -> None:
-    assert format_duration(seconds * 1000) == text
+from trimast.cli.output import print_rows
 
 
 def test_control_characters_in_names_do_not_reach_the_terminal(

@@ -1,6 +1,6 @@
 """Control characters of others are shown, and not obeyed."""
 
-from trimast.model.strings import printable, printable_lines
+from trimast.model.strings import pluralize, printable, printable_lines
 
 
 def test_control_characters_are_escaped() -> None:
@@ -10,3 +10,7 @@ def test_control_characters_are_escaped() -> None:
 
 def test_line_breaks_can_stay() -> None:
     assert printable_lines("a\rb\nc") == "a\\rb\nc"
+
+
+def test_only_one_is_singular() -> None:
+    assert [pluralize(number, "job") for number in range(3)] == ["0 jobs", "1 job", "2 jobs"]

@@ -4,7 +4,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from trimast.model.units import duration_ms, duration_text
+from trimast.model.units import (
+    duration_ms,
+    duration_text,
+    format_duration,
+    format_elapsed,
+    format_iso_timestamp,
+    format_timestamp,
+)
 
 
 @pytest.mark.parametrize(
@@ -31,3 +38,27 @@ def test_other_texts_are_refused(text: str) -> None:
 @given(st.integers(0, 10**9))
 def test_a_formatted_duration_can_be_parsed(milliseconds: int) -> None:
     assert duration_ms(duration_text(milliseconds)) == milliseconds
+
+
+@pytest.mark.parametrize(
+    ("seconds", "text"), [(0, "0s"), (119, "119s"), (120, "2m"), (7_200, "2h"), (172_800, "2d")]
+)
+def test_times_have_the_largest_useful_unit(seconds: int, text: str) -> None:
+    assert format_duration(seconds * 1000) == text
+
+
+@pytest.mark.parametrize(
+    ("time_ms", "text"),
+    [(85, "85ms"), (4_200, "4.2s"), (9_950, "10s"), (725_000, "12m05s"), (12_000_000, "3h20m")],
+)
+def test_longer_elapsed_times_are_less_precise(time_ms: int, text: str) -> None:
+    assert format_elapsed(time_ms) == text
+
+
+def test_timestamps_are_in_utc() -> None:
+    assert format_timestamp(1_500) == "1970-01-01 00:00:01 UTC"
+    assert format_iso_timestamp(1_500) == "1970-01-01T00:00:01.500+00:00"
+
+
+def test_a_timestamp_beyond_the_calendar_is_shown_as_a_number() -> None:
+    assert format_timestamp(2**63) == f"{2**63} ms"

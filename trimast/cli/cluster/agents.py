@@ -8,8 +8,8 @@ import click
 from trimast.cli.completion import complete_agent
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
-from trimast.cli.output import json_option, pluralize, print_rows
-from trimast.model.strings import printable
+from trimast.cli.output import json_option, print_rows
+from trimast.model.strings import pluralize, printable
 from trimast.net.api_client import ApiClient, Document, quote_name
 
 OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted", "stall")

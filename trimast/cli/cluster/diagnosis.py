@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from trimast.cli.output import format_duration
 from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
 from trimast.model.status import (
@@ -21,6 +20,7 @@ from trimast.model.status import (
     majority_of,
 )
 from trimast.model.token_limits import validate_token_limits
+from trimast.model.units import format_duration
 
 # These limits are those of the alerts in alerts.yml.
 BACKUP_AGE_MAX_MS: Final = 2 * 86_400_000

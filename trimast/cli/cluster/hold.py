@@ -9,7 +9,8 @@ import click
 
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
-from trimast.cli.output import format_duration, print_rows
+from trimast.cli.output import print_rows
+from trimast.model.units import format_duration
 
 _NOTHING_HELD = "nothing is held after a restore"
 

@@ -6,8 +6,9 @@ from typing import Any, Final
 import click
 
 from trimast.cli.connection import Target, masters_options, open_api
-from trimast.cli.output import Row, format_duration, json_option, print_rows
+from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import printable
+from trimast.model.units import format_duration
 from trimast.net.api_client import quote_name
 from trimast.process.clock import wall_ms
 

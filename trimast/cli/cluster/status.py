@@ -11,7 +11,7 @@ import msgspec
 from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors
-from trimast.cli.output import format_duration, json_option, pluralize
+from trimast.cli.output import json_option
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
     BackupSummary,
@@ -19,7 +19,8 @@ from trimast.model.status import (
     JobSummary,
     MasterStatus,
 )
-from trimast.model.strings import printable
+from trimast.model.strings import pluralize, printable
+from trimast.model.units import format_duration
 from trimast.net.errors import ClusterError, error_from_response
 from trimast.net.http_peer import HttpPeer
 from trimast.process.clock import wall_ms

@@ -9,7 +9,7 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.job.commands import parse_instance
 from trimast.cli.output import Row, json_option, print_rows
-from trimast.jobs.report import format_time
+from trimast.model.units import format_elapsed
 
 COLUMNS: Final = ("task", "decides", "reason", "exit", "agent", "took", "cpu", "memory", "error")
 
@@ -49,8 +49,8 @@ def _row(attempt: Row) -> Row:
         "reason": attempt["reason"],
         "exit": exit_status,
         "agent": attempt["agent_id"],
-        "took": format_time(attempt["ended_at_ms"] - attempt["started_at_ms"]),
-        "cpu": None if cpu_ms is None else format_time(cpu_ms),
+        "took": format_elapsed(attempt["ended_at_ms"] - attempt["started_at_ms"]),
+        "cpu": None if cpu_ms is None else format_elapsed(cpu_ms),
         "memory": None if peak is None else f"{peak / 2**20:.1f} MiB",
         "error": attempt["last_error_line"],
     }

@@ -12,10 +12,11 @@ from trimast.cli.connection import Target, masters_options, open_jobs, resolve_m
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.lazy_group import LazyGroup
-from trimast.cli.output import Row, json_option, pluralize
+from trimast.cli.output import Row, json_option
 from trimast.jobs.api import JobApi
-from trimast.jobs.report import describe_instances, describe_report, format_time
-from trimast.model.strings import printable
+from trimast.jobs.report import describe_instances, describe_report
+from trimast.model.strings import pluralize, printable
+from trimast.model.units import format_elapsed
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
 from trimast.process.clock import wall_ms
 
@@ -268,7 +269,7 @@ def _print(shown: Row) -> None:
     print(printable(title))
     if schedule := shown["schedule"]:
         if schedule["next_run_ms"]:
-            print(f"  next run in {format_time(max(0, schedule['next_run_ms'] - wall_ms()))}")
+            print(f"  next run in {format_elapsed(max(0, schedule['next_run_ms'] - wall_ms()))}")
         for run in schedule["runs"]:
             print(f"  {run['name']}  {run['state']}")
     else:

@@ -7,15 +7,9 @@ from typing import Any, Final
 import click
 
 from trimast.cli.connection import Target, masters_options, open_jobs
-from trimast.cli.output import (
-    Row,
-    completed_option,
-    format_duration,
-    format_empty_listing,
-    json_option,
-    print_rows,
-)
+from trimast.cli.output import Row, completed_option, format_empty_listing, json_option, print_rows
 from trimast.jobs.api import JobApi
+from trimast.model.units import format_duration
 from trimast.net.errors import NotFound
 
 COUNTS: Final = ("count", "running", "unreachable", "waiting", "done", "failed", "cancelled")

@@ -13,7 +13,7 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.job.commands import parse_instance
-from trimast.cli.output import Row, pluralize
+from trimast.cli.output import Row
 from trimast.cli.task.agent_http import AgentConnection
 from trimast.cli.task.output import TaskOutput
 from trimast.jobs import outputs
@@ -32,7 +32,7 @@ from trimast.jobs.locations import (
 from trimast.jobs.stored_files import copy_rest
 from trimast.model.ids import JOBS
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
-from trimast.model.strings import printable_lines
+from trimast.model.strings import pluralize, printable_lines
 
 FOLLOW_INTERVAL_S: Final = 0.25
 LINE_BYTES_MAX: Final = 64 * 1024

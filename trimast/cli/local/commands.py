@@ -9,7 +9,6 @@ import click
 
 from trimast.auth.known_clusters import known_clusters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
-from trimast.cli.output import pluralize
 from trimast.jobs.masters import CLUSTER_VARIABLE, LOCAL
 from trimast.local.cluster_file import BadClusterFile, ClusterFile, Master
 from trimast.local.differences import describe_differences
@@ -33,6 +32,7 @@ from trimast.local.lifecycle import (
 from trimast.local.processes import is_alive
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.status import majority_of
+from trimast.model.strings import pluralize
 from trimast.process.settings import StringList
 
 MASTERS_MAX = 7

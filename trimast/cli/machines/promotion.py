@@ -20,8 +20,8 @@ from trimast.cli.cluster.member_changes import (
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import Endpoint, Machine
-from trimast.cli.output import pluralize
 from trimast.model.identity import IdentityKind
+from trimast.model.strings import pluralize
 from trimast.net.errors import ClusterError, ErrorCode
 
 CHANGE_TIMEOUT_S: Final = 120.0

@@ -29,16 +29,13 @@ from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import KillProcess, ReleaseSandbox, TerminateProcess
 from trimast.agent.core.events import ExecutorUnsubscribed
 from trimast.agent.core.executor_messages import Launch, Shutdown
-from trimast.agent.core.executors.shutdown import (
-    ProcessOutcome,
-    duration_text,
-    executor_environment,
-)
+from trimast.agent.core.executors.shutdown import ProcessOutcome, executor_environment
 from trimast.agent.core.records import ExecutorEnded
 from trimast.model import agent_link
 from trimast.model.agent_link import KillTask, ShutDownExecutor
 from trimast.model.status_update import StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import format_mesos_duration
 
 EXIT = ev.ProcessExited(EXECUTOR.process_key, FENCE, 3, None)
 
@@ -196,4 +193,4 @@ def test_it_has_the_variables_that_executors_of_mesos_need() -> None:
     ],
 )
 def test_durations_have_the_format_of_mesos(milliseconds: int, text: str) -> None:
-    assert duration_text(milliseconds) == text
+    assert format_mesos_duration(milliseconds) == text
