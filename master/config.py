@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Annotated
 
 from trimast.master.leader.jobs.queue import QueuePolicy
 from trimast.master.leader.settings import LeaderSettings
@@ -15,9 +16,11 @@ from trimast.model.addresses import (
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.listen_policy import check_may_listen
 from trimast.model.specs import field_errors
+from trimast.process.settings import AtLeast, Between, OneOf, check_bounds
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
 SUPERVISORS = ("systemd", "external", "self")
+_PORT = Between(0, 65_535)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,18 +48,18 @@ class MasterConfig:
     Any client that reaches the gRPC port then controls the cluster and can run programs on all
     agents. Use only on trusted networks.
     """
-    http_port: int = 5050
+    http_port: Annotated[int, _PORT] = 5050
     """HTTP port for operators, Prometheus and Mesos clients; 0 picks a free port.
 
     Browsers block some ports, such as 5060, 5061 and 6000, and the master then logs a warning.
     """
-    grpc_port: int = 5052
+    grpc_port: Annotated[int, _PORT] = 5052
     """gRPC port for agents, frameworks and the command line; 0 picks a free port."""
-    zookeeper_port: int | None = None
+    zookeeper_port: Annotated[int | None, _PORT] = None
     """Port for Mesos clients that look for the leader in ZooKeeper, with an address like
     zk://10.0.0.1:2181,10.0.0.2:2181/mesos; 0 picks a free port. Disabled by default.
     """
-    dns_port: int | None = None
+    dns_port: Annotated[int | None, _PORT] = None
     """DNS port, over UDP and TCP, that resolves services such as web.trimast; 0 picks a free port.
 
     It does not authenticate clients. Disabled by default.
@@ -65,7 +68,7 @@ class MasterConfig:
     """Upstream DNS server for all other names, such as 10.0.0.2 or 10.0.0.2:5353. Without one,
     such queries are refused.
     """
-    raft_port: int = 5053
+    raft_port: Annotated[int, _PORT] = 5053
     """Port of the Raft link, for the other masters only."""
     identity: Path | None = None
     """Directory with this master's certificate, as `trimast init` and `trimast join` create it.
@@ -105,26 +108,26 @@ class MasterConfig:
     the log keeps the list. Without peers, the masters are those in the identity directory, or this
     is a single master.
     """
-    election_timeout_min_ms: int = 450
+    election_timeout_min_ms: Annotated[int, AtLeast(300)] = 450
     """How long followers wait for a heartbeat before they start an election. At least 300."""
     election_timeout_max_ms: int = 800
     """Maximum election timeout. Masters stagger their timeouts up to this, to avoid split votes."""
-    snapshot_after_bytes: int = 64 * 1024 * 1024
+    snapshot_after_bytes: Annotated[int, AtLeast(65_536)] = 64 * 1024 * 1024
     """Size of the log that triggers a snapshot and compaction. At least 65536."""
-    disk_reserve_bytes: int = 64 * 1024 * 1024
+    disk_reserve_bytes: Annotated[int, AtLeast(0)] = 64 * 1024 * 1024
     """Refuse new log entries while less disk space than this is free; 0 disables the check."""
     backup_dir: Path | None = None
     """Directory into which this master writes scheduled backups while it leads.
 
     `trimast init` and `trimast join` set it. Without it, no backups are scheduled.
     """
-    backup_interval_ms: int = 3_600_000
+    backup_interval_ms: Annotated[int, AtLeast(1_000)] = 3_600_000
     """Interval between scheduled backups. At least 1000."""
-    backups_kept: int = 24
+    backups_kept: Annotated[int, AtLeast(1)] = 24
     """Number of scheduled backups to keep in backup_dir. Older ones are deleted."""
-    offer_timeout_ms: int = 30_000
+    offer_timeout_ms: Annotated[int, AtLeast(1_000)] = 30_000
     """How long a framework may hold an offer before it is rescinded. At least 1000."""
-    agent_ping_ms: int = 2_000
+    agent_ping_ms: Annotated[int, AtLeast(50)] = 2_000
     """Interval between pings to an agent; at least 50, and 5 for each agent of the cluster. A ping
     that is unanswered for 4 s, or for this interval if it is longer, closes the link.
     """
@@ -132,15 +135,15 @@ class MasterConfig:
     """Silence after which an agent is unreachable. At least twice agent_ping_ms. It grows by 5 ms
     for each agent of the cluster, and does not count while the leader is overloaded.
     """
-    agent_reregister_timeout_ms: int = 60_000
+    agent_reregister_timeout_ms: Annotated[int, AtLeast(0)] = 60_000
     """How long a new leader waits for agents to reconnect before it marks them unreachable. It
     grows by 5 ms for each agent, and does not count while agents wait to be registered.
     """
-    framework_reregister_timeout_ms: int = 60_000
+    framework_reregister_timeout_ms: Annotated[int, AtLeast(0)] = 60_000
     """Minimum time that a new leader waits for frameworks to reconnect, whatever their failover
     timeout.
     """
-    job_order: str = "share"
+    job_order: Annotated[str, OneOf(*QueuePolicy)] = "share"
     """Order of jobs with equal priority: share (lowest usage first), age (oldest first) or need
     (smallest instances first).
     """
@@ -162,35 +165,35 @@ class MasterConfig:
 
     It applies to jobs that are submitted from now on, except services. Set it on all masters.
     """
-    jobs_max: int = 100_000
+    jobs_max: Annotated[int, AtLeast(1)] = 100_000
     """Maximum number of unfinished jobs. The last 10% are reserved for operators."""
-    job_bytes_max: int = 1024 * 1024 * 1024
+    job_bytes_max: Annotated[int, AtLeast(1)] = 1024 * 1024 * 1024
     """Maximum memory for job descriptions on each master. The last 10% are reserved for
     operators.
     """
-    user_jobs_max: int = 10_000
+    user_jobs_max: Annotated[int, AtLeast(1)] = 10_000
     """Maximum number of unfinished jobs per user, except for operators."""
-    user_job_bytes_max: int = 256 * 1024 * 1024
+    user_job_bytes_max: Annotated[int, AtLeast(1)] = 256 * 1024 * 1024
     """Maximum memory for one user's job descriptions on each master, except for operators."""
-    user_frameworks_max: int = 100
+    user_frameworks_max: Annotated[int, AtLeast(1)] = 100
     """Maximum number of frameworks per user, including disconnected ones, except for operators."""
-    user_task_bytes_max: int = 1024 * 1024 * 1024
+    user_task_bytes_max: Annotated[int, AtLeast(1)] = 1024 * 1024 * 1024
     """Maximum memory on each master for the tasks of one user's frameworks, until their terminal
     status is acknowledged. A small task takes 1000 bytes.
     """
-    user_reserved_percent_max: int = 50
+    user_reserved_percent_max: Annotated[int, AtLeast(0)] = 50
     """Maximum percentage of each resource in the cluster that one user's frameworks may reserve,
     except for operators. 100 means no limit.
     """
-    user_calls_max: int = 300
+    user_calls_max: Annotated[int, AtLeast(1)] = 300
     """Maximum number of open calls and streams per user at each master, except for operators."""
-    heartbeat_ms: int = 2_000
+    heartbeat_ms: Annotated[int, AtLeast(50)] = 2_000
     """Interval between heartbeats to a framework. At least 50."""
-    agents_max: int = 20_000
+    agents_max: Annotated[int, AtLeast(1)] = 20_000
     """Maximum number of connected agents. A low limit of open files lowers it."""
-    frameworks_max: int = 2_000
+    frameworks_max: Annotated[int, AtLeast(1)] = 2_000
     """Maximum number of subscribed frameworks, separately for gRPC and for HTTP."""
-    operator_calls_max: int = 1_000
+    operator_calls_max: Annotated[int, AtLeast(1)] = 1_000
     """Maximum number of concurrent calls from the command line."""
     allow_users: tuple[str, ...] = ()
     """Other local users who may connect over loopback, by name or uid.
@@ -202,13 +205,13 @@ class MasterConfig:
 
     It lets the web UI kill the leader to demonstrate a failover. Allowed only on loopback.
     """
-    supervisor: str = "systemd"
+    supervisor: Annotated[str, OneOf(*SUPERVISORS)] = "systemd"
     """What restarts this master after `trimast drill kill-leader`: systemd (the master checks that
     its unit does), external (such as Kubernetes), or self (a helper process of the master).
     """
     ready_file: Path | None = None
     """File to write once the master is listening: JSON with its id, pid, http and grpc address."""
-    log_level: str = "info"
+    log_level: Annotated[str, OneOf(*LOG_LEVELS)] = "info"
     """debug, info, warning or error."""
     log_json: bool = False
     """Write the log as one JSON object per line."""
@@ -221,9 +224,6 @@ class MasterConfig:
                 "advertise must be a host name or an IP address that other machines can reach, "
                 f"without a port, not {self.advertise!r}"
             )
-        for name in ("http_port", "grpc_port", "raft_port", "zookeeper_port", "dns_port"):
-            if not 0 <= (getattr(self, name) or 0) < 65_536:
-                raise ValueError(f"{name} must be between 0 and 65535, not {getattr(self, name)}")
         if self.identity is not None and self.raft_insecure:
             raise ValueError(
                 "identity and raft_insecure cannot be combined: an identity also secures the "
@@ -233,40 +233,11 @@ class MasterConfig:
             raise ValueError("identity and open cannot be combined: remove one of them")
         if self.local_dir is not None and not is_loopback(self.host):
             raise ValueError(f"local_dir is only for masters on loopback, not on {self.host}")
-        if self.supervisor not in SUPERVISORS:
-            raise ValueError(f"supervisor must be one of {', '.join(SUPERVISORS)}")
-        if self.log_level not in LOG_LEVELS:
-            raise ValueError(f"log_level must be one of {', '.join(LOG_LEVELS)}")
-        if self.job_order not in {order.value for order in QueuePolicy}:
-            raise ValueError(f"job_order must be one of {', '.join(QueuePolicy)}")
         check_origins("jsonp_origins", self.jsonp_origins)
-        for name, minimum in (
-            ("election_timeout_min_ms", 300),
-            ("election_timeout_max_ms", self.election_timeout_min_ms + 1),
-            ("snapshot_after_bytes", 65_536),
-            ("disk_reserve_bytes", 0),
-            ("backup_interval_ms", 1_000),
-            ("backups_kept", 1),
-            ("offer_timeout_ms", 1_000),
-            ("agent_ping_ms", 50),
-            ("agent_timeout_ms", 2 * self.agent_ping_ms),
-            ("agent_reregister_timeout_ms", 0),
-            ("framework_reregister_timeout_ms", 0),
-            ("jobs_max", 1),
-            ("job_bytes_max", 1),
-            ("user_jobs_max", 1),
-            ("user_job_bytes_max", 1),
-            ("user_frameworks_max", 1),
-            ("user_task_bytes_max", 1),
-            ("user_reserved_percent_max", 0),
-            ("user_calls_max", 1),
-            ("heartbeat_ms", 50),
-            ("agents_max", 1),
-            ("frameworks_max", 1),
-            ("operator_calls_max", 1),
-        ):
-            if getattr(self, name) < minimum:
-                raise ValueError(f"{name} must be at least {minimum}, not {getattr(self, name)}")
+        check_bounds(self)
+        above_minimum = AtLeast(self.election_timeout_min_ms + 1)
+        above_minimum.check("election_timeout_max_ms", self.election_timeout_max_ms)
+        AtLeast(2 * self.agent_ping_ms).check("agent_timeout_ms", self.agent_timeout_ms)
         _ = self.default_store  # Raises if it is invalid.
         _ = self.dns_server  # Raises if it is invalid.
         if self.peers and self.id not in {peer.partition("=")[0] for peer in self.peers}:

@@ -67,10 +67,11 @@ class OneOf:
 def check_bounds(config: object) -> None:
     """Raise ValueError if a field violates the `AtLeast`, `Between` or `OneOf` in its type."""
     for name, hint in typing.get_type_hints(type(config), include_extras=True).items():
-        if typing.get_origin(hint) is typing.Annotated:
+        value = getattr(config, name)
+        if value is not None and typing.get_origin(hint) is typing.Annotated:
             _, *bounds = typing.get_args(hint)
             for bound in bounds:
-                bound.check(name, getattr(config, name))
+                bound.check(name, value)
 
 
 class StringList(click.ParamType[tuple[str, ...]]):

@@ -1,0 +1,23 @@
+"""The settings of a master."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from trimast.master.config import MasterConfig
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"dns_port": 65_536}, "dns_port must be between 0 and 65535, not 65536"),
+        ({"backups_kept": 0}, "backups_kept must be at least 1, not 0"),
+        ({"job_order": "size"}, "job_order must be one of share, age, need, not 'size'"),
+        ({"election_timeout_min_ms": 800}, "election_timeout_max_ms must be at least 801"),
+        ({"agent_ping_ms": 20_000}, "agent_timeout_ms must be at least 40000"),
+    ],
+)
+def test_an_invalid_setting_is_named(settings: dict[str, Any], message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        MasterConfig(data_dir=Path("data"), **settings)
