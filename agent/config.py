@@ -10,6 +10,7 @@ from typing import Annotated
 
 from trimast.agent.core.limits import ImagePull, Isolation
 from trimast.agent.core.reconfiguration import Reconfiguration
+from trimast.agent.core.state import AgentRules
 from trimast.model.addresses import check_origins, split_host_port
 from trimast.model.attributes import attributes_from_text
 from trimast.model.jobs.results import normalize_store
@@ -30,6 +31,7 @@ MIB = 1024 * 1024
 BRIDGE_SUBNET = "172.27.64.0/20"
 BRIDGE_PREFIX_MAX = 29
 LOG_LEVELS = ("debug", "info", "warning", "error")
+_DEFAULTS = AgentRules()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,42 +115,42 @@ class AgentConfig:
     reconfiguration: Annotated[str, OneOf(*Reconfiguration)] = Reconfiguration.ADDITIVE.value
     """Which changes of resources and attributes are allowed while tasks run. equal: none. additive:
     more resources and new attributes. any: all."""
-    kill_grace_ms: Annotated[int, AtLeast(0)] = 3_000
+    kill_grace_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.kill_grace_ms
     """Time between SIGTERM and SIGKILL when a task is killed, in milliseconds.
 
     Tasks and kill requests can override it. Jobs have their own `kill_grace`.
     """
-    link_timeout_ms: Annotated[int, AtLeast(100)] = 10_000
+    link_timeout_ms: Annotated[int, AtLeast(100)] = _DEFAULTS.link_timeout_ms
     """How long the agent waits for a new master to register it before it tries again, in
     milliseconds. At least 100."""
-    resend_first_ms: Annotated[int, AtLeast(1)] = 10_000
+    resend_first_ms: Annotated[int, AtLeast(1)] = _DEFAULTS.resend_first_ms
     """Time after which an unacknowledged status report is resent, in milliseconds.
 
     It doubles with each attempt.
     """
-    resend_max_ms: int = 600_000
+    resend_max_ms: int = _DEFAULTS.resend_max_ms
     """Longest time between two attempts to send a report, in milliseconds."""
-    stop_flush_ms: Annotated[int, AtLeast(0)] = 2_000
+    stop_flush_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.stop_flush_ms
     """How long a stopping agent waits for a master to acknowledge its last reports, in
     milliseconds."""
-    executor_registration_ms: Annotated[int, AtLeast(1)] = 300_000
+    executor_registration_ms: Annotated[int, AtLeast(1)] = _DEFAULTS.executor_registration_ms
     """Time within which a new executor must subscribe before it is killed, in milliseconds.
 
     On a busy machine, a Python program may need minutes to start.
     """
-    executor_reregistration_ms: Annotated[int, AtLeast(1)] = 60_000
+    executor_reregistration_ms: Annotated[int, AtLeast(1)] = _DEFAULTS.executor_reregistration_ms
     """Time within which executors must subscribe again after a restart of the agent, in
     milliseconds."""
-    executor_shutdown_grace_ms: Annotated[int, AtLeast(0)] = 5_000
+    executor_shutdown_grace_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.executor_shutdown_grace_ms
     """Time between asking an executor to shut down and killing it, in milliseconds. Executors can
     set their own."""
-    executor_idle_ms: Annotated[int, AtLeast(0)] = 60_000
+    executor_idle_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.executor_idle_ms
     """Time without tasks after which an executor is shut down, in milliseconds."""
     executor_token: bool = True
     """Require executors to send the token from their environment, unless they connect as the
     Unix user they run as. Without this, every client of the HTTP port can act as any executor.
     """
-    ended_max: Annotated[int, AtLeast(1)] = 10_000
+    ended_max: Annotated[int, AtLeast(1)] = _DEFAULTS.ended_max
     """Number of finished tasks that the agent remembers, so that a delayed order cannot start
     them again.
     """

@@ -16,11 +16,12 @@ from trimast.model.addresses import (
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.listen_policy import check_may_listen
 from trimast.model.specs import field_errors
-from trimast.process.settings import AtLeast, Between, OneOf, check_bounds
+from trimast.process.settings import AtLeast, Between, OneOf, check_bounds, derive_settings
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
 SUPERVISORS = ("systemd", "external", "self")
 _PORT = Between(0, 65_535)
+_DEFAULTS = LeaderSettings()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,31 +126,33 @@ class MasterConfig:
     """Interval between scheduled backups. At least 1000."""
     backups_kept: Annotated[int, AtLeast(1)] = 24
     """Number of scheduled backups to keep in backup_dir. Older ones are deleted."""
-    offer_timeout_ms: Annotated[int, AtLeast(1_000)] = 30_000
+    offer_timeout_ms: Annotated[int, AtLeast(1_000)] = _DEFAULTS.offer_timeout_ms
     """How long a framework may hold an offer before it is rescinded. At least 1000."""
-    agent_ping_ms: Annotated[int, AtLeast(50)] = 2_000
+    agent_ping_ms: Annotated[int, AtLeast(50)] = _DEFAULTS.agent_ping_ms
     """Interval between pings to an agent; at least 50, and 5 for each agent of the cluster. A ping
     that is unanswered for 4 s, or for this interval if it is longer, closes the link.
     """
-    agent_timeout_ms: int = 30_000
+    agent_timeout_ms: int = _DEFAULTS.agent_timeout_ms
     """Silence after which an agent is unreachable. At least twice agent_ping_ms. It grows by 5 ms
     for each agent of the cluster, and does not count while the leader is overloaded.
     """
-    agent_reregister_timeout_ms: Annotated[int, AtLeast(0)] = 60_000
+    agent_reregister_timeout_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.agent_reregister_timeout_ms
     """How long a new leader waits for agents to reconnect before it marks them unreachable. It
     grows by 5 ms for each agent, and does not count while agents wait to be registered.
     """
-    framework_reregister_timeout_ms: Annotated[int, AtLeast(0)] = 60_000
+    framework_reregister_timeout_ms: Annotated[int, AtLeast(0)] = (
+        _DEFAULTS.framework_reregister_timeout_ms
+    )
     """Minimum time that a new leader waits for frameworks to reconnect, whatever their failover
     timeout.
     """
-    job_order: Annotated[str, OneOf(*QueuePolicy)] = "share"
+    job_order: Annotated[str, OneOf(*QueuePolicy)] = _DEFAULTS.job_order.value
     """Order of jobs with equal priority: share (lowest usage first), age (oldest first) or need
     (smallest instances first).
     """
-    place_jobs: bool = True
+    place_jobs: bool = _DEFAULTS.place_jobs
     """Schedule instances of jobs. If disabled, new instances wait and running ones continue."""
-    preempt: bool = False
+    preempt: bool = _DEFAULTS.preempt
     """Preempt instances for a job that has waited for a minute.
 
     The victims are jobs of its role whose priority is lower by at least 10, and jobs of other roles
@@ -165,29 +168,29 @@ class MasterConfig:
 
     It applies to jobs that are submitted from now on, except services. Set it on all masters.
     """
-    jobs_max: Annotated[int, AtLeast(1)] = 100_000
+    jobs_max: Annotated[int, AtLeast(1)] = _DEFAULTS.jobs_max
     """Maximum number of unfinished jobs. The last 10% are reserved for operators."""
-    job_bytes_max: Annotated[int, AtLeast(1)] = 1024 * 1024 * 1024
+    job_bytes_max: Annotated[int, AtLeast(1)] = _DEFAULTS.job_bytes_max
     """Maximum memory for job descriptions on each master. The last 10% are reserved for
     operators.
     """
-    user_jobs_max: Annotated[int, AtLeast(1)] = 10_000
+    user_jobs_max: Annotated[int, AtLeast(1)] = _DEFAULTS.user_jobs_max
     """Maximum number of unfinished jobs per user, except for operators."""
-    user_job_bytes_max: Annotated[int, AtLeast(1)] = 256 * 1024 * 1024
+    user_job_bytes_max: Annotated[int, AtLeast(1)] = _DEFAULTS.user_job_bytes_max
     """Maximum memory for one user's job descriptions on each master, except for operators."""
-    user_frameworks_max: Annotated[int, AtLeast(1)] = 100
+    user_frameworks_max: Annotated[int, AtLeast(1)] = _DEFAULTS.user_frameworks_max
     """Maximum number of frameworks per user, including disconnected ones, except for operators."""
-    user_task_bytes_max: Annotated[int, AtLeast(1)] = 1024 * 1024 * 1024
+    user_task_bytes_max: Annotated[int, AtLeast(1)] = _DEFAULTS.user_task_bytes_max
     """Maximum memory on each master for the tasks of one user's frameworks, until their terminal
     status is acknowledged. A small task takes 1000 bytes.
     """
-    user_reserved_percent_max: Annotated[int, AtLeast(0)] = 50
+    user_reserved_percent_max: Annotated[int, AtLeast(0)] = _DEFAULTS.user_reserved_percent_max
     """Maximum percentage of each resource in the cluster that one user's frameworks may reserve,
     except for operators. 100 means no limit.
     """
     user_calls_max: Annotated[int, AtLeast(1)] = 300
     """Maximum number of open calls and streams per user at each master, except for operators."""
-    heartbeat_ms: Annotated[int, AtLeast(50)] = 2_000
+    heartbeat_ms: Annotated[int, AtLeast(50)] = _DEFAULTS.heartbeat_ms
     """Interval between heartbeats to a framework. At least 50."""
     agents_max: Annotated[int, AtLeast(1)] = 20_000
     """Maximum number of connected agents. A low limit of open files lowers it."""
@@ -260,22 +263,4 @@ class MasterConfig:
 
     @property
     def leader_settings(self) -> LeaderSettings:
-        return LeaderSettings(
-            offer_timeout_ms=self.offer_timeout_ms,
-            agent_ping_ms=self.agent_ping_ms,
-            agent_timeout_ms=self.agent_timeout_ms,
-            agent_reregister_timeout_ms=self.agent_reregister_timeout_ms,
-            framework_reregister_timeout_ms=self.framework_reregister_timeout_ms,
-            heartbeat_ms=self.heartbeat_ms,
-            job_order=QueuePolicy(self.job_order),
-            place_jobs=self.place_jobs,
-            preempt=self.preempt,
-            share_half_life_ms=self.share_half_life_ms,
-            jobs_max=self.jobs_max,
-            job_bytes_max=self.job_bytes_max,
-            user_jobs_max=self.user_jobs_max,
-            user_job_bytes_max=self.user_job_bytes_max,
-            user_frameworks_max=self.user_frameworks_max,
-            user_task_bytes_max=self.user_task_bytes_max,
-            user_reserved_percent_max=self.user_reserved_percent_max,
-        )
+        return derive_settings(LeaderSettings, self, job_order=QueuePolicy(self.job_order))

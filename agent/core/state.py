@@ -33,7 +33,7 @@ class Stamps(Protocol):
 
 
 class AgentRules(Value):
-    """The settings that the core needs; see `agent/config.py`."""
+    """The settings that the core needs, filled from the same names in `agent/config.py`."""
 
     kill_grace_ms: int = 3_000
     link_timeout_ms: int = 10_000

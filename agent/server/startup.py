@@ -27,6 +27,7 @@ from trimast.model.resource_syntax import resources_from_text
 from trimast.process import clock
 from trimast.process.build import build_version
 from trimast.process.gpus import detect_gpus
+from trimast.process.settings import derive_settings
 
 
 class ReconfigurationRefused(Exception):
@@ -90,17 +91,9 @@ UNPRIVILEGED: Final = "nobody"
 
 def rules_of(config: AgentConfig) -> AgentRules:
     gpus = gpus_of(config)
-    return AgentRules(
-        kill_grace_ms=config.kill_grace_ms,
-        link_timeout_ms=config.link_timeout_ms,
-        resend_first_ms=config.resend_first_ms,
-        resend_max_ms=config.resend_max_ms,
-        stop_flush_ms=config.stop_flush_ms,
-        ended_max=config.ended_max,
-        executor_registration_ms=config.executor_registration_ms,
-        executor_reregistration_ms=config.executor_reregistration_ms,
-        executor_shutdown_grace_ms=config.executor_shutdown_grace_ms,
-        executor_idle_ms=config.executor_idle_ms,
+    return derive_settings(
+        AgentRules,
+        config,
         task_users=task_users(config, os.geteuid()),
         gpus=gpus,
         has_gpus=bool(gpus or detect_gpus()),

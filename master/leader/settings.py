@@ -13,7 +13,7 @@ PONG_TIMEOUT_MS: Final = 4_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaderSettings:
-    """The configuration of a leader.
+    """The configuration of a leader, filled from the same names in `master/config.py`.
 
     Attributes:
         offer_interval_ms: The interval between two rounds of offers.

@@ -74,6 +74,26 @@ def check_bounds(config: object) -> None:
                 bound.check(name, value)
 
 
+def derive_settings(settings_type: type[ConfigT], config: object, **computed: object) -> ConfigT:
+    """Return the settings of a core, filled from the fields of `config` with the same names.
+
+    Args:
+        computed: Values for fields that `config` lacks or has in another form.
+
+    Raises:
+        TypeError: A field has different types in the two classes, and is not in `computed`.
+    """
+    config_hints = typing.get_type_hints(type(config))
+    values = dict(computed)
+    for name, hint in inspect.get_annotations(settings_type).items():
+        if name in computed or name not in config_hints:
+            continue
+        if hint != config_hints[name]:
+            raise TypeError(f"{settings_type.__name__}.{name} has another type than the setting")
+        values[name] = getattr(config, name)
+    return settings_type(**values)
+
+
 class StringList(click.ParamType[tuple[str, ...]]):
     """`a,b,c` on the command line, or a list of strings in a file."""
 
