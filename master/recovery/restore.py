@@ -298,7 +298,8 @@ def _check_clock(backup: VerifiedBackup, now_ms: int) -> None:
     made_at_ms = backup.info.header.made_at_ms
     if now_ms < made_at_ms - _CLOCK_SKEW_MS:
         raise Failed(
-            f"the backup was made at {format_timestamp(made_at_ms)}, but it is {format_timestamp(now_ms)} "
+            f"the backup was made at {format_timestamp(made_at_ms)}, "
+            f"but it is {format_timestamp(now_ms)} "
             "here. Fencing numbers continue from the time: set the clock, then try again"
         )
 
