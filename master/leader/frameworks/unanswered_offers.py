@@ -174,7 +174,7 @@ def ignored_offers(
 
 def _next_wait_ms(backoff: OfferBackoff, opened: OpenOffer, now_ms: int, *, max_ms: int) -> int:
     # Offers that were open together count once, however many agents the framework has ignored.
-    if opened.made_ms > backoff.counted_ms:
+    if opened.made_ms > backoff.counted_ms or backoff.times == 0:
         backoff.times += 1
         backoff.counted_ms = now_ms
     return exponential_delay_ms(backoff.times - 1, first_ms=FIRST_WAIT_MS, max_ms=max_ms)

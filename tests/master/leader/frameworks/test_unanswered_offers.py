@@ -151,3 +151,16 @@ def test_a_framework_that_declines_all_the_time_keeps_no_agent_from_others() -> 
         stream_id = cluster.leader.state.frameworks.stream_of[offer.framework_id].stream_id
         cluster.feed(OffersDeclined(stream_id, (offer.offer_id,), refuse_ms=0))
     assert takers.count(FRAMEWORK) >= 9
+
+
+def test_an_offer_may_stay_open_for_longer_than_its_users_backoff_is_remembered() -> None:
+    timeout_ms = LONGEST_WAIT_MS + 20 * TICK_MS
+    settings = LeaderSettings(agent_timeout_ms=4_000_000, offer_timeout_ms=timeout_ms)
+    cluster = LedCluster(settings=settings)
+    cluster.agent_connects(AgentId("a1"), link_id=LinkId(1))
+    subscribe_unresponsive(cluster, "ann", 1)
+    cluster.wait(timeout_ms - 10 * TICK_MS)
+    cluster.agent_connects(AgentId("a2"), link_id=LinkId(2))
+    offer = cluster.next_offer(2 * TICK_MS)
+    cluster.wait(timeout_ms + 2 * TICK_MS)
+    assert offer.offer_id not in cluster.leader.state.ledger.open_offers
