@@ -1,6 +1,7 @@
 """One run of `tests.bench.scale.scheduling`, as a script in the checkout that it measures."""
 
 import gc
+import importlib
 import json
 import sys
 from pathlib import Path
@@ -14,7 +15,10 @@ ROUNDS: Final = 3
 def main(agents: int, unschedulable: int) -> None:
     sys.path.insert(0, str(Path.cwd()))
 
-    from tests.harness.leader import job_cluster
+    harness = "tests.harness.leader.job_cluster"
+    if not Path("tests/harness").exists():  # A checkout of 1.0.0.
+        harness = "tests.master.job_cluster"
+    job_cluster = importlib.import_module(harness)
 
     leader_class: Any = type(job_cluster.JobCluster().leader)
     iterations_s: list[float] = []
@@ -47,7 +51,7 @@ def main(agents: int, unschedulable: int) -> None:
     cluster.wait(2_000)
     for _ in range(ROUNDS):
         for number, (agent_id, tasks) in enumerate(cluster.running.items()):
-            finished = job_cluster.TaskState.FINISHED  # type: ignore[attr-defined]
+            finished = job_cluster.TaskState.FINISHED
             cluster.report_from(agent_id, *[cluster.ended(t, finished, agent_id) for t in [*tasks]])
             if number % 10 == 0:
                 cluster.wait(20)
