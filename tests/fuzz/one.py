@@ -9,7 +9,7 @@ import atheris
 
 BYTES_MAX: Final = 65_536
 
-with atheris.instrument_imports(include=["agent", "master", "replication", "trimast"]):
+with atheris.instrument_imports(include=["trimast"]):
     from tests.fuzz.targets import TARGETS
     from tests.fuzz.valid_inputs import SOUND
 
