@@ -26,11 +26,7 @@ from tests.bench.processes import rss_mib
 from trimast.local.cluster_file import load
 from trimast.local.processes import keepers_under, launchers_under, servers_under
 
-PROGRAMS: Final = (
-    "trimast.master.__main__",
-    "trimast.agent.__main__",
-    "trimast.agent.launcher.keeper",
-)
+PROGRAMS: Final = ("master.__main__", "agent.__main__", "agent.launcher.keeper")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,13 +53,16 @@ def _pss_kib(pid: int) -> int:
 
 
 def of_checkout(checkout: str, directory: Path, rest_s: float) -> AtRest:
+    # In a checkout of 1.0.0, `master` and `agent` are top-level packages.
+    prefix = "trimast." if Path(checkout, "trimast", "master").exists() else ""
     environment = {**os.environ, "PYTHONPATH": checkout}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     command = [sys.executable, "-P", "-m", "trimast.cli"]
     place = ["--dir", str(directory)]
     # Processes that compile it themselves keep some of the memory that this takes.
     for name in PROGRAMS:
-        subprocess.run([sys.executable, "-P", "-c", f"import {name}"], env=environment, check=True)
+        source = f"import {prefix}{name}"
+        subprocess.run([sys.executable, "-P", "-c", source], env=environment, check=True)
     subprocess.run(
         [*command, "up", "--agents=3", *place], env=environment, check=True, capture_output=True
     )
