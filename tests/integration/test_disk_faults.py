@@ -21,6 +21,7 @@ from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive, start_one
 from trimast.local.processes import is_alive
 from trimast.local.startup import log_of
+from trimast.replication.storage.data_directory import LOCK_FILE
 
 pytestmark = [
     pytest.mark.long,
@@ -92,7 +93,7 @@ async def injected(
     assert master.process is not None
     only = ["-P", str(path)] if path is not None else []
     strace = await asyncio.create_subprocess_exec(
-        *("strace", "-f", "-o", str(trace), "-e", f"trace={fault.partition(':')[0]}", *only),
+        *("strace", "-fy", "-o", str(trace), "-e", f"trace={fault.partition(':')[0]}", *only),
         *("-e", f"inject={fault}", "-p", str(master.process.pid)),
         stderr=asyncio.subprocess.PIPE,
     )
@@ -159,7 +160,11 @@ def test_a_master_whose_disk_fails_exits_with_the_reason_and_does_not_retry(
         assert f"cause={cause}" in log_of(cluster, victim).read_text(encoding="utf-8")
 
     asyncio.run(story())
-    assert trace.read_text(encoding="utf-8").count("(INJECTED)") == 1
+    calls = trace.read_text(encoding="utf-8").splitlines()
+    failed = [call for call in calls if "(INJECTED)" in call]
+    # An idle master probes its disk by writing to the lock file, and tolerates ENOSPC there.
+    tolerated = [call for call in failed if f"/{LOCK_FILE}>" in call and "ENOSPC" in call]
+    assert len(failed) - len(tolerated) == 1, failed
 
 
 @pytest.mark.parametrize("chosen", [leader, follower])
