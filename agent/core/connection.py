@@ -57,15 +57,16 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
     is_new = state.agent_id is None
     if is_new:
         state.agent_id = order.agent_id
-        then = []
+        consequences = []
         if order.send_inventory:
-            then.append(IdWritten(link.link_id))
-        effects.append(write(state, [AgentRegistered(order.agent_id)], then))
+            consequences.append(IdWritten(link.link_id))
+        effects.append(write(state, [AgentRegistered(order.agent_id)], consequences))
     link.master_id = order.master_id
     link.link_timeout_ms = order.link_timeout_ms
     link.next_ping_ms = order.ping_ms
     state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), now_ms + order.link_timeout_ms)
     effects.append(LogRegistered(order.agent_id, order.master_id, epoch, order.distrusted))
+    # A new agent sends its inventory in `on_id_written`, once its id is durable.
     if order.send_inventory and not is_new:
         effects.append(agent_link.Inventory(link.link_id, inventory(state)))
     return effects + resend_all(state, now_ms)
@@ -87,6 +88,7 @@ def on_master_timeout(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
     if link is None:
         return []
     idle_ms = now_ms - link.last_message_ms
+    # In a large cluster, the time between two pings may exceed the link timeout.
     timeout_ms = max(link.link_timeout_ms, link.next_ping_ms + link.link_timeout_ms // 2)
     if idle_ms < timeout_ms:
         state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), link.last_message_ms + timeout_ms)

@@ -127,6 +127,8 @@ def executor_at(
 
 @dataclass(slots=True)
 class Agent:
+    """The entry point of the core, which turns each event into effects."""
+
     state: AgentState
     stamps: Stamps
 
@@ -328,6 +330,7 @@ def on_order_received(
     if event.epoch > state.epoch_seen:
         state.epoch_seen = event.epoch
         effects.append(write(state, [EpochSeen(event.epoch)], [EpochWritten(event.epoch)]))
+    # An order must not overtake those that still wait for their epoch to reach the disk.
     is_next = event.epoch == state.epoch_written and not state.held_orders
     # A ping changes nothing. If it waited for a hung disk, a new leader would keep dropping the
     # link on which the agent reports that disk.

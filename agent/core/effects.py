@@ -79,7 +79,7 @@ class FindProcess(Value):
     """Find out what happened to a process from before a restart of the agent.
 
     Attributes:
-        pid, start_ticks, boot_id: identify the process; pid is 0 if it was not recorded.
+        pid, start_ticks, boot_id: Identify the process; pid is 0 if it was not recorded.
     """
 
     agent_id: AgentId
@@ -94,7 +94,7 @@ class TerminateProcess(Value):
     """Ask all processes of a task to stop, with a signal.
 
     Attributes:
-        by_order: True if a framework killed the task, False if the agent is stopping.
+        by_order: See `Kill` in `agent/core/tasks/task.py`.
     """
 
     key: TaskKey

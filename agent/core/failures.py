@@ -73,7 +73,7 @@ def give_up(
     """
     if state.agent_id is None:
         return first_effects
-    ends: list[AgentEffect] = []
+    failure_effects: list[AgentEffect] = []
     given_up: set[tuple[TaskKey, int]] = set()
     for key, fence in failed:
         if state.ended.get(key, 0) >= fence:
@@ -82,11 +82,11 @@ def give_up(
             # The agent crashed before it recorded the task. Avoid `on_run_tasks`, which may be the
             # cause.
             state.tasks[key] = Task(key, fence, Phase.ACCEPTED)
-            ends.append(write(state, [TaskAccepted(key, fence)]))
+            failure_effects.append(write(state, [TaskAccepted(key, fence)]))
         task = state.tasks[key]
         if task.fence == fence and task.is_live and task.metadata.executor_id is None:
             given_up.add((key, fence))
-            ends += finish_task(
+            failure_effects += finish_task(
                 state,
                 stamps,
                 task,
@@ -94,12 +94,12 @@ def give_up(
                 reason=StatusReason.TASK_INVALID,
                 message=CRASH_MESSAGE,
             )
-    others = [
+    remaining_effects = [
         effect
         for effect in first_effects
         if not (isinstance(effect, FindProcess) and (effect.key, effect.fence) in given_up)
     ]
-    return ends + others
+    return failure_effects + remaining_effects
 
 
 def _tasks_of_order(order: ev.Order | None, state: AgentState) -> list[LaunchId]:

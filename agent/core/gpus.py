@@ -118,6 +118,7 @@ def nearest(
             by_prefix.setdefault(path[:length], []).append(gpu)
 
     def rank(prefix: TopologyPath) -> tuple[int, list[int]]:
+        """Order by the longest prefix, then by the fewest free GPUs at each level upwards."""
         return -len(prefix), [
             len(by_prefix[prefix[:length]]) for length in range(len(prefix), 0, -1)
         ]

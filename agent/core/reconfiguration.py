@@ -25,10 +25,10 @@ def forbidden_changes(state: AgentState, allowed: Reconfiguration) -> str:
     if before is None or before == now or not has_tasks or allowed is Reconfiguration.ANY:
         return ""
     errors: list[str] = []
-    had = resources_from_text(before.resources)
-    has = state.info.resources
-    is_less = not has.covers(had)
-    if is_less or (allowed is Reconfiguration.EQUAL and has != had):
+    old_resources = resources_from_text(before.resources)
+    new_resources = state.info.resources
+    is_less = not new_resources.covers(old_resources)
+    if is_less or (allowed is Reconfiguration.EQUAL and new_resources != old_resources):
         errors.append(f"resources were {before.resources} and are now {now.resources}")
     old = set(before.attributes)
     new = set(now.attributes)
@@ -42,11 +42,11 @@ def forbidden_changes(state: AgentState, allowed: Reconfiguration) -> str:
 
 def describe(state: AgentState) -> list[AgentEffect]:
     """Record resources and attributes, to compare them after the next restart."""
-    now = _description(state)
-    if now == state.described:
+    current = _description(state)
+    if current == state.described:
         return []
-    state.described = now
-    return [write(state, [now])]
+    state.described = current
+    return [write(state, [current])]
 
 
 def _description(state: AgentState) -> AgentConfigured:

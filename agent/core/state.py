@@ -124,8 +124,7 @@ Consequence = EpochWritten | IdWritten | StartAllowed | ReportsWritten | Executo
 
 @dataclass(slots=True)
 class HeldReports:
-    """Reports about one task that a busy agent has not written yet; see
-    `agent/core/tasks/reports.py`.
+    """Reports about one task whose write is delayed; see `agent/core/tasks/reports.py`.
 
     Attributes:
         rounds: The number of write rounds since the first of these reports was held.
@@ -205,6 +204,7 @@ class AgentState:
         return self.stall or self.disk_shortage
 
     def record_framework(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
+        # Reinsertion moves the framework to the end, so the least recently used one is evicted.
         self.frameworks.pop(framework_id, None)
         self.frameworks[framework_id] = info
         if len(self.frameworks) > KNOWN_FRAMEWORKS_MAX:

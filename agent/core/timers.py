@@ -43,6 +43,7 @@ class Timers:
             return
         self._due_ms[timer] = at_ms
         self._pushed += 1
+        # The counter breaks ties in the order of insertion, so timers are never compared.
         heapq.heappush(self._heap, (at_ms, self._pushed, timer))
 
     def is_set(self, timer: Timer) -> bool:

@@ -102,13 +102,17 @@ class InstanceStates:
     def __init__(self, registry: RegistryState, job: JobRecord, start: int, end: int) -> None:
         self._start = start
         size = end - start
+        # Bit N stands for instance `start + N`. Those from `job.next` on have never started.
         new = (1 << size) - (1 << min(size, max(0, job.next - start)))
-        # One hexadecimal digit per instance, since testing a bit of a large integer copies it.
+        # Testing one bit of a large integer copies it, so all bits are converted at once. Parsing
+        # binary digits as hexadecimal gives each instance a digit with room for three flags.
         failed, withdrawn, idle = (
             int(f"{bits & (1 << size) - 1:b}", 16)
             for bits in (job.failed >> start, job.withdrawn >> start, job.again >> start | new)
         )
         waiting = "c" if job.cancelled else "w"
+        # A digit of 4 to 7 means failed, 2 or 3 withdrawn, 1 idle, and 0 done. The loop below
+        # corrects the instances that are in progress.
         digits = f"{4 * failed + 2 * withdrawn + idle:0{size}x}"[::-1][:size]
         letters = bytearray(
             digits.translate(str.maketrans("01234567", f"d{waiting}ccffff")), "ascii"
@@ -133,7 +137,10 @@ class InstanceStates:
 
 
 def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Iterator[AttemptRow]:
-    """Return the attempts of these instances, in the range's order. Later commands do not show."""
+    """Return the attempts of these instances, in the order of the range.
+
+    The iterator is lazy, but it omits the attempts that finish after this call.
+    """
     records = registry.jobs.attempts.of(job.info.name)
     ends = (0, 0)
     if numbers:
@@ -159,6 +166,7 @@ def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Ite
 
 
 def deciding_attempt(registry: RegistryState, job: JobRecord, number: int) -> Attempt | None:
+    """Return the attempt that made an instance done or failed, or None if there is none."""
     is_decided = InstanceStates(registry, job, number, number + 1).is_decided(number)
     if not is_decided:
         return None

@@ -91,6 +91,7 @@ def cluster_events(
             return [TaskUpdated(update) for update in outcome.reports]
         case StartInstances():
             started = [TaskAdded(task) for task in outcome.tasks]
+            # Clients see the framework of jobs only while its tasks hold resources.
             are_first = started and registry.number_holding_of(JOBS) == len(started)
             if are_first:
                 return [FrameworkAdded(JOBS), *started]

@@ -79,6 +79,7 @@ def select_events(
         index = event.index
         key = (event.framework_id, event.id)
         event_group = _group_of(event)
+        # This precedes the filters, since an event may match although its launch does not.
         if event.subject is Subject.TASK and event.state == LAUNCHED:
             fences[key] = index
         if subject not in (None, event.subject) or group not in ("", event_group):
@@ -100,10 +101,11 @@ def select_events(
         if event.subject is Subject.JOB:
             row.job_state = event.state
             continue
-        if before := states.get((*key, fence)):
-            row.tasks[before] -= 1
-            if not row.tasks[before]:
-                del row.tasks[before]
+        # Each launch counts once, in its latest state.
+        if previous_state := states.get((*key, fence)):
+            row.tasks[previous_state] -= 1
+            if not row.tasks[previous_state]:
+                del row.tasks[previous_state]
         states[*key, fence] = event.state
         row.tasks[event.state] = row.tasks.get(event.state, 0) + 1
     return [*rows, *folded.values()]

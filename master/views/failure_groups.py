@@ -15,6 +15,7 @@ GROUPS_MAX: Final = 20
 AGENTS_SHOWN: Final = 5
 NUMBERS_SHOWN: Final = 20
 _VARIABLE: Final = re.compile(r"\b(?=[a-f]*[0-9])[0-9a-f]{8,}\b|0x[0-9a-f]+|[0-9]+")
+"""Matches the ids, addresses and numbers that differ between messages with the same cause."""
 _BY_MESSAGE: Final = (EndReason.NEVER_STARTED, EndReason.UPLOAD_FAILED, EndReason.OUTPUT_MISSING)
 
 
@@ -99,6 +100,8 @@ class FailureCounter:
     def add(self, number: int, agent_id: AgentId, ending: Hashable, *, is_deciding: bool) -> None:
         """Count an attempt. `ending` is the last item of its `Span`."""
         tally = self._by_ending.get(ending)
+        # Read the whole attempt only for a new ending, or to replace an example that was retried
+        # with one that has decided its instance.
         if tally is None or (is_deciding and not tally.count):
             attempt: Attempt | None
             if isinstance(ending, Attempt):

@@ -98,6 +98,7 @@ def seek_tasks(
     else:
         numbers = chain(*ranges)
     if state not in (None, TaskState.FINISHED):
+        # An instance that is done has unsuccessful tasks only among its earlier attempts.
         letters = InstanceStates(registry, job, 0, job.next).letters
         numbers = (number for number in numbers if letters[number] != "d" or number in earlier)
     for number in numbers:

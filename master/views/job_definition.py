@@ -40,6 +40,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
     for dependency in info.after:
         suffix = ":any" if dependency.may_fail else ""
         dependencies.append(dependency.job + suffix)
+    # False and empty values are dropped below, so `condition and value` is an optional field.
     fields = {
         **command_fields,
         "image": image and image.name,

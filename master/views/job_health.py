@@ -43,9 +43,9 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
         could_start = not (job.next or job.held or job.info.after)
         if could_start and (longest is None or waited_ms > longest.waited_ms):
             longest = WaitingJob(name, waited_ms)
-        away = registry.number_unreachable(name)
-        unreachable += away
-        running += jobs.number_running(name) - away
+        job_unreachable = registry.number_unreachable(name)
+        unreachable += job_unreachable
+        running += jobs.number_running(name) - job_unreachable
         waiting += job.unstarted + jobs.number_idle(name)
     return JobSummary(
         running=states[JobState.RUNNING],

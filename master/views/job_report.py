@@ -29,7 +29,10 @@ STRAGGLERS_MAX: Final = 5
 BINS: Final = 20
 RATE_WINDOW_S: Final = 30
 SLOT_MODEL_MS: Final = 1_000
-"""For shorter attempts, the time between them matters, so the estimate follows from the rate."""
+"""The mean run time from which the time left is estimated from run times and parallelism.
+
+For shorter attempts, the time between them matters, so the estimate follows from the rate.
+"""
 _MIB: Final = 2**20
 
 
@@ -171,6 +174,9 @@ class _Totals:
     measured_ms: float = 0
 
     def add(self, spans: Sequence[Span], decided: Sequence[Span], stride: int) -> None:
+        """Add a batch of attempts, and sample the run time of one success in every `stride`."""
+        # The items of a span are 0: number, 1: attempt, 2: agent, 3: end time, 4: run time, 5: peak
+        # memory, 6: CPU time, and 7: ending, which is None for a success.
         self.first_start_ms = min(self.first_start_ms, *(s[3] - s[4] for s in spans))
         self.peak_bytes = max(self.peak_bytes, *(s[5] for s in spans))
         self.cpu_ms += sum([s[6] for s in spans])
@@ -184,6 +190,7 @@ class _Totals:
         times = [s[4] for s in decided if s[7] is None]
         if not times:
             return
+        # The offset continues the stride from the previous batch.
         self.sample += times[-self.done % stride :: stride]
         self.done += len(times)
         self.shortest_ms = min(self.shortest_ms, *times)
@@ -274,6 +281,7 @@ def _describe_durations(
     longest = round(max(totals.slowest)[0])
     width = max(1, -(-(longest + 1 - shortest) // BINS))
     bounds = list(range(shortest, longest + width + 1, width))
+    # Count the sampled times that round to less than each bound, and scale up to all instances.
     ranks = [
         round(bisect_left(sample, bound - 0.5) * totals.done / len(sample)) for bound in bounds
     ]
@@ -348,6 +356,8 @@ def _find_rate(totals: _Totals) -> float | None:
     }
     count = sum(recent.values())
     mean_ms = totals.decided_ms / totals.decided
+    # Use the overall rate if the window holds all attempts, or if the mean attempt takes at least a
+    # tenth of the window.
     if count == totals.decided or mean_ms >= RATE_WINDOW_S * 100:
         return totals.decided / max(1, totals.last_end_ms - totals.first_start_ms)
     return count / max(mean_ms, 1, totals.last_end_ms - min(recent) * 1000)
@@ -363,6 +373,8 @@ def _estimate_left_ms(
     if mean_ms < SLOT_MODEL_MS or not ages_ms:
         since_ms = min(mean_ms, max(0, now_ms - totals.last_end_ms))
         return max(0, (waiting + len(ages_ms)) / rate - since_ms)
+    # Each running attempt is a slot. All slots run `rounds` more instances, and the `extra` slots
+    # that become free first run one more.
     free_at_ms = sorted(max(0, mean_ms - age_ms) for age_ms in ages_ms)
     rounds, extra = divmod(waiting, len(ages_ms))
     if extra:

@@ -25,7 +25,8 @@ SMALLEST_OFFER: Final = Resources.of({"cpus": CPUS_MILLI_MIN, "mem": MEM_MILLI_M
 class Verdict(Enum):
     """The reason why an agent is not offered to a framework.
 
-    The value follows the number of agents in an explanation.
+    An explanation prints the value after the number of agents. The order of the members matters:
+    if the roles of a framework have different verdicts, the last one counts.
     """
 
     CLOSED = "no new tasks: disconnected, stalled, drained or short of disk space"

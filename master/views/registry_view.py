@@ -71,6 +71,7 @@ class RegistryView:
         total = agent.info.resources
         if reserved is None:
             return total
+        # The agent reports these resources as unreserved, so replace them with their reserved form.
         return total - plain(reserved) + reserved
 
     def used_on(self, agent: AgentRecord) -> Resources:

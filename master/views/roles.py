@@ -290,6 +290,7 @@ def _guaranteed(roles: Mapping[str, RoleRecord]) -> Resources:
     """Return the total of all guarantees. A role's guarantee includes its descendants'."""
     below: defaultdict[str, Counter[str]] = defaultdict(Counter)
     names = {role for name in roles for role in (name, *ancestor_roles(name))}
+    # Children come before their parents, and the top-level roles add up under "".
     for name in sorted(names, key=lambda name: name.count("/"), reverse=True):
         guarantee: Counter[str] = Counter()
         if name in roles:

@@ -104,7 +104,11 @@ class Timeline:
 
 
 class _Load:
-    """The load of an agent: attempts add to the buckets at their ends, and to all in between."""
+    """The mean number of attempts that run on an agent in each bucket of time.
+
+    Adding an attempt takes constant time, however many buckets it spans. The running sum of `steps`
+    counts whole buckets, and `parts` corrects the buckets in which attempts start and finish.
+    """
 
     __slots__ = ("count", "failures", "parts", "steps")
 
@@ -194,6 +198,7 @@ class _Builder:
                 load=load.means(),
                 failures=load.failures[:BUCKETS],
             )
+        # Each bar takes the lowest free slot. `busy` is a heap of end times with their slots.
         busy = list[tuple[int, int]]()
         free = list[int]()
         bars = list[Bar]()

@@ -112,6 +112,7 @@ def _reconcile_recovered_tasks(
 
 
 def _repeat_kills(state: AgentState, executor: Executor) -> list[AgentEffect]:
+    """Resend the kills that the executor may have missed while it was not subscribed."""
     assert executor.stream_id is not None
     return [
         SendToExecutor(executor.key, executor.stream_id, EndTask(key.task_id, None))
@@ -134,6 +135,7 @@ def on_executor_reported(state: AgentState, event: ExecutorReported) -> list[Age
 def accept_status(
     state: AgentState, executor: Executor, status: ExecutorStatus
 ) -> list[AgentEffect]:
+    """Turn an executor's status into a report, unless it is a duplicate or comes too late."""
     if status.uuid in state.by_uuid:
         return []  # The status is in flight, and is acknowledged once the masters have it.
     task = state.tasks.get(TaskKey(executor.key.framework_id, status.task_id))

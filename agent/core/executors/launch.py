@@ -87,8 +87,10 @@ def _has_lost_its_group(state: AgentState, task: Task) -> bool:
     if task.launched_with is None:
         return False
     framework_id, _, fence = task.launched_with
+    # Only the fence of a forgotten task is known, and the tasks of a group share their fence.
     is_settled = any(
-        ended == fence and key.framework_id == framework_id for key, ended in state.ended.items()
+        ended_fence == fence and key.framework_id == framework_id
+        for key, ended_fence in state.ended.items()
     )
     return is_settled or any(
         other.launched_with == task.launched_with and not other.is_live
@@ -209,6 +211,7 @@ def on_executor_started(
         else:
             timeout_ms = state.rules.executor_registration_ms
         state.timers.set(Timer(TimerKind.EXECUTOR_SUBSCRIPTION, executor.key), now_ms + timeout_ms)
+    # If the executor got its signal before the agent restarted, only SIGKILL remains to be sent.
     if event.asked is not None and executor.ending is None:
         due_ms = now_ms + shutdown_grace_ms(state, executor)
         executor.ending = Kill(due_ms, event.asked is StopReason.BY_ORDER)
@@ -258,6 +261,7 @@ def resize_executors(state: AgentState) -> list[AgentEffect]:
 
 
 def share_of(state: AgentState, executor: Executor) -> Resources:
+    """Return the resources of an executor plus those of its live tasks."""
     return executor.metadata.info.resources.amounts + total_of(
         _resources_of(task).amounts for task in _tasks_of(state, executor)
     )
@@ -294,6 +298,7 @@ def _tasks_of(state: AgentState, executor: Executor) -> Iterator[Task]:
 def _resources_of(task: Task) -> Resources:
     if task.info is not None:
         return task.info.resources
+    # After a restart of the agent, only the string in the journal is known.
     text = task.metadata.resources
     if ":" not in text:
         return NOTHING

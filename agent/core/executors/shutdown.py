@@ -55,6 +55,7 @@ def shut_down(
 
 
 def terminate(state: AgentState, executor: Executor, now_ms: int) -> list[AgentEffect]:
+    """Ask an executor to exit, over its stream or else with a signal, and schedule SIGKILL."""
     assert executor.ending is not None
     effects: list[AgentEffect] = [LogExecutorEvent(executor.key, executor.fence, "asked_to_end")]
     if executor.stream_id is not None:
@@ -66,6 +67,7 @@ def terminate(state: AgentState, executor: Executor, now_ms: int) -> list[AgentE
 
 
 def force_when_due(state: AgentState, executor: Executor, now_ms: int) -> list[AgentEffect]:
+    """Send SIGKILL if the grace period is over, and otherwise set the timer for it."""
     assert executor.ending is not None
     if executor.ending.due_ms <= now_ms:
         return [KillProcess(executor.key.process_key, executor.fence)]

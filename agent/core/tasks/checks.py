@@ -129,6 +129,7 @@ def _record_failure(
     now_ms: int,
 ) -> list[AgentEffect]:
     probe_state = task.probes[ProbePurpose.HEALTH]
+    # The grace period covers only the startup, so the first success cuts it short.
     if not probe_state.was_healthy and now_ms - probe_state.started_ms <= health.grace_ms:
         return []
     probe_state.failures += 1

@@ -24,6 +24,7 @@ EXECUTORS_MAX: Final = 150
 TASKS_MAX: Final = 200
 """The limit per executor."""
 CHARS_MAX: Final = 2_000
+"""The maximum length of the labels, and of the discovery info, that a finished task keeps."""
 
 
 class CompletedExecutor(Value):

@@ -53,6 +53,7 @@ def job_memory_message(memory: MemoryExceeded, limits: Limits) -> str:
     else:
         peak = "its peak is unknown"
     more = _suggest_mib(memory.peak)
+    # A kill well below the task's limit means that the whole machine was out of memory.
     if memory.limit is None or memory.peak < memory.limit * 0.9:
         if memory.limit is None:
             limit = "no limit"
@@ -87,7 +88,7 @@ def time_remedy(watch: TaskMonitoring | None) -> str:
 
 
 def _suggest_mib(used_bytes: int) -> int:
-    """Return a power of two that is about twice the usage or more."""
+    """Return the first power of two above 1.5 times the usage in MiB, and at least 256."""
     return max(256, 1 << (_whole_mib(used_bytes) * 3 // 2).bit_length())
 
 

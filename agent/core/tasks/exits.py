@@ -133,7 +133,8 @@ def _terminal_state(
         if kill.failure_reason is not None:
             return TaskState.FAILED, kill.failure_reason
         return TaskState.LOST, StatusReason.AGENT_RESTARTED
-    # A program may not notice that one of its processes was killed. Mesos trusts its exit code.
+    # A program may exit with 0 although one of its processes was killed for lack of memory. The
+    # task of a job then fails. For the task of a framework, the exit code counts, as in Mesos.
     if event.exit_code == 0 and not (is_job and event.memory is not None):
         return TaskState.FINISHED, None
     if event.memory is not None:

@@ -94,6 +94,7 @@ def on_kill_due(task: Task) -> list[fx.AgentEffect]:
 
 
 def force_when_due(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentEffect]:
+    """Send SIGKILL if the grace period is over, and otherwise set the timer for it."""
     assert task.kill is not None
     if task.kill.due_ms <= now_ms:
         return on_kill_due(task)
@@ -120,6 +121,7 @@ def _kill_unstarted(
 
 
 def grace_of(state: AgentState, task: Task) -> int:
+    """Return a task's grace period in milliseconds, or the agent's default if it has none."""
     requested_ms = task.metadata.kill_grace_ms
     if requested_ms is None:
         return state.rules.kill_grace_ms

@@ -118,6 +118,7 @@ def report_terminal(state: AgentState, task: Task, report: StatusReported) -> li
     cancel_timers(state, task)
     if task.group is not None and report.update.state is not TaskState.FINISHED:
         state.broken_groups.append(task.group)
+    # An executor receives a group only as a whole, so undelivered members could never start now.
     if task.launched_with is not None:
         state.broken_groups.append(task.launched_with)
     executor = _executor_of(state, task)
@@ -204,12 +205,14 @@ def forget(state: AgentState, task: Task, last: StatusUpdate | None = None) -> l
         state.by_uuid.pop(update.uuid, None)
     state.timers.cancel(Timer(TimerKind.RESEND, task.key))
     state.timers.cancel(Timer(TimerKind.STARTING, task.key))
+    # Reinsertion moves the key to the end, so that the oldest entries are evicted first.
     state.ended.pop(task.key, None)
     state.ended[task.key] = task.fence
     while len(state.ended) > state.rules.ended_max:
         del state.ended[next(iter(state.ended))]
     is_stored = bool(last and last.summary and last.summary.upload is Upload.STORED)
     effects: list[fx.AgentEffect] = [fx.ReleaseSandbox(task.key, task.fence, is_stored)]
+    # The directory that a group shares is released with the group's last task.
     if task.metadata.group and all(other.group != task.group for other in state.tasks.values()):
         shared = ExecutorKey(task.key.framework_id, task.metadata.group).process_key
         effects.append(fx.ReleaseSandbox(shared, task.fence))
@@ -308,6 +311,7 @@ def drop_superseded(state: AgentState, task: Task) -> None:
     held = state.held_reports.get(task.key)
     if held is None or task.key.framework_id != JOBS:
         return
+    # Only the newest report can be withdrawn, so that the sequence numbers have no gaps.
     for record in reversed(held.records):
         if isinstance(record, StatusReported):
             task.stream.withdraw(record.update)

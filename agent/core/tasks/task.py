@@ -18,6 +18,7 @@ from trimast.model.task_lifecycle import TaskState
 from trimast.model.value import Value
 
 STATES_MAX: Final = 6
+"""The maximum length of `UpdateStream.statuses`."""
 
 
 @dataclass(slots=True)
@@ -121,7 +122,8 @@ class Kill:
 
     Attributes:
         due_ms: When SIGKILL follows.
-        by_order: True if a framework killed the task, False if the agent did.
+        by_order: True if the task is to be reported as KILLED: after an order, a failed health
+            check or a failure in its group. False if the agent is stopping or the time is up.
         failure_reason: Why the agent killed the task, unless it did so because it is stopping.
     """
 
@@ -167,19 +169,19 @@ class TaskMetadata(Value):
     """The part of a task's description that is recorded for a restart of the agent.
 
     Attributes:
-        boot_id: the kernel's boot id when the task was accepted.
-        kill_grace_ms: the time between SIGTERM and SIGKILL; None for the agent's default.
-        resources: the task's resources, as a string.
+        boot_id: The kernel's boot id when the task was accepted.
+        kill_grace_ms: The time between SIGTERM and SIGKILL; None for the agent's default.
+        resources: The task's resources, as a string.
         ends_with_agent: True if the task's framework does not checkpoint.
-        executor_id: the custom executor that runs the task; None if it has its own process.
-        watch: the task's checks and time limit; None if it has neither.
-        group: the executor id of its task group, in which each task has its own process.
-        limits: the task's resource limits, recorded only for a job, or if an executor runs it.
+        executor_id: The custom executor that runs the task; None if it has its own process.
+        watch: The task's checks and time limit; None if it has neither.
+        group: The executor id of its task group, in which each task has its own process.
+        limits: The task's resource limits, recorded only for a job, or if an executor runs it.
         has_own_network: True if the task does not use the host's network.
-        group_size: the number of tasks that its executor must receive together; 0 for one task.
-        gpus: the numbers of the GPUs that are assigned to the task.
-        results: the outputs and result store of a job's task; None if it has neither.
-        kill_signal: the signal that asks the task to stop.
+        group_size: The number of tasks that its executor must receive together; 0 for one task.
+        gpus: The numbers of the GPUs that are assigned to the task.
+        results: The outputs and result store of a job's task; None if it has neither.
+        kill_signal: The signal that asks the task to stop.
         counts_calls: True if the task belongs to a job with `calls`.
         is_service: True if the task belongs to a service.
         merges_stderr: True if a terminal or an output file makes its stderr a part of its stdout.
@@ -240,7 +242,7 @@ class Task:
         metadata: The part of its description that is written to the journal.
         info: Its full description, or None after an agent restart.
         role: The role to which its resources were offered, or "" if unknown.
-        owner, inputs: Those of its order. They are only needed for its start.
+        owner, inputs, secrets: Copied from its order, and only needed for its start.
         exit: Set while it is uploading.
         predecessor: The task whose resources it inherits, or None once it has them.
         is_revoked: True if the masters revoked it. This has no effect once it has started.

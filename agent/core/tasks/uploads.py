@@ -25,6 +25,7 @@ HELD_ROUNDS: Final = 25
 def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:
     """Report the exit of a task's process, or first have its results uploaded."""
     plan = task.metadata.results
+    # Without a store, the outputs are only checked, which matters only after a success.
     if plan is None or not (plan.store or end.state is TaskState.FINISHED):
         return _report(state, stamps, task, end)
     assert state.agent_id is not None
@@ -70,6 +71,7 @@ def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> li
     end = replace(end, message=message, summary=replace(end.summary, upload=upload))
     if has_succeeded and problems:
         end = replace(end, state=TaskState.FAILED, reason=StatusReason.COMMAND_EXECUTOR_FAILED)
+        # A kill limits the time for the upload, so the error is not the task's failure.
         if task.kill is not None and not event.missing:
             if task.kill.by_order:
                 end = replace(end, state=TaskState.KILLED, reason=None)
