@@ -25,7 +25,7 @@ TIMEOUT_S: Final = 60
 
 
 def own_name() -> str:
-    """The name of the user who runs the tests, or the uid: in containers, many have no name."""
+    """Return the name of the current user, or the uid if it has none, as in many containers."""
     try:
         return pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:
@@ -38,8 +38,10 @@ def skip_unless_root() -> None:
 
 
 def start_as_nobody(*arguments: str) -> "subprocess.Popen[str]":
-    """Starts Python with these arguments. Leaving the context closes its stdin and waits for it.
-    Skips the test without root."""
+    """Start Python as the user nobody, or skip the test without root.
+
+    Leaving the context of the process closes its stdin and waits for it.
+    """
     skip_unless_root()
     return subprocess.Popen(
         [*AS_NOBODY, sys.executable, *arguments],
@@ -62,7 +64,7 @@ def run_as_nobody(*arguments: str) -> "subprocess.CompletedProcess[str]":
 
 
 def connected_as_nobody(host: str, port: int) -> "subprocess.Popen[str]":
-    """Returns once the process has a connection, which stays open during the context."""
+    """Return a process of the user nobody that stays connected until its context exits."""
     process = start_as_nobody("-c", HOLD_CONNECTION, host, str(port))
     assert process.stdout is not None
     process.stdout.readline()

@@ -9,7 +9,7 @@ def assert_as_recorded(record: Path, written: Iterable[tuple[str, bytes]]) -> No
     """Compare bytes with their record. With RECORD_BYTES=1, replace the record first.
 
     Args:
-        record: has a line for each value: its name, and the bytes as hexadecimal digits.
+        record: A file with a line for each value: its name, and the bytes as hexadecimal digits.
     """
     lines = [f"{name} {data.hex()}" for name, data in written]
     if os.environ.get("RECORD_BYTES") == "1":

@@ -8,7 +8,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def sources() -> list[Path]:
-    """All Python files of the project, without generated ones and tests."""
+    """Return all Python files of the project, without generated ones and tests."""
     tops = ("agent", "master", "protos", "replication", "trimast")
     paths = (path for top in tops for path in (ROOT / top).rglob("*.py"))
     return sorted(p for p in paths if not p.stem.endswith(("_pb2", "_pb2_grpc")))
@@ -19,7 +19,7 @@ def name_of(path: Path) -> str:
 
 
 def texts_of(path: Path) -> Iterator[str]:
-    """All strings in a file but docstrings, with … for the values in them."""
+    """Yield all strings in a file but docstrings, with … for the values in them."""
     nodes = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
     docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
     for node in nodes:

@@ -36,9 +36,10 @@ FAKE_IMAGE = "good"
 
 
 class ContainerNode:
-    """
+    """A containerizer whose tasks run in containers.
+
     Args:
-        image: the image of its tasks.
+        image: The image of its tasks.
     """
 
     def __init__(self, root: Path, podman: PodmanRules, isolation: Isolation, image: str) -> None:
@@ -67,7 +68,7 @@ class ContainerNode:
         self._changed.set()
 
     def left_cgroups(self) -> list[str]:
-        """Cgroups that remain after the node was closed with all its tasks."""
+        """Return the cgroups that remain after the node was closed with all its tasks."""
         root = self._isolation_settings.root_for(self.root / "launcher")
         mounts = hierarchies(*cgroup_mounts(read_mounts()))
         paths = [f"{mount}/{root}" for mount in mounts if root]
@@ -116,7 +117,7 @@ class ContainerNode:
         return (await self.next(ProcessExited, key)).exit_code
 
     def pid(self, key: TaskKey = KEY) -> int:
-        """Of the container's first process; 0 if it has none yet."""
+        """Return the pid of the container's first process, or 0 if it has none yet."""
         file = self.root / "launcher" / RECORDS / f"{self._container(key)}.pid"
         return int(file.read_text() or 0) if file.exists() else 0
 
@@ -135,7 +136,7 @@ class ContainerNode:
 
 
 def fake_rules(directory: Path, monkeypatch: Any) -> PodmanRules:
-    """Its home directory is in the directory, too."""
+    """Install the fake podman and its home in `directory`, and return the rules that use it."""
     directory.mkdir(exist_ok=True)
     (directory / "podman").mkdir(exist_ok=True)
     program = directory / "fake"
@@ -147,7 +148,7 @@ def fake_rules(directory: Path, monkeypatch: Any) -> PodmanRules:
 
 @cache
 def why_no_real_podman() -> str:
-    """ "" if podman can run containers here, with an image to run."""
+    """Return why podman cannot run containers here, or "" if it can and has an image."""
     busybox = shutil.which("busybox")
     if shutil.which("podman") is None or busybox is None or os.geteuid() != 0:
         return "no podman, or no busybox, or not root"

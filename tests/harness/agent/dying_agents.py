@@ -1,9 +1,8 @@
-"""Agents that start tasks with addresses of their own, and are killed at random moments; some of
-them with their launcher.
+"""Kills agents, and sometimes their launchers, while they start tasks on the bridge network.
 
     python -m tests.harness.agent.dying_agents DIRECTORY KILLS
 
-A process of its own, since it forks: each agent then starts in milliseconds.
+This is a separate program because it forks. Each agent then starts in milliseconds.
 """
 
 import asyncio
@@ -40,7 +39,7 @@ def containerizer(directory: Path, on_event: object = lambda _event: None) -> La
 
 
 def bridged(line: str, fence: int, *ports: int) -> StartProcess:
-    """The order for a task in the network `bridge`, with these ports."""
+    """Return the order for a task in the network `bridge`, with these ports."""
     mappings = tuple(PortMapping(port, port) for port in ports)
     container = ContainerInfo(network=Network.BRIDGE, port_mappings=mappings)
     task = replace(task_info(KEY), command=CommandInfo(line), container=container)
@@ -48,10 +47,10 @@ def bridged(line: str, fence: int, *ports: int) -> StartProcess:
 
 
 async def live(directory: Path, number: int, opened: int) -> None:
-    """Finds the tasks of the agents before it, and starts two more: a short and a long one.
+    """Recover the tasks of earlier agents, and start a short task and a long task.
 
     Args:
-        opened: a pipe that gets the pid of the launcher once that is there.
+        opened: A pipe that gets the pid of the launcher once that is there.
     """
     journal = directory / "journal"
     known = map(int, journal.read_text().split() if journal.exists() else [])

@@ -23,7 +23,7 @@ class FakeMachine:
 
 
 class FakeContainerizer:
-    """Knows four commands: true, false, sleep, and stubborn, which ignores SIGTERM.
+    """A containerizer for four commands: true, false, sleep, and stubborn (ignores SIGTERM).
 
     Orders take effect with the next `tick`, because real ones do not take effect at once, either.
     """

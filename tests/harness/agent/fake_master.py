@@ -27,11 +27,12 @@ _Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
-    """
+    """A master that sends the orders of a test, and records the agent's messages.
+
     Attributes:
-        takes_reports: acknowledge each report at once.
-        said: all messages of agents, in order, over all links.
-        reports: all reports, also repeated ones.
+        takes_reports: Acknowledge each report at once.
+        said: All messages of agents, in order, over all links.
+        reports: All reports, also repeated ones.
     """
 
     def __init__(self, *, epoch: int = 1, takes_reports: bool = True, name: str = "m-1") -> None:

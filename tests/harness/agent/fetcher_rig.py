@@ -21,10 +21,11 @@ RULES = FetchRules(allow_loopback=True, bytes_max=3_000_000, stall_ms=20_000)
 
 
 class Server:
-    """
+    """An HTTP server from which the fetcher downloads.
+
     Attributes:
-        asked: requested paths, in order.
-        pages: content by path.
+        asked: Requested paths, in order.
+        pages: Content by path.
         gate: `/slow` sends half of its content, and then waits for this.
     """
 

@@ -7,7 +7,7 @@ import pytest
 
 
 class NvidiaSmi:
-    """Is found first in PATH, also by processes that are started from now on."""
+    """A fake nvidia-smi that comes first in the PATH of this process and its new children."""
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self._path = directory / "bin" / "nvidia-smi"
@@ -29,7 +29,7 @@ def row(number: int, errors: str = "0", bus: int | None = None) -> str:
 
 
 def amd_gpu(root: Path, number: int) -> Path:
-    """Returns its file with counters of errors."""
+    """Create the sysfs files of an AMD GPU, and return the file with its error counters."""
     device = root / f"sys/devices/pci0000:00/0000:0{number}:00.0"
     card = root / f"sys/class/drm/renderD{128 + number}"
     for directory in (device / "ras", card, root / "dev/dri"):

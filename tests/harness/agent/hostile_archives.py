@@ -9,7 +9,7 @@ from typing import Any
 
 
 def tar(*members: tuple[str, dict[str, Any], bytes], mode: str = "w") -> bytes:
-    """A member: name, attributes of its TarInfo, and content."""
+    """Return a tar archive. Each member is a name, attributes of its TarInfo, and content."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode=mode) as archive:  # type: ignore[call-overload]
         for name, attributes, data in members:
@@ -22,7 +22,7 @@ def tar(*members: tuple[str, dict[str, Any], bytes], mode: str = "w") -> bytes:
 
 
 def zipped(*members: tuple[str, int, bytes]) -> bytes:
-    """A member: name, mode with the file type, and content."""
+    """Return a zip archive. Each member is a name, a mode with the file type, and content."""
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, mode, data in members:

@@ -1,4 +1,4 @@
-"""An HTTP server with the pages of a test, and a client for it."""
+"""An HTTP server with the routes of a test, and a client for it."""
 
 import json
 from collections.abc import AsyncIterator, Callable
@@ -20,7 +20,7 @@ Get = Callable[[str], "aiohttp.client._RequestContextManager"]
 
 @asynccontextmanager
 async def showing(add: Callable[[web.Application], None]) -> AsyncIterator[Get]:
-    """Yields a function that requests a path, exactly as it is written."""
+    """Yield a function that requests a path, exactly as it is written."""
     app = new_application()
     add(app)
     server = HttpServer(app, host="127.0.0.1", port=0)
@@ -35,12 +35,12 @@ async def showing(add: Callable[[web.Application], None]) -> AsyncIterator[Get]:
 
 
 def giving_way() -> Renderer:
-    """Lets other work run after each piece."""
+    """Return a renderer that lets other work run after each piece."""
     return Renderer(CollectorRegistry(), "agent", slice_s=0.0, rest_s=0.0)
 
 
 def whole(document: Any) -> Any:
-    """The whole page, as a client reads it."""
+    """Render a document completely, and parse it as a client would."""
     return json.loads("".join(json_pieces(document)))
 
 

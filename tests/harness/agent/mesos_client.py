@@ -25,16 +25,17 @@ STREAM = {"Accept": RECORDIO, "Message-Accept": JSON}
 
 @dataclass
 class Caller:
-    """
+    """A client that makes calls about one task.
+
     Attributes:
-        task: container id of the task.
+        task: Container id of the task.
     """
 
     session: aiohttp.ClientSession
     task: str
 
     async def ask(self, kind: str, _headers: Any = None, **body: Any) -> tuple[int, Any]:
-        """Returns the status, and the response as a document or text."""
+        """Return the status, and the response as a document or text."""
         call = {"type": kind, **({kind.lower(): body} if body else {})}
         async with self.session.post("/api/v1", json=call, headers=_headers) as response:
             if response.headers.get("Content-Type") == JSON:
@@ -45,7 +46,7 @@ class Caller:
         return {"parent": {"value": self.task}, "value": name}
 
     async def stream(self, kind: str, **body: Any) -> AsyncIterator[dict[str, Any]]:
-        """Yields the records of the response."""
+        """Yield the records of the response."""
         call = {"type": kind, kind.lower(): body}
         async with self.session.post("/api/v1", json=call, headers=STREAM) as response:
             assert response.status == 200, await response.text()
@@ -57,7 +58,7 @@ class Caller:
                     yield json.loads(record)
 
     async def run(self, name: str, line: str, **more: Any) -> AsyncIterator[tuple[str, str]]:
-        """Returns all output of a session, by stream."""
+        """Run a command in a session, and yield each piece of output with its stream's name."""
         body = {"container_id": self.nested(name), "command": {"value": line}, **more}
         async for record in self.stream("LAUNCH_NESTED_CONTAINER_SESSION", **body):
             if record["type"] == "DATA":
@@ -65,7 +66,7 @@ class Caller:
                 yield data["type"], base64.b64decode(data["data"]).decode()
 
     async def output(self, name: str, line: str, **more: Any) -> dict[str, str]:
-        """Returns all output until the end."""
+        """Run a command until it exits, and return its output by stream."""
         written: dict[str, str] = {}
         async for where, text in self.run(name, line, **more):
             written[where] = written.get(where, "") + text
@@ -75,7 +76,7 @@ class Caller:
         """Send input with ATTACH_CONTAINER_INPUT.
 
         Args:
-            name: of a nested container; "" for the task itself.
+            name: The name of a nested container, or "" for the task itself.
         """
         container_id = self.nested(name) if name else {"value": self.task}
 
@@ -115,8 +116,10 @@ def beside_a_task(
     container: mesos_pb2.ContainerInfo | None = None,
     **settings: Any,
 ) -> None:
-    """A running agent with a task. The directory has a short name, since paths of sockets are
-    limited."""
+    """Run a test against an agent that has a running task.
+
+    The directory has a short name, since the length of a socket path is limited.
+    """
 
     async def whole(master: FakeMaster, agent: RunningAgent) -> None:
         master.run("t", command, container=container)

@@ -40,7 +40,7 @@ MASTER_TIMEOUT_MS = 10_000
 
 @dataclass(slots=True)
 class CountedStamps:
-    """The first report has the uuid of number 1, and so on."""
+    """Predictable stamps, which number the uuids of reports from 1."""
 
     made: int = 0
 
@@ -71,7 +71,7 @@ def welcome(send_inventory: bool = False, agent_id: AgentId = AGENT) -> Welcome:
 
 
 def welcomed_agent(rules: AgentRules = RULES) -> Agent:
-    """A registered agent. Batches 1 and 2 of its journal, with id and epoch, are on disk."""
+    """Return a registered agent. Journal batches 1 and 2, with its epoch and id, are on disk."""
     agent = new_agent(rules)
     agent.handle(ev.LinkOpened(LINK), 0)
     said(agent, welcome())
@@ -109,7 +109,7 @@ def accepted(
     kill_grace_ms: int | None = None,
     boot_id: str = "boot-1",
 ) -> TaskAccepted:
-    """The record of the accepted task."""
+    """Return the record of the accepted task."""
     metadata = TaskMetadata(boot_id, kill_grace_ms, "name", str(task_info().resources))
     return TaskAccepted(key, fence, settled, metadata)
 
@@ -119,7 +119,7 @@ def started(key: TaskKey = KEY, fence: int = 7) -> ev.ProcessStarted:
 
 
 def agent_with_running_task(rules: AgentRules = RULES, kill_grace_ms: int | None = None) -> Agent:
-    """Reports 1 (STARTING) and 2 (RUNNING) are on disk and sent."""
+    """Return an agent whose reports 1 (STARTING) and 2 (RUNNING) are on disk and sent."""
     agent = welcomed_agent(rules)
     said(agent, run_order(kill_grace_ms=kill_grace_ms))
     on_disk(agent)
@@ -185,6 +185,6 @@ def feed(agent: Agent, *events: ev.AgentEvent, now_ms: int = 0) -> list[AgentEff
 
 
 def prefetch(agent: Agent) -> list[fx.AgentEffect]:
-    """A second task, behind one that runs."""
+    """Order a second task, whose predecessor is the running task."""
     [run] = run_order(OTHER, fence=8).tasks
     return said(agent, ev.RunTasks((replace(run, predecessor=KEY.task_id),)))

@@ -57,7 +57,7 @@ def executor_started() -> ProcessStarted:
 
 
 def agent_with_executor() -> Agent:
-    """The executor is subscribed over stream 1, and has received its task."""
+    """Return an agent whose executor is subscribed over stream 1 and has received its task."""
     agent = agent_with_starting_executor()
     subscribes(agent)
     return agent

@@ -78,7 +78,7 @@ class AgentProcess:
         return await asyncio.to_thread(self.process.wait, 20)
 
     def launchers(self) -> list[psutil.Process]:
-        """The running launchers of this directory."""
+        """Return the running launchers of this directory."""
         place = str(self.ready_file.with_name("work") / "launcher")
         found = []
         for process in psutil.process_iter():

@@ -13,15 +13,16 @@ from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 
 class FakeClusterService(cluster_pb2_grpc.ClusterServicer):
-    """
+    """A service that responds to `GetLeader` as a test tells it to.
+
     Attributes:
-        reply: its response; may be changed at any time.
-        asked: number of requests.
-        refuses: reason for refusing all clients; "" to serve them.
-        serves_from: clients are served from this request on.
-        is_unresponsive: do not respond any more.
-        needs_s: do not answer requests that allow less time than this, as if overloaded.
-        partitioned: agents that reported that they cannot reach the leader; "" for requests without
+        reply: Its response; may be changed at any time.
+        asked: Number of requests.
+        refuses: Reason for refusing all clients; "" to serve them.
+        serves_from: Clients are served from this request on.
+        is_unresponsive: Do not respond any more.
+        needs_s: Do not answer requests that allow less time than this, as if overloaded.
+        partitioned: Agents that reported that they cannot reach the leader; "" for requests without
             that.
     """
 

@@ -26,9 +26,10 @@ class CommandResult:
 
 
 async def trimast(*arguments: str, **variables: str) -> CommandResult:
-    """
+    """Run the command, and return its output and exit code.
+
     Args:
-        variables: added to an environment without settings of Trimast.
+        variables: Added to an environment without settings of Trimast.
     """
     kept = {name: text for name, text in os.environ.items() if not name.startswith("TRIMAST_")}
     process = await asyncio.create_subprocess_exec(

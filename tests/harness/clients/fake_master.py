@@ -29,7 +29,7 @@ class FakeStream:
     """The master's end of one subscription.
 
     Attributes:
-        calls_together: number of calls in each message.
+        calls_together: Number of calls in each message.
     """
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class FakeStream:
         self.closed = asyncio.Event()
 
     async def next(self, kind: "Call.Type.ValueType") -> Call:
-        """The next call of this kind; earlier ones are skipped."""
+        """Return the next call of this kind; earlier ones are skipped."""
         async with asyncio.timeout(WAIT_S):
             while True:
                 call = await self._calls.get()
@@ -107,13 +107,14 @@ class FakeStream:
 
 
 class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
-    """
+    """A master whose subscriptions a test controls.
+
     Attributes:
-        leads: its response to `GetLeader`, and whether it accepts subscriptions.
-        peers: further masters in its responses.
-        torn_down: frameworks for which `Cluster.Teardown` was called.
-        is_full: refuse the next subscription, like a master that has reached its limit.
-        ends_with: error for each subscription, after which another epoch begins.
+        leads: Its response to `GetLeader`, and whether it accepts subscriptions.
+        peers: Further masters in its responses.
+        torn_down: Frameworks for which `Cluster.Teardown` was called.
+        is_full: Refuse the next subscription, like a master that has reached its limit.
+        ends_with: Error for each subscription, after which another epoch begins.
     """
 
     def __init__(self, name: str = "m1", *, leads: bool = True) -> None:
@@ -180,7 +181,7 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         return next(((m.name, m.http) for m in (self, *self.peers) if m.leads), None)
 
     async def stream(self) -> FakeStream:
-        """The next subscription."""
+        """Return the next subscription."""
         async with asyncio.timeout(WAIT_S):
             return await self._streams.get()
 
@@ -226,7 +227,7 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
     """A cluster service that responds with the rows of a test.
 
     Attributes:
-        responses_to_lose: number of teardowns that are carried out without a response.
+        responses_to_lose: Number of teardowns that are carried out without a response.
     """
 
     def __init__(self, master: FakeMaster) -> None:
@@ -321,7 +322,10 @@ def uuid(number: int) -> bytes:
 
 
 def run(story: Coroutine[Any, Any, None]) -> None:
-    """With a time limit. Some stories start five processes, which takes 20 s on a busy machine."""
+    """Run a coroutine with a time limit.
+
+    The limit is long because some tests start five processes, which takes 20 s on a busy machine.
+    """
 
     async def with_an_end() -> None:
         async with asyncio.timeout(100):

@@ -63,11 +63,11 @@ class JoinedCluster:
     def run(
         self, *arguments: str, user: str = "admin", code: int = 0, identity: Path | None = None
     ) -> str:
-        """Returns the output of `trimast` for this user.
+        """Return the output of `trimast` for this user.
 
         Args:
-            arguments: tokens are passed on standard input, as users should do it.
-            identity: directory of a certificate to use instead of the user's own.
+            arguments: Tokens are passed on standard input, as users should do it.
+            identity: Directory of a certificate to use instead of the user's own.
         """
         chosen = {} if identity is None else {"TRIMAST_IDENTITY": str(identity)}
         shown = [STANDARD_INPUT if TOKEN.match(each) else each for each in arguments]
@@ -84,7 +84,7 @@ class JoinedCluster:
         return done.stdout if code == 0 else done.stderr
 
     def python(self, program: str, *, user: str) -> str:
-        """Returns the output of a Python program of this user."""
+        """Return the output of a Python program of this user."""
         command = [sys.executable, "-P", "-c", program]
         return subprocess.run(
             command,
@@ -107,7 +107,7 @@ class JoinedCluster:
         )
 
     def begin(self, *arguments: str, user: str = "admin") -> subprocess.Popen[str]:
-        """Starts a command that keeps running."""
+        """Start a command that keeps running."""
         return subprocess.Popen(
             [sys.executable, "-P", "-m", "trimast.cli", *arguments],
             env=self._environment(user),
@@ -125,7 +125,7 @@ class JoinedCluster:
         }
 
     def set_up(self, command: str, *arguments: str) -> str:
-        """`trimast init` or `join`, on a new machine."""
+        """Run `trimast init` or `trimast join` on a new machine."""
         self.machines.append(machine := self.directory / f"machine-{len(self.machines) + 1}")
         if any(parse_token(token).kind == "agent" for token in filter(TOKEN.match, arguments)):
             (machine / "agent").mkdir(parents=True, exist_ok=True)

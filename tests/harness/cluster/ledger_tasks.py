@@ -30,10 +30,11 @@ ORDER = [TaskState.STARTING, TaskState.RUNNING]
 
 @dataclass(slots=True)
 class Run:
-    """
+    """One launched task, with its expected result and its status updates.
+
     Attributes:
-        code: exit code of the task; None for one that is killed instead.
-        updates: received updates in order, without repetitions.
+        code: Exit code of the task; None for one that is killed instead.
+        updates: Received updates in order, without repetitions.
     """
 
     code: int | None
@@ -45,10 +46,11 @@ class Run:
 
 
 class Writer(Scheduler):
-    """
+    """A scheduler that keeps launching tasks which write to the ledger.
+
     Attributes:
-        runs: every launched task, by name.
-        is_enough: launch no more tasks.
+        runs: Every launched task, by name.
+        is_enough: Launch no more tasks.
     """
 
     def __init__(self, ledger: Path, random: Random, *, lasts_s: float = 0.4) -> None:
@@ -105,7 +107,7 @@ class Writer(Scheduler):
 
 
 def ledger_of(path: Path) -> dict[str, list[str]]:
-    """The records of each task."""
+    """Return the records of each task."""
     found: dict[str, list[str]] = {}
     for line in path.read_text().splitlines() if path.exists() else ():
         what, name = line.split()
@@ -114,7 +116,7 @@ def ledger_of(path: Path) -> dict[str, list[str]]:
 
 
 def check(name: str, run: Run, did: list[str]) -> str:
-    """Returns the result in one word."""
+    """Check a task's updates against its ledger records, and return its result in one word."""
     end = run.end
     assert end is not None
     states = [update.state for update in run.updates]

@@ -39,7 +39,7 @@ def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
 
 
 def set_dns_port(directory: Path, port: int) -> None:
-    """For masters that are started from now on; 0 picks a free one. `dns_port` finds it."""
+    """Set the DNS port of masters that start later. 0 picks a free port; see `dns_port`."""
     directory.mkdir(exist_ok=True)
     (directory / SETTINGS_NAME).write_text(f"[master]\ndns_port = {port}\n")
 

@@ -21,7 +21,7 @@ class LoneProcess:
     ready_file: Path
 
     def told(self, name: str) -> str:
-        """A field of the ready file, once it is there."""
+        """Wait for a field of the ready file, and return it."""
         end_s = time.monotonic() + READY_WITHIN_S
         while time.monotonic() < end_s:
             assert self.process.status() != psutil.STATUS_ZOMBIE, "it has ended"

@@ -44,8 +44,8 @@ class TaskHolder(Scheduler):
     """A scheduler that launches long-running tasks and observes them.
 
     Attributes:
-        ended: terminal states reported by the masters, by task.
-        running: tasks reported as running.
+        ended: Terminal states reported by the masters, by task.
+        running: Tasks reported as running.
     """
 
     def __init__(self, count: int, ledger: Path) -> None:
@@ -99,7 +99,7 @@ class TaskHolder(Scheduler):
 
 
 class WatchedHolder(TaskHolder):
-    """Also counts subscriptions, offers and every update."""
+    """A `TaskHolder` that also counts subscriptions, offers and updates."""
 
     def __init__(self, count: int, ledger: Path) -> None:
         super().__init__(count, ledger)

@@ -63,7 +63,7 @@ async def writing(cluster: ClusterFile) -> AsyncIterator[Writer]:
 
 
 def with_more(cluster: ClusterFile, *master_ids: str) -> ClusterFile:
-    """A cluster file with additional masters, which are neither started nor members."""
+    """Return a cluster file with additional masters, which are neither started nor members."""
     used = [int(a.rpartition(":")[2]) for m in cluster.masters for a in (m.http, m.grpc, m.raft)]
     used += [int(agent.http.rpartition(":")[2]) for agent in cluster.agents]
     ports = free_ports(3 * len(master_ids), Random(), used)
@@ -86,7 +86,7 @@ def start(directory: Path, *master_ids: str) -> None:
 
 
 def change(directory: Path, *arguments: str) -> list[str]:
-    """Returns the masters afterwards."""
+    """Run `trimast master` with these arguments, and return the resulting members."""
     done = trimast("master", *arguments, "--dir", str(directory), "--json")
     members: list[str] = json.loads(done.stdout)["members"]
     return members

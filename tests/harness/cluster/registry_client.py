@@ -29,7 +29,7 @@ class RegistryClient:
         self.acknowledged: list[str] = []
 
     async def write(self, framework_id: str) -> bool:
-        """False if it was not acknowledged. Then it may be committed or not."""
+        """Return whether a write was acknowledged. If it was not, it may still be committed."""
         try:
             leader = await self._finder.find(5)
             channel = self._finder.channel(leader.grpc)

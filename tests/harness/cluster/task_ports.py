@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Final
 
 FIRST: Final = 61_000
-"""Above the ports of outgoing connections, and so above those of `free_ports` and `trimast up`."""
+"""The first port. It is above those of outgoing connections, `free_ports` and `trimast up`."""
 PORTS: Final = 100
 RANGES: Final = 45
 

@@ -21,9 +21,10 @@ needs_clocks = pytest.mark.skipif(
 
 
 class Clocks:
-    """
+    """The wall clocks of the machines of a test.
+
     Args:
-        directory: for their files.
+        directory: The directory for the files that hold the offsets of the clocks.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -34,7 +35,7 @@ class Clocks:
         subprocess.run(command, check=True)
 
     def set(self, machine: str, ahead_s: int) -> None:
-        """Takes effect at once, also in running processes."""
+        """Set the offset of a machine's clock. Running processes see the change at once."""
         with self._file(machine).open("r+b" if self._file(machine).exists() else "xb") as file:
             file.write(struct.pack("q", ahead_s))
 
@@ -44,7 +45,7 @@ class Clocks:
 
     @contextmanager
     def of(self, machine: str) -> Iterator[None]:
-        """Processes that are started inside of the block have the clock of this machine."""
+        """Give this machine's clock to the processes that are started within the context."""
         if not self._file(machine).exists():
             self.set(machine, 0)
         chosen = self.environment(machine)

@@ -14,9 +14,10 @@ _FILL = "other-programs-fill-the-disk"
 
 @contextmanager
 def small_disk(path: Path, size_mib: int) -> Iterator[None]:
-    """
+    """Mount a tmpfs of this size until the context exits.
+
     Args:
-        path: where it is mounted; created if it does not exist.
+        path: Where it is mounted; created if it does not exist.
     """
     path.mkdir(parents=True, exist_ok=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_mib}m", "x", path], check=True)
@@ -27,7 +28,7 @@ def small_disk(path: Path, size_mib: int) -> Iterator[None]:
 
 
 def fill_up(disk: Path) -> None:
-    """To the last byte."""
+    """Fill a disk to the last byte."""
     subprocess.run(["dd", "if=/dev/zero", f"of={disk / _FILL}", "bs=4k"], capture_output=True)
 
 

@@ -9,7 +9,7 @@ HELD = "exec sleep 600"
 
 
 def begin(rig: Rig, line: str, number: int = 1, **more: Any) -> Plain:
-    """Run a command in the task t. Returns the first report about it."""
+    """Run a command in the task t. Return the first report about it."""
     order = {
         "launch": "t",
         "number": number,
@@ -26,7 +26,7 @@ def begin(rig: Rig, line: str, number: int = 1, **more: Any) -> Plain:
 
 
 def output(rig: Rig, line: str, **more: Any) -> str:
-    """The output of a command that must succeed."""
+    """Return the output of a command that must succeed."""
     reading, writing = os.pipe()
     nothing = os.open(os.devnull, os.O_RDWR)
     try:

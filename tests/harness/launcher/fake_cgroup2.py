@@ -37,9 +37,10 @@ _FILES: Final = {
 
 
 class FakeCgroup2:
-    """
+    """A directory that behaves like a cgroup v2 hierarchy.
+
     Attributes:
-        mount: the place of the imitated hierarchy.
+        mount: The place of the imitated hierarchy.
     """
 
     def __init__(self, mount: Path, monkeypatch: pytest.MonkeyPatch) -> None:

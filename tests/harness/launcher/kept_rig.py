@@ -12,7 +12,7 @@ class KeptRig(Rig):
     """Starts keepers, each of which has a launcher.
 
     Attributes:
-        launcher: pid of the newest launcher.
+        launcher: Pid of the newest launcher.
     """
 
     launcher = 0

@@ -113,7 +113,7 @@ class Rig:
         return len(process.stdout.read(1))
 
     def connect(self) -> Plain:
-        """Returns its greeting."""
+        """Connect to the launcher, and return its greeting."""
         if self.connection is not None:
             self.connection.close()
         self.connection = socket.socket(socket.AF_UNIX)
@@ -132,7 +132,7 @@ class Rig:
         self.say_all([message])
 
     def say_all(self, orders: list[Plain]) -> None:
-        """In one write, so that the launcher reads them together."""
+        """Send orders in one write, so that the launcher reads them together."""
         assert self.connection is not None
         self.connection.sendall(b"".join(map(order_frame, orders)))
 
@@ -211,7 +211,7 @@ def kind_of(rig: Rig) -> str:
 
 
 def groups_of(rig: Rig) -> list[str]:
-    """All existing cgroups of tasks."""
+    """Return all existing cgroups of tasks."""
     return sorted(
         {Path(path).name for path in glob(f"/sys/fs/cgroup/**/{rig.root}/g-*", recursive=True)}
     )
@@ -224,5 +224,4 @@ def is_alive(pid: int) -> bool:
 
 CORE = [None if bound == -1 else bound for bound in resource.getrlimit(resource.RLIMIT_CORE)]
 WITH_A_LIMIT = {"rlimits": [[int(resource.RLIMIT_CORE), *CORE]]}
-"""Equal to the limit that it has anyway. But limits are set in the process itself, so it must be
-forked."""
+"""An rlimit that changes nothing but forces a fork, since a process sets its own limits."""

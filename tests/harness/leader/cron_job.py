@@ -12,7 +12,7 @@ NIGHTLY = JobName("nightly")
 
 
 def scheduled(cron: Any = "*/10 * * * *", **fields: Any) -> JobCluster:
-    """Submitted at 1970-01-01T01:00Z."""
+    """Return a cluster with a cron job that was submitted at 1970-01-01T01:00Z."""
     cluster = JobCluster()
     cluster.now_ms = HOUR_MS - WALL_OFFSET_MS
     cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))

@@ -36,14 +36,15 @@ def an_agent(
 
 @dataclass
 class JobCluster(LedCluster):
-    """
+    """A leader with simulated agents that follow its orders.
+
     Attributes:
-        running: tasks that agents run, with their fences.
-        prefetched: tasks that wait for a predecessor, by the id of the predecessor.
-        killed: tasks that agents were asked to stop, and that still run.
-        sequences: number of the last report about each task.
-        unresponsive: agents that answer no pings, although their connection is open.
-        confirmed: ids of reports that agents need not repeat.
+        running: Tasks that agents run, with their fences.
+        prefetched: Tasks that wait for a predecessor, by the id of the predecessor.
+        killed: Tasks that agents were asked to stop, and that still run.
+        sequences: Number of the last report about each task.
+        unresponsive: Agents that answer no pings, although their connection is open.
+        confirmed: Ids of reports that agents need not repeat.
     """
 
     running: dict[AgentId, dict[TaskId, int]] = field(default_factory=dict)
@@ -99,7 +100,7 @@ class JobCluster(LedCluster):
         )
 
     def connect(self, name: str, info: AgentInfo = AGENT_INFO) -> AgentId:
-        """Connect an agent, also again, with the tasks that it runs."""
+        """Connect or reconnect an agent, with the tasks that it runs."""
         agent_id = AgentId(name)
         tasks = self.running.setdefault(agent_id, {})
         prefetched = [run for run in self.prefetched.values() if run.task.agent_id == agent_id]
@@ -149,7 +150,7 @@ class JobCluster(LedCluster):
         self.feed(agent_link.StatusReports(self._link_of(agent_id), updates))
 
     def ended(self, task_id: TaskId, state: TaskState, agent_id: AgentId) -> StatusUpdate:
-        """The task's last report. It does not run any more."""
+        """Remove a task from its agent, and return its terminal report."""
         fence = self.running[agent_id].pop(task_id)
         self.killed.discard(task_id)
         if state is TaskState.FINISHED and task_id in self.prefetched:

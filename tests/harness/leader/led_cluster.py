@@ -80,7 +80,7 @@ def a_welcome(agent_id: AgentId, send_inventory: bool, ping_ms: int) -> Welcome:
 
 
 def orders_in(effects: Iterable[fx.LeaderEffect], kind: type[OrderT]) -> list[OrderT]:
-    """Orders of this kind to agents."""
+    """Return the orders of this kind that the effects send to agents."""
     sent = (effect.order for effect in effects if isinstance(effect, fx.SendOrder))
     return [order for order in sent if isinstance(order, kind)]
 
@@ -117,7 +117,7 @@ class LedCluster:
         self.leader, self.elected_ms = Leader(state), self.now_ms
 
     def feed(self, event: ev.LeaderEvent) -> list[fx.LeaderEffect]:
-        """Returns all visible effects, including those of committed proposals."""
+        """Handle an event, and return all visible effects, including those of its proposals."""
         return self._perform(self.leader.handle(event, self.now_ms))
 
     def _perform(self, effects: list[fx.LeaderEffect]) -> list[fx.LeaderEffect]:
@@ -190,7 +190,7 @@ class LedCluster:
         return self.feed(ev.FrameworkSubscribed(stream_id, framework_id, info))
 
     def set_role(self, name: str, **settings: object) -> None:
-        """As alice, who insists."""
+        """Change the settings of a role as the user alice, with `force`."""
         command = change_from_fields(name, {"force": True, **settings})
         self.feed(ev.CommandRequested(1, command, "alice"))
 
@@ -237,7 +237,7 @@ class LedCluster:
         return apply(self.registry, self.index, entry)
 
     def assert_sums_balance(self) -> None:
-        """Ledger and registry must agree on the used resources of each agent."""
+        """Assert that the ledger and the registry agree on the used resources of each agent."""
         for agent_id, account in self.leader.state.ledger.accounts.items():
             account.assert_balanced()
             assert account.used == self.registry.used_on(agent_id)

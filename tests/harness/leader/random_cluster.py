@@ -70,7 +70,7 @@ class CheckedCluster(JobCluster):
 
 
 class RandomRun:
-    """One seed. With `has_unschedulable`, jobs that can never run are submitted as well."""
+    """The run of one seed. With `has_unschedulable`, it also submits jobs that can never run."""
 
     def __init__(self, seed: int, *, has_unschedulable: bool = False) -> None:
         self._random, self._other = Random(seed), Random(-seed - 1)

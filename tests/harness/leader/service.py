@@ -12,8 +12,7 @@ HEALTHY_MS = 10_000
 
 
 class Service(JobCluster):
-    """Five instances, all of which begin to run as soon as they are started, and then stop when
-    asked."""
+    """A service with five instances, which run as soon as they start and stop when asked."""
 
     surge = "never"
 
@@ -22,9 +21,10 @@ class Service(JobCluster):
         self.submit(**described | {"update": {"surge": self.surge, **fields.get("update", {})}})
 
     def settle(self, ms: int = 200, *, fails: str = "") -> None:
-        """
+        """Let time pass while the agents start and stop instances.
+
         Args:
-            fails: the program whose instances fail at once.
+            fails: The program whose instances fail at once.
         """
         for _ in range(ms // 100):
             self.end(*self.killed, state=TaskState.KILLED, wait_ms=0)
@@ -53,7 +53,7 @@ class Service(JobCluster):
         self.report_from(agent_id, report)
 
     def programs(self) -> list[tuple[str, str]]:
-        """What runs, as its agents see it."""
+        """Return the command and the id of each task that the agents run."""
         running = self.all_running
         found = {run.task.task_id: run.task.command.value for run in self.started}
         return [(found[TaskId(task_id)], task_id) for task_id in running]

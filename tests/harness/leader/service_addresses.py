@@ -20,7 +20,7 @@ def a_service(**fields: object) -> JobCluster:
 
 
 def report(cluster: JobCluster, number: int, *, healthy: bool | None = None) -> None:
-    """As if its agent had reported that it runs."""
+    """Report an instance as running, as its agent would."""
     task = cluster.registry.tasks[TaskKey(JOBS, TaskId(f"web.{number}.0"))]
     update = cluster.running_report(task, healthy)
     cluster.report_from(task.agent_id, update)

@@ -46,7 +46,7 @@ class Master:
     async def talk(
         self, *said: agent_link_pb2.AgentMessage, then: Callable[[], None] = lambda: None
     ) -> list[agent_link_pb2.MasterMessage]:
-        """Returns what the agent receives."""
+        """Send messages as an agent, and return what the agent receives."""
 
         async def requests() -> AsyncIterator[agent_link_pb2.AgentMessage]:
             for message in said:

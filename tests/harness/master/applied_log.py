@@ -7,11 +7,12 @@ from trimast.replication.replicated_log import LogStatus
 
 @dataclass
 class FakeAppliedLog:
-    """
+    """A position in the log that a test can set.
+
     Attributes:
-        index, term: of the last applied entry.
-        commit_index: of the leader; 0 if this master has not heard from one since its start.
-        leader_term: of the present leader.
+        index, term: The index and term of the last applied entry.
+        commit_index: The leader's commit index, or 0 if no leader has contacted this master.
+        leader_term: The term of the current leader.
     """
 
     index: int = 1

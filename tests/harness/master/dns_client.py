@@ -16,9 +16,10 @@ def query_handler(cluster: JobCluster, forwarder: Forwarder | None = None) -> Qu
 async def ask(
     answers: QueryHandler, name: str, kind: str = "A", *, is_tcp: bool = False, payload: int = 1232
 ) -> Message:
-    """
+    """Send a query to the handler, and return the parsed response.
+
     Args:
-        payload: the largest response over UDP, by EDNS; 0 for a client without EDNS.
+        payload: The largest response over UDP, by EDNS; 0 for a client without EDNS.
     """
     query = make_query(name, kind, use_edns=0 if payload else -1, payload=payload)
     response = await answers.answer(query.to_wire(), is_tcp=is_tcp)
@@ -29,5 +30,5 @@ async def ask(
 
 
 def texts(response: Message) -> list[str]:
-    """All records of the answer section, in the order of a dictionary."""
+    """Return the records of the answer section as sorted strings."""
     return sorted(str(each) for records in response.answer for each in records)

@@ -14,10 +14,11 @@ class Aborted(Exception):
 
 
 class FakeContext(Generic[MessageT]):
-    """
+    """The context of one gRPC call, whose client can stop reading.
+
     Attributes:
-        may_go_on: set while the client reads.
-        code: status with which the call was aborted.
+        may_go_on: Set while the client reads.
+        code: Status with which the call was aborted.
     """
 
     def __init__(self) -> None:

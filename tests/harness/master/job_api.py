@@ -15,10 +15,11 @@ REQUEST = 7
 
 
 class JobEdge:
-    """
+    """An adapter that connects the job routes to a `JobCluster`.
+
     Attributes:
         leader: None while this master follows.
-        has_quorum: whether others still follow this leader.
+        has_quorum: Whether others still follow this leader.
     """
 
     def __init__(self, cluster: JobCluster | None = None) -> None:
@@ -33,7 +34,7 @@ class JobEdge:
         self.waits = JobWaiters(self.cluster.registry)
 
     async def execute(self, _leader: Any, event: Callable[[int], LeaderEvent]) -> RespondToOperator:
-        """Like `OperatorRequests.ask`."""
+        """Pass an operator's request to the leader, and return its response."""
         effects = self.cluster.feed(event(REQUEST))
         await asyncio.sleep(0)
         [response] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
@@ -45,7 +46,7 @@ class JobEdge:
 
     @property
     def leader_check(self) -> Any:
-        """Like `LeaderCheck`, for a cluster that is led by m2 if not by this master."""
+        """A fake `LeaderCheck`. If this master does not lead, m2 does."""
         m2 = SimpleNamespace(http="10.0.0.2:5050")
 
         async def is_confirmed() -> bool:

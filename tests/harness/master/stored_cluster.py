@@ -51,7 +51,7 @@ class CommandResult:
 
 
 def run(*arguments: object, stdin: str | None = None) -> CommandResult:
-    """One of the commands, with the words and the exit code that its users see."""
+    """Run a command, and return the output and the exit code that its users see."""
     done = CliRunner().invoke(cli, [str(each) for each in arguments], input=stdin)
     if done.exception is not None and not isinstance(done.exception, SystemExit):
         raise done.exception
@@ -78,10 +78,13 @@ def make_data_directory(
     committed: int | None = None,
     term: int = 1,
 ) -> Path:
-    """Entry 1 is the leader's own; 2 the epoch, 3 the agent, 4 the framework, then the launches.
+    """Create the data directory of a master.
+
+    Entry 1 is the leader's empty entry. Entries 2 to 4 hold the epoch, the agent and the framework.
+    The launches follow.
 
     Args:
-        committed: up to here it knows entries to be; None: all but the last.
+        committed: The last index that is known to be committed, or None for the last but one.
     """
     path.mkdir(parents=True)
     directory = OsDirectory(path)

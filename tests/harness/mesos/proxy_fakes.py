@@ -10,11 +10,12 @@ from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 
 class FakeStream:
-    """
+    """A stream to a leader that records calls, and can lose or refuse them.
+
     Attributes:
-        received: calls, in their order.
-        loses: the leader dies when it has this call, before its response.
-        refuses: calls of this type.
+        received: The received calls, in order.
+        loses: The leader dies when it has this call, before its response.
+        refuses: The type of the calls that the leader refuses.
     """
 
     def __init__(self, loses: int | None = None) -> None:
@@ -56,5 +57,5 @@ class FakeDriver:
 
 
 def as_any(fake: object) -> Any:
-    """In the place of what it stands for."""
+    """Hide the type of a fake, so that mypy accepts it in place of the real object."""
     return fake

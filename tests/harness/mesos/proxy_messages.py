@@ -5,7 +5,7 @@ from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 
 def launch(*task_ids: str, as_group: bool = False) -> Call:
-    """An ACCEPT of the offer o1."""
+    """Return an ACCEPT of the offer o1."""
     call = Call(type=Call.ACCEPT)
     call.accept.offer_ids.add().value = "o1"
     operation = call.accept.operations.add()

@@ -62,7 +62,7 @@ def _scalar(field: FieldDescriptor) -> st.SearchStrategy[Any]:
 
 
 def set_defaults(message: Any) -> None:
-    """Sets unset fields to their defaults, as a round trip through JSON does."""
+    """Set unset fields to their defaults, as a round trip through JSON does."""
     for field in message.DESCRIPTOR.fields:
         if field.has_default_value and not field.GetOptions().deprecated:
             if not message.HasField(field.name):

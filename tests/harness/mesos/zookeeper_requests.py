@@ -9,9 +9,10 @@ PING_XID = -2
 def connect(
     *, seen_epoch: int = 0, timeout_ms: int = 10_000, session_id: int = 0, is_new: bool = True
 ) -> bytes:
-    """
+    """Return the request that opens or resumes a session.
+
     Args:
-        is_new: the client belongs to ZooKeeper 3.4 or later.
+        is_new: The client belongs to ZooKeeper 3.4 or later.
     """
     first = int32(0) + int64(seen_epoch) + int32(timeout_ms) + int64(session_id)
     return first + wire.buffer(wire.PASSWORD) + (b"\0" if is_new else b"")
@@ -26,9 +27,10 @@ def read(kind: Request, path: str, *, watch: bool = False) -> bytes:
 
 
 def set_watches(seen_epoch: int, *paths: list[str]) -> bytes:
-    """
+    """Return the request that restores a client's watches.
+
     Args:
-        paths: of existing nodes, of missing ones, and of those whose children are watched.
+        paths: Three lists: existing nodes, missing nodes, and nodes whose children are watched.
     """
     return request(Request.SET_WATCHES, int64(seen_epoch) + b"".join(map(wire.texts, paths)))
 

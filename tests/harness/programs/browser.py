@@ -18,7 +18,7 @@ needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="needs Debian's pack
 
 @contextmanager
 def a_page(address: str) -> Iterator[Page]:
-    """The page of one master. Fails on script errors, and on requests to other hosts."""
+    """Open the web UI of a master. Fail on script errors, and on requests to other hosts."""
     faults: list[str] = []
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
@@ -57,7 +57,7 @@ def a_page(address: str) -> Iterator[Page]:
 
 
 def open_view(page: Page, name: str) -> None:
-    """Returns when the view is shown: the last one may have links with the same names."""
+    """Open a view and wait for it, since the previous view may have links of the same names."""
     views = page.get_by_role("navigation", name="views")
     views.get_by_role("link", name=name).click()
     views.locator("a[aria-current=page]", has_text=name).wait_for()

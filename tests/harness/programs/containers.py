@@ -31,7 +31,7 @@ build_image(sys.argv[1], pathlib.Path(sys.argv[2]))
 
 
 def what_is_missing() -> str:
-    """The reason why containers cannot be tested here; "" if they can."""
+    """Return the reason why containers cannot be tested here; "" if they can."""
     if os.geteuid() != 0:
         return "only root can run containers in a network of their own"
     missing = [program for program in PROGRAMS if shutil.which(program) is None]
@@ -41,9 +41,10 @@ def what_is_missing() -> str:
 
 
 class Podman:
-    """
+    """Runs podman with the configuration of a test.
+
     Args:
-        directory: for the configuration and for wheels.
+        directory: The directory for the configuration and for wheels.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -83,7 +84,7 @@ class Podman:
 
     @contextmanager
     def own_network(self) -> Iterator[None]:
-        """A network namespace, so that containers do not change the network of the machine."""
+        """Use a new network namespace, so that containers do not change the machine's network."""
         script = "ip link set lo up && echo ready && exec sleep infinity"
         holder = subprocess.Popen(["unshare", "-n", "sh", "-c", script], stdout=subprocess.PIPE)
         assert holder.stdout is not None

@@ -22,7 +22,7 @@ TRAEFIK = shutil.which("traefik") or shutil.which(f"{sys.prefix}/traefik/bin/tra
 
 
 def dns_port(cluster: ClusterFile, master: Master) -> int:
-    """The cluster was started with `dns_port = 0`."""
+    """Return the DNS port that a master with `dns_port = 0` has picked, from its log."""
     return int(
         re.findall(r"dns_listening address=\S+:(\d+)", log_of(cluster, master).read_text())[-1]
     )
@@ -42,7 +42,7 @@ def running(command: Sequence[str | Path], directory: Path) -> Iterator[None]:
 
 
 def adapted(config: Path, service: str, dns_ports: Sequence[int], port: int) -> str:
-    """The configuration with the names and ports of this cluster."""
+    """Return the configuration with the names and ports of this cluster."""
     text = re.sub(r"\bweb\b", service, config.read_text(encoding="utf-8"))
     for number, dns_port in enumerate(dns_ports, start=1):
         text = text.replace(f"10.0.0.{number}:5054", f"127.0.0.1:{dns_port}")
@@ -51,7 +51,7 @@ def adapted(config: Path, service: str, dns_ports: Sequence[int], port: int) -> 
 
 @contextmanager
 def haproxy(service: str, dns_ports: Sequence[int], directory: Path) -> Iterator[int]:
-    """Yields its port."""
+    """Run HAProxy, and yield its port."""
     directory.mkdir()
     [port] = free_ports(1, Random())
     config = adapted(DEPLOY / "haproxy" / "haproxy.cfg", service, dns_ports, port)
@@ -62,7 +62,7 @@ def haproxy(service: str, dns_ports: Sequence[int], directory: Path) -> Iterator
 
 @contextmanager
 def traefik(master: Master, directory: Path) -> Iterator[int]:
-    """Yields its port."""
+    """Run Traefik, and yield its port."""
     assert TRAEFIK is not None
     directory.mkdir()
     [port] = free_ports(1, Random())
@@ -74,7 +74,7 @@ def traefik(master: Master, directory: Path) -> Iterator[int]:
 
 
 def nginx_version() -> tuple[int, ...]:
-    """(0,) if it is not installed."""
+    """Return the version of nginx, or (0,) if it is not installed."""
     if shutil.which("nginx") is None:
         return (0,)
     about = subprocess.run(["nginx", "-v"], capture_output=True, text=True, check=True).stderr
@@ -92,7 +92,7 @@ def _servers(service: str, cluster: ClusterFile) -> str:
 def nginx(
     service: str, cluster: ClusterFile, dns_ports: Sequence[int], directory: Path
 ) -> Iterator[int]:
-    """Yields its port. Versions that cannot follow DNS get the addresses from a script.
+    """Run nginx, and yield its port. Versions that cannot follow DNS get addresses by script.
 
     They begin with those that the service has now. After a reload, old workers accept connections
     for a moment longer: without addresses, they could fail a request after others have succeeded.

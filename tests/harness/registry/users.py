@@ -20,7 +20,10 @@ SERVICE = job_from_fields({"name": JOB, "command": "serve", "service": True})
 
 
 class Cluster:
-    """carl and dora are developers, olga is an operator. carl has a job and a framework."""
+    """A registry with the developers carl and dora, and the operator olga.
+
+    carl owns a job and a framework.
+    """
 
     def __init__(self, *, has_authority: bool = True) -> None:
         self.state = RegistryState()

@@ -51,7 +51,7 @@ def write_snapshot(disk: SimDisk, index: int, commands: list[bytes]) -> None:
 
 
 def a_data_directory(seed: int = 0) -> SimDisk:
-    """Entries 1 to 6, a snapshot after entry 3, and 5 as the last entry known to be committed."""
+    """Return a disk with entries 1 to 6, a snapshot after entry 3, and a commit index of 5."""
     disk = SimDisk(Random(seed))
     store_identity(disk, IDENTITY)
     store_configuration(disk, CONFIGURATION)

@@ -38,11 +38,11 @@ class InMemoryLog:
     """Implements `ReplicatedLog`, and passes the same contract tests as the real one.
 
     Args:
-        later: runs a function in a later iteration: `loop.call_soon`, or a test's own queue.
-        command_bytes_max, pending_proposals_max: beyond them proposals are refused.
+        later: Runs a function in a later iteration: `loop.call_soon`, or a test's own queue.
+        command_bytes_max, pending_proposals_max: Beyond them proposals are refused.
 
     Attributes:
-        command_versions: what `membership` returns; a test may add other members.
+        command_versions: What `membership` returns; a test may add other members.
     """
 
     def __init__(
@@ -99,7 +99,7 @@ class InMemoryLog:
         on_outcome: TransferListener,
         cause: ElectionCause = ElectionCause.REQUESTED,
     ) -> None:
-        """There is no other replica."""
+        """Transfer nothing, because there is no other replica."""
         if not self._is_leading:
             outcome = TransferOutcome.NOT_LEADING
         elif to is None:
@@ -109,7 +109,7 @@ class InMemoryLog:
         self._later(lambda: on_outcome(outcome))
 
     def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None:
-        """There is no other replica."""
+        """Refuse the change, because there is no other replica."""
         cause = ChangeRefusalCause.UNREADY if self._is_leading else ChangeRefusalCause.NOT_LEADING
         self._later(lambda: on_outcome(ChangeRefused(cause, "this log has no network")))
 
@@ -137,7 +137,7 @@ class InMemoryLog:
     # Called by tests.
 
     def gain_leadership(self) -> None:
-        """At once, with the empty first entry that every leader commits."""
+        """Become the leader at once, with the empty first entry that every leader commits."""
         assert not self._is_leading
         self._term += 1
         self._index += 1
@@ -146,10 +146,10 @@ class InMemoryLog:
         self._listener.leadership_gained(self._term)
 
     def lose_leadership(self, *, commit_open: bool = False) -> None:
-        """At once. Open proposals have an unknown outcome.
+        """Step down at once. Open proposals get an unknown outcome.
 
         Args:
-            commit_open: they are committed and applied all the same.
+            commit_open: True to commit and apply the open proposals nevertheless.
         """
         assert self._is_leading
         self._is_leading = False
@@ -175,7 +175,7 @@ class InMemoryLog:
         self._schedule_iteration()
 
     def drop_next_outcome(self) -> None:
-        """The next command is committed and applied, but its outcome is `OutcomeUnknown`."""
+        """Commit and apply the next command, but report `OutcomeUnknown` for it."""
         self._outcomes_to_drop += 1
 
     def _refusal(self, command: bytes) -> RefusalCause | None:

@@ -13,7 +13,7 @@ Entry = tuple[bytes, int, int]
 
 
 def entries(*terms: int, after: int = 1) -> tuple[Entry, ...]:
-    """Empty entries of these terms, from index `after` + 1 on."""
+    """Return empty entries of these terms, from index `after` + 1 on."""
     return tuple((b"\x01", index, term) for index, term in enumerate(terms, after + 1))
 
 
@@ -30,14 +30,15 @@ def body_of(frame: bytes) -> Body | None:
 
 
 def info_of(peer: str, *, configuration: int = 1) -> ReplicaInfo:
-    """The info of a member of the first configuration."""
+    """Return the info of a member of the first configuration."""
     return ReplicaInfo(configuration, f"{peer}1", starts=9, incarnation=9, term=1_000)
 
 
 class LoneReplica:
-    """
+    """A replica whose messages are recorded instead of delivered.
+
     Attributes:
-        sent: all messages of the replica, with its receiver.
+        sent: All messages of the replica, with its receiver.
     """
 
     def __init__(self, world: World, replica: Replica) -> None:

@@ -15,10 +15,10 @@ from trimast.replication.replicated_log import Committed, ProposalOutcome, Repli
 
 
 class Recorder:
-    """A state machine and a listener that remember.
+    """A state machine and leadership listener that records its calls.
 
     Attributes:
-        events: what happened, in order: applied commands, gained and lost leadership.
+        events: What happened, in order: applied commands, gained and lost leadership.
     """
 
     def __init__(self) -> None:
@@ -97,7 +97,7 @@ class RealCluster:
         return self.logs[name]
 
     async def kill(self, name: str) -> None:
-        """Like `kill -9`: the sockets are reset and the lock is released."""
+        """Stop a replica as `kill -9` would: reset its sockets and release its lock."""
         log = self.logs.pop(name)
         log._engine._is_stopped = True
         log._space.stop()
