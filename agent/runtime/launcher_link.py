@@ -24,6 +24,7 @@ LOG_NAME: Final = "log"
 IDLE_S: Final = 60.0
 """A launcher without an agent and without a running task exits after this time."""
 ATTEMPTS: Final = 5
+"""The number of attempts to connect. After each failure, a launcher is started."""
 RESPONSE_TIMEOUT_S: Final = 10.0
 BACKOFF_MAX_S: Final = 5.0
 SHORT_CONNECTION_S: Final = 0.5
@@ -89,6 +90,7 @@ class LauncherLink:
         self._running: asyncio.Task[None] | None = None
         self._unsent: list[bytes] = []
         self._keepers: dict[int, int] = {}
+        """The pidfd of each keeper (the parent process of a launcher), by pid."""
         self._has_responded = asyncio.Event()
 
     async def open(self) -> None:
@@ -120,6 +122,7 @@ class LauncherLink:
     async def close(self, last: msg.Order) -> None:
         """Send `last` and disconnect. If `last` is `Shutdown`, wait for the launcher to exit."""
         running = self._running
+        # This tells `_run` not to reconnect when the connection closes.
         self._running = None
         if running is None:
             return
@@ -194,7 +197,8 @@ class LauncherLink:
         raise LauncherUnusable(f"no launcher can be reached: {reason}; its log is {log_path}")
 
     async def _dial(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
-        # A socket path is limited to 107 bytes, but a directory path to 4095.
+        # A socket path is limited to 107 bytes, and the directory's path may be longer. The path
+        # through a file descriptor is always short enough.
         directory = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             path = f"/proc/self/fd/{directory}/{SOCKET_NAME}"

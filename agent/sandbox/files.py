@@ -80,6 +80,7 @@ class PathLookup:
         return found
 
     def _resolve_run(self, parts: list[str], chosen: int | None) -> SandboxPath | None:
+        """Resolve `slaves/A/frameworks/F/executors/E/runs/C/…`, where names and ids alternate."""
         if len(parts) < 8 or parts[0:7:2] != ["slaves", "frameworks", "executors", "runs"]:
             return None
         agent_id, framework_id, executor_id, run = parts[1:8:2]
@@ -184,6 +185,7 @@ def _stat_entry(directory: int, name: str, shown_as: str) -> FileInfo | None:
     except FileNotFoundError:
         return None  # It was removed meanwhile.
     return FileInfo(
+        # A file name that is not UTF-8 contains surrogates, which are replaced here.
         path=shown_as.encode("utf-8", "replace").decode(),
         nlink=info.st_nlink,
         size=info.st_size,

@@ -40,6 +40,7 @@ def read_journal(path: Path) -> list[Record]:
 
     Raises JournalUnusable, OSError.
     """
+    # A crash during compaction leaves a draft. The journal is complete without it.
     path.with_name(path.name + _NEW_SUFFIX).unlink(missing_ok=True)
     journal = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     with open(journal, "rb+", buffering=0) as file:
@@ -117,15 +118,16 @@ class JournalWriter:
         if self._bytes > self._limit and self._can_rewrite():
             # The snapshot includes the pending records.
             data = frame(records_to_bytes(self._all_records()))
-            job = self._rewrite
+            write_to_disk = self._rewrite
+            # With a fixed limit, a snapshot above `bytes_max` would be rewritten at every write.
             self._limit = max(self._bytes_max, 2 * len(data))
             self._bytes = len(data)
         else:
             data = frame(records_to_bytes(self._pending))
-            job = self._append
+            write_to_disk = self._append
             self._bytes += len(data)
         self._pending = []
-        self._writing = start_critical_task(self._write(batch_id, job, data))
+        self._writing = start_critical_task(self._write(batch_id, write_to_disk, data))
 
     def _can_rewrite(self) -> bool:
         """Return whether there is space to compact; if not, the journal uses its reserved space."""
@@ -169,6 +171,7 @@ class JournalWriter:
         return time.monotonic() - start_s
 
     def _rewrite(self, data: bytes) -> float | None:
+        """Replace the journal atomically. Return the seconds taken, or None if the disk is full."""
         start_s = time.monotonic()
         new_path = self._path.with_name(self._path.name + _NEW_SUFFIX)
         try:

@@ -72,10 +72,10 @@ class PortOwners:
     """While a master is down, any local user can take its port and pretend to be that master.
 
     Args:
-        allow_users: trusted users, besides root and this process's user.
+        allow_users: Trusted users, besides root and this process's user.
 
     Raises:
-        UnknownUser: one of them does not exist.
+        UnknownUser: One of the named users does not exist.
     """
 
     def __init__(self, allow_users: Iterable[str]) -> None:

@@ -154,10 +154,10 @@ def provision_cluster(
     returned, and not written.
 
     Args:
-        masters: the "raft", "grpc" and "http" addresses of each master, by id.
-        days: validity of the administrator's certificate.
-        authority: the operator's own CA, or None to create one.
-        token_days: validity of the join token. With None, it expires with the authority, of which
+        masters: The "raft", "grpc" and "http" addresses of each master, by id.
+        days: Validity of the administrator's certificate.
+        authority: The operator's own CA, or None to create one.
+        token_days: Validity of the join token. With None, it expires with the authority, of which
             an alert warns, so that new agents are not refused unexpectedly.
 
     Raises:

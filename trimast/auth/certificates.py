@@ -38,7 +38,7 @@ def check_files(
     """Check that the files are readable, valid now, match each other, and belong to `own`.
 
     Raises:
-        TlsFilesRefused: a check failed.
+        TlsFilesRefused: A check failed.
     """
     authorities = read_certificates(ca)
     chain = read_certificates(certificate)
@@ -66,7 +66,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
     """Read all certificates of a file.
 
     Raises:
-        TlsFilesRefused: the file cannot be read or contains no certificate.
+        TlsFilesRefused: The file cannot be read or contains no certificate.
     """
     try:
         return x509.load_pem_x509_certificates(_content(path)[0])

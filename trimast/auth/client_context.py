@@ -1,4 +1,7 @@
-"""TLS for clients without `cryptography`, which takes longer to import than a command may run."""
+"""Builds TLS contexts for clients.
+
+This module avoids `cryptography`, whose import takes longer than a whole command should.
+"""
 
 import ssl
 from dataclasses import dataclass

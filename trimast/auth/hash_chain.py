@@ -205,10 +205,10 @@ class ChainedFile:
         """Verify the lines that have been appended so far.
 
         Args:
-            on_line: called for each line with a digest, without its digest.
+            on_line: Called for each line with a digest, without its digest.
 
         Raises:
-            OSError: the file cannot be read.
+            OSError: The file cannot be read.
         """
         self._flush()
         with self._lock:

@@ -11,6 +11,7 @@ from typing import Final
 from trimast.process.service_account import open_account_directory
 
 FRESH_S: Final = 86_400.0
+"""The time for which the stored addresses of the masters count as current."""
 AUTHORITIES_HEADER: Final = "trimast-authorities"
 """The response header with the SHA-256 of the authorities that a master trusts, in hexadecimal."""
 MASTERS_HEADER: Final = "trimast-masters"
@@ -38,15 +39,15 @@ def write_identity(
     if masters is not None:
         write_masters(directory, masters)
     write_private(directory / CA_FILE, authorities_pem)
-    # Last, so that certificate and key match for a reader in between.
+    # The certificate is written last, so that a reader who sees it also finds its key.
     write_private(directory / CERTIFICATE_FILE, certificate_pem)
 
 
 def write_masters(directory: Path, masters: Addresses) -> None:
     """Store the addresses of the masters, and remember those that they replace. Raises OSError."""
-    now = {address for master in masters.values() for address in master.values()}
-    before = [master.get("grpc", "") for master in masters_in(directory).values()]
-    if gone := [address for address in before if address not in now]:
+    current = {address for master in masters.values() for address in master.values()}
+    previous = [master.get("grpc", "") for master in masters_in(directory).values()]
+    if gone := [address for address in previous if address not in current]:
         former = list(dict.fromkeys([*gone, *former_masters_in(directory)]))[:FORMER_MASTERS_MAX]
         write_private(directory / FORMER_MASTERS_FILE, "\n".join(former).encode())
     write_private(directory / MASTERS_FILE, json.dumps(masters, indent=2).encode())
@@ -55,7 +56,8 @@ def write_masters(directory: Path, masters: Addresses) -> None:
 def former_masters_in(directory: Path) -> list[str]:
     """Return the gRPC addresses that masters of this cluster once had, newest first."""
     try:
-        # `write_masters` copies these words, so a link must not make root reveal another file.
+        # `write_masters` copies this content into a file that the directory's owner can read. If
+        # root followed a symbolic link here, the owner could read any file that way.
         with open_account_directory(directory) as parent:
             descriptor = os.open(FORMER_MASTERS_FILE, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=parent)
         with open(descriptor, encoding="utf-8") as file:
@@ -131,6 +133,7 @@ def trusts_any_of(directory: Path, authorities_pem: bytes) -> bool:
         set(map(bytes.strip, pem.split(b"-----END CERTIFICATE-----")))
         for pem in (read_authorities(directory), authorities_pem)
     )
+    # Both sets may contain the empty remainder after the last certificate, which `any` ignores.
     return any(trusted & offered)
 
 
@@ -152,7 +155,7 @@ KEY_FILE: Final = "key.pem"
 MASTERS_FILE: Final = "masters.json"
 """Addresses of the masters, by id: a copy of the configuration of the log."""
 FORMER_MASTERS_FILE: Final = "former-masters"
-"""Addresses that masters no longer have. Frameworks and scripts may still name the cluster so."""
+"""Addresses that masters no longer have. Frameworks and scripts may still use them."""
 FORMER_MASTERS_MAX: Final = 64
 SEAL_FILE: Final = "registry.key"
 """Decrypts the key of the authority, which is in the registry. Only masters have it."""

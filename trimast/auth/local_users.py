@@ -29,7 +29,7 @@ class LocalUsers:
         allow_users: names or uids of further users.
 
     Raises:
-        UnknownUser: one of them does not exist.
+        UnknownUser: One of the named users does not exist.
     """
 
     def __init__(

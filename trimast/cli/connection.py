@@ -46,10 +46,10 @@ class Target:
     """The cluster that the user has asked for. `resolve_masters` finds its masters.
 
     Attributes:
-        cluster: the name of a known cluster, from --cluster.
+        cluster: The name of a known cluster, from --cluster.
         master: gRPC addresses separated by commas, from --master.
-        directory: the directory of a local cluster or of a master, from --dir.
-        timeout_s: how long to wait for the masters, from --timeout.
+        directory: The directory of a local cluster or of a master, from --dir.
+        timeout_s: How long to wait for the masters, from --timeout.
     """
 
     cluster: str | None = None
@@ -63,11 +63,11 @@ class Masters:
     """The masters that a command connects to.
 
     Attributes:
-        addresses: at least one gRPC address, as `host:port`.
-        timeout_s: the timeout of each request, including the search for the leader.
-        identity: the directory of the certificate; by default, it is found by the addresses.
-        is_local, http, name, directory, local_http: see `FoundCluster`.
-        budget: the limit for all requests of the command together.
+        addresses: At least one gRPC address, as `host:port`.
+        timeout_s: The timeout of each request, including the search for the leader.
+        identity: The directory of the certificate; by default, it is found by the addresses.
+        is_local, http, name, directory, local_http: See `FoundCluster`.
+        budget: The limit for all requests of the command together.
     """
 
     addresses: tuple[str, ...]

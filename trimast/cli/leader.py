@@ -18,8 +18,8 @@ async def connect_to_leader(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.
     """Connect to the leader over gRPC.
 
     Raises:
-        NoLeader: no leader was found within the timeout.
-        LeaderUnreachable: there is a leader, but this machine cannot reach it.
+        NoLeader: No leader was found within the timeout.
+        LeaderUnreachable: There is a leader, but this machine cannot reach it.
     """
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:

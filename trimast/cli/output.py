@@ -49,9 +49,9 @@ def print_rows(
     """Print rows as a table or as JSON.
 
     Args:
-        columns: names of the values to show, in order.
-        empty_message: what to print if there are no rows.
-        optional_columns: columns that the table omits if no row has a value in them.
+        columns: Names of the values to show, in order.
+        empty_message: What to print if there are no rows.
+        optional_columns: Columns that the table omits if no row has a value in them.
     """
     if as_json:
         print(json.dumps([{name: row[name] for name in columns} for row in rows], indent=2))

@@ -208,8 +208,8 @@ class Forwarder:
     """Forwards requests to a reachable master, and follows redirects to the leader.
 
     Args:
-        addresses: the HTTP addresses of the masters.
-        local_addresses: the local address for each master. The web UI gets these instead of the
+        addresses: The HTTP addresses of the masters.
+        local_addresses: The local address for each master. The web UI gets these instead of the
             real ones, which it could not use.
     """
 

@@ -18,8 +18,8 @@ class HiddenLeader:
     """A leader that only other masters can reach.
 
     Attributes:
-        grpc: the leader's address.
-        followers: the address of each of its followers, by id; at least one.
+        grpc: The leader's address.
+        followers: The address of each of its followers, by id; at least one.
     """
 
     master_id: str

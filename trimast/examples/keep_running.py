@@ -28,7 +28,7 @@ class KeepRunning(Scheduler):
     those that no longer fit as terminated tasks.
 
     Args:
-        ports: the number of ports per copy, passed in PORT, PORT1, ...
+        ports: The number of ports per copy, passed in PORT, PORT1, ...
     """
 
     def __init__(self, command: list[str], copies: int, ports: int = 0) -> None:

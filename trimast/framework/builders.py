@@ -35,15 +35,15 @@ def command_task(
     """Return a task that runs a command. Its agent is set when it is launched on an offer.
 
     Args:
-        command: a string is a shell command; a list is a program and its arguments.
-        name: shown in listings; defaults to the id.
-        cpus_limit, mem_limit_mib: the most that the task may use; `math.inf` is unlimited. By
+        command: A string is a shell command; a list is a program and its arguments.
+        name: Shown in listings; defaults to the id.
+        cpus_limit, mem_limit_mib: The most that the task may use; `math.inf` is unlimited. By
             default it may use idle CPU time beyond `cpus`, but no more memory than `mem_mib`.
-        uris: fetched into the sandbox before the task starts.
-        container: if it has an image, the command runs in that image.
-        ports: agent ports, chosen from `ports_in(offer.resources)`. They are passed to the command
+        uris: Fetched into the sandbox before the task starts.
+        container: If it has an image, the command runs in that image.
+        ports: Agent ports, chosen from `ports_in(offer.resources)`. They are passed to the command
             in PORT, PORT1, PORT2, …
-        discovery: describes the task to service discovery systems such as Mesos-DNS.
+        discovery: Describes the task to service discovery systems such as Mesos-DNS.
     """
     port_variables = {variable_of(position): str(port) for position, port in enumerate(ports)}
     variables = tuple({**port_variables, **(environment or {})}.items())
@@ -98,7 +98,7 @@ def executor(
     """Return a custom executor. All tasks that it should run must use an identical one.
 
     Args:
-        command: a string is a shell command; a list is a program and its arguments.
+        command: A string is a shell command; a list is a program and its arguments.
     """
     variables = tuple((environment or {}).items())
     if isinstance(command, str):
@@ -122,8 +122,8 @@ def executor_task(
     """Return a task for a custom executor. Its agent is set when it is launched on an offer.
 
     Args:
-        data: passed to the executor.
-        cpus, mem_mib: in addition to the resources of the executor.
+        data: Passed to the executor.
+        cpus, mem_mib: In addition to the resources of the executor.
     """
     return TaskInfo(
         task_id=TaskId(task_id),

@@ -57,6 +57,7 @@ def decline(framework_id: FrameworkId, offer_ids: Iterable[OfferId], refuse_ms: 
 
 def revive(framework_id: FrameworkId) -> Call:
     call = _call(framework_id, Call.REVIVE)
+    # Protobuf omits an empty submessage unless it is marked as present.
     call.revive.SetInParent()
     return call
 
@@ -144,7 +145,10 @@ def teardown(framework_id: FrameworkId) -> Call:
 
 
 def require_utf8(text: str) -> str:
-    """Return a string that is stored for later calls. Raises ValueError if it is not UTF-8."""
+    """Return `text` unchanged, or raise ValueError if it cannot be encoded as UTF-8.
+
+    Use this for a string that is stored for later calls, so that the error reaches its source.
+    """
     text.encode()
     return text
 

@@ -47,8 +47,8 @@ class Delivery:
     """Turns notices into callbacks of the scheduler.
 
     Args:
-        driver: passed to each callback.
-        acknowledges: whether to acknowledge updates after the scheduler's callback.
+        driver: Passed to each callback.
+        acknowledges: Whether to acknowledge updates after the scheduler's callback.
     """
 
     def __init__(

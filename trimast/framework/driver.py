@@ -53,12 +53,12 @@ class SchedulerDriver:
     `rescinded`, but can still be used by `launch`.
 
     Args:
-        scheduler: an instance of your subclass of `Scheduler`.
-        framework: a FrameworkInfo, or just a name, which gets a failover timeout of ten minutes.
+        scheduler: An instance of your subclass of `Scheduler`.
+        framework: A FrameworkInfo, or just a name, which gets a failover timeout of ten minutes.
         masters: gRPC addresses (`host:port`) of any masters, as a list or a comma-separated string.
-        framework_id: takes over the framework of another process, with its tasks.
+        framework_id: Takes over the framework of another process, with its tasks.
         acknowledge: False if you call `acknowledge` yourself for each update that has a uuid.
-        random: the source of retry jitter.
+        random: The source of retry jitter.
     """
 
     def __init__(
@@ -145,18 +145,18 @@ class SchedulerDriver:
         DROPPED status update with the reason.
 
         Args:
-            tasks: a task that names no agent gets the agent of the offers.
-            refuse_ms: how long the declined resources are not offered again.
-            group: a name launches the tasks atomically, and kills all when one fails; they share
+            tasks: A task that names no agent gets the agent of the offers.
+            refuse_ms: How long the declined resources are not offered again.
+            group: A name launches the tasks atomically, and kills all when one fails; they share
                 the directory `group` in their sandboxes. A custom executor receives all tasks at
                 once.
-            operations: applied before the launch; see `reserve` and `create_volume`. Invalid
+            operations: Applied before the launch; see `reserve` and `create_volume`. Invalid
                 operations are skipped. Results appear in the next offers, and `tracked` operations
                 also get updates. Operations are never applied twice, so if a failover loses such a
                 launch, its tasks become UNKNOWN.
 
         Raises:
-            ValueError: there is no offer, the offers are from several agents, or a string is not
+            ValueError: There is no offer, the offers are from several agents, or a string is not
                 valid UTF-8.
         """
         if isinstance(offers, Offer):
@@ -258,7 +258,7 @@ class SchedulerDriver:
         """Make `run` return after the current callback.
 
         Args:
-            failover: keep the tasks running, so that another process can take over the framework
+            failover: Keep the tasks running, so that another process can take over the framework
                 within its failover timeout. Launches that wait for a leader are lost. Otherwise the
                 framework and its tasks are removed.
         """
@@ -274,10 +274,10 @@ class SchedulerDriver:
         """Run the framework until `stop` is called.
 
         Raises:
-            FrameworkRefused: the leader rejects this framework permanently.
-            NoLeader: no leader was found within `DriverSettings.leader_timeout_ms`, or in time to
+            FrameworkRefused: The leader rejects this framework permanently.
+            NoLeader: No leader was found within `DriverSettings.leader_timeout_ms`, or in time to
                 receive the teardown.
-            NoResponse: no leader responded to the teardown.
+            NoResponse: No leader responded to the teardown.
         """
         assert not self._streams, "a driver can run only once"
         finder = LeaderFinder(self._addresses, random=self._random)

@@ -83,7 +83,7 @@ class Executor:
         """Stop the task and report it KILLED. May be called repeatedly, even after it has exited.
 
         Args:
-            grace_ms: the grace period, or None to use the task's own kill policy.
+            grace_ms: The grace period, or None to use the task's own kill policy.
         """
         return None
 
@@ -100,7 +100,7 @@ class ExecutorDriver:
     """Runs one executor, until the agent shuts it down or `stop` is called.
 
     Args:
-        environment: set by the agent; default: the environment of this process.
+        environment: Set by the agent; default: the environment of this process.
     """
 
     def __init__(self, executor: Executor, environment: Mapping[str, str] | None = None) -> None:
@@ -172,7 +172,7 @@ class ExecutorDriver:
         """Run the executor until it is stopped.
 
         Raises:
-            NoAgent: the agent rejected this executor, or did not return in time.
+            NoAgent: The agent rejected this executor, or did not return in time.
         """
         try:
             async with aiohttp.ClientSession() as session, asyncio.TaskGroup() as group:

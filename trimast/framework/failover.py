@@ -27,11 +27,11 @@ async def search_leader(
     """Find a leader with at least the epoch `epoch_min`.
 
     Args:
-        lost_ms: when the last leader was lost.
-        report: called once with the reason, after `settings.leader_missing_ms`.
+        lost_ms: When the last leader was lost.
+        report: Called once with the reason, after `settings.leader_missing_ms`.
 
     Raises:
-        NoLeader: see `SchedulerDriver.run`.
+        NoLeader: See `SchedulerDriver.run`.
     """
     report_timer = asyncio.get_running_loop().call_later(
         settings.leader_missing_ms / 1000, lambda: report(str(finder.no_leader()))
@@ -87,8 +87,8 @@ async def tear_down(finder: LeaderFinder, framework_id: FrameworkId, timeout_ms:
     """Tear down a framework. This is idempotent: an unknown framework counts as torn down.
 
     Raises:
-        NoLeader, NoResponse: no leader confirmed it in time.
-        FrameworkRefused: the leader refuses the teardown.
+        NoLeader, NoResponse: No leader confirmed it in time.
+        FrameworkRefused: The leader refuses the teardown.
     """
     request = cluster_pb2.TeardownRequest(framework_id=framework_id)
     try:

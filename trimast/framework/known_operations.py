@@ -10,7 +10,7 @@ class KnownOperations:
     """The open operations of a framework, and their recent updates.
 
     Args:
-        remembered_max: the number of updates that are remembered to detect duplicates.
+        remembered_max: The number of updates that are remembered to detect duplicates.
     """
 
     def __init__(self, remembered_max: int) -> None:

@@ -39,9 +39,9 @@ class _OpenTask:
     """A task without a terminal update.
 
     Attributes:
-        stream: the number of the stream on which it was launched; 0 if another process launched it,
+        stream: The number of the stream on which it was launched; 0 if another process launched it,
             or if there was no leader.
-        losses: how often its launch was lost.
+        losses: How often its launch was lost.
     """
 
     stream: int
@@ -79,9 +79,9 @@ class KnownTasks:
     """The open and recently terminated tasks of a framework.
 
     Args:
-        remembered_max: the number of updates and terminated tasks that are remembered to detect
+        remembered_max: The number of updates and terminated tasks that are remembered to detect
             duplicates.
-        launches_max: the number of tasks without an update whose launches are kept.
+        launches_max: The number of tasks without an update whose launches are kept.
     """
 
     def __init__(self, remembered_max: int, launches_max: int) -> None:
@@ -176,7 +176,7 @@ class KnownTasks:
         """Record `update` and decide how it is handled.
 
         Args:
-            stream: number of the stream on which it arrived.
+            stream: Number of the stream on which it arrived.
         """
         if update.uuid:
             if self._acknowledged.get(update.uuid) is not None:

@@ -14,8 +14,8 @@ class Launch:
     """The contents of an ACCEPT call. See `SchedulerDriver.launch` for the fields.
 
     Attributes:
-        agent_id: the agent of all offers.
-        group: the executor of a task group, or None if the tasks are independent.
+        agent_id: The agent of all offers.
+        group: The executor of a task group, or None if the tasks are independent.
     """
 
     offer_ids: tuple[OfferId, ...]

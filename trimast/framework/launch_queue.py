@@ -34,7 +34,7 @@ class LaunchSender:
     """Delivers each launch to a leader, or reports why it could not.
 
     Args:
-        report: receives terminal updates for tasks and operations that are not sent.
+        report: Receives terminal updates for tasks and operations that are not sent.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class LaunchSender:
         """Send a launch even if its offers are gone, since the leader decides whether it fits.
 
         Raises:
-            ValueError: a string is not valid UTF-8. No state has changed.
+            ValueError: A string is not valid UTF-8. No state has changed.
         """
         # Encode first, so that a string that cannot be encoded does not change any state.
         call = calls.accept(self._state.framework_id, launch)

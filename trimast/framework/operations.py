@@ -19,8 +19,8 @@ def reserve(
     """Reserve resources of the offer's agent for frameworks of this role.
 
     Args:
-        role: the framework's role.
-        principal: the framework's principal, if it has one.
+        role: The framework's role.
+        principal: The framework's principal, if it has one.
     """
     amounts = _amounts(cpus=cpus, mem=mem_mib, disk=disk_mib)
     kind = Kind("", role, principal)
@@ -32,7 +32,7 @@ def unreserve(resources: Resources) -> Operation:
     """Give up a reservation, so that frameworks of all roles are offered the resources.
 
     Args:
-        resources: reserved resources of an offer, from `reserved_in`.
+        resources: Reserved resources of an offer, from `reserved_in`.
     """
     return Operation(OperationKind.UNRESERVE, resources)
 
@@ -48,8 +48,8 @@ def create_volume(
     """Create a persistent volume on reserved disk.
 
     Args:
-        persistence_id: unique on each agent for each role.
-        container_path: relative to the sandboxes of its tasks.
+        persistence_id: Unique on each agent for each role.
+        container_path: Relative to the sandboxes of its tasks.
     """
     kind = Kind("disk", role, principal, volume=VolumeName(persistence_id, container_path))
     return Operation(OperationKind.CREATE, rekeyed(_amounts(disk=disk_mib), lambda _: kind))
@@ -59,7 +59,7 @@ def destroy_volumes(volumes: Resources) -> Operation:
     """Destroy volumes and delete their data.
 
     Args:
-        volumes: persistent volumes of an offer, from `volumes_in`.
+        volumes: Persistent volumes of an offer, from `volumes_in`.
     """
     return Operation(OperationKind.DESTROY, volumes)
 
@@ -68,7 +68,7 @@ def tracked(operation: Operation, operation_id: str) -> Operation:
     """Request updates for an operation; see `Scheduler.operation_update`.
 
     Args:
-        operation_id: unique in the framework until the terminal update is acknowledged.
+        operation_id: Unique in the framework until the terminal update is acknowledged.
     """
     return replace(operation, operation_id=OperationId(operation_id))
 

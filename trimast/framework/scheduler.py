@@ -35,7 +35,7 @@ class Scheduler:
         The default implementation logs a warning. The driver retries.
 
         Args:
-            reason: the reason, such as `RESOURCE_EXHAUSTED: m1 serves at most …`.
+            reason: The reason, such as `RESOURCE_EXHAUSTED: m1 serves at most …`.
         """
         log.warning("not subscribed, trying again: %s", reason)
         return None
@@ -88,7 +88,7 @@ class Scheduler:
         """Called when an executor has exited. Status updates for its tasks follow.
 
         Args:
-            status: exit status as returned by wait(2); -1 if unknown.
+            status: Exit status as returned by wait(2); -1 if unknown.
         """
         return None
 

@@ -15,6 +15,7 @@ from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from trimast.protos.trimast.v1 import scheduler_link_pb2_grpc
 from trimast.protos.trimast.v1.scheduler_link_pb2 import Calls, Events, StateCheck
 
+# The status codes with which a leader rejects a framework permanently.
 REFUSING_CODES: Final = frozenset(
     {
         grpc.StatusCode.INTERNAL,
@@ -31,9 +32,9 @@ class StreamEnd:
     """Why a stream closed.
 
     Attributes:
-        closed: the leader closed the stream without an error.
-        refused: the leader rejected the framework permanently.
-        lost: the leader or the connection failed.
+        closed: The leader closed the stream without an error.
+        refused: The leader rejected the framework permanently.
+        lost: The leader or the connection failed.
     """
 
     detail: str
@@ -53,11 +54,11 @@ class Subscription:
     """A bidirectional stream of calls and events.
 
     Args:
-        number: counts the streams of the driver, from 1.
-        subscribe: the first call.
+        number: The position of this stream among those of the driver, from 1.
+        subscribe: The first call.
 
     Attributes:
-        heartbeats: tracks the heartbeats of the leader.
+        heartbeats: Tracks the heartbeats of the leader.
     """
 
     def __init__(
@@ -174,6 +175,7 @@ class Subscription:
                         continue
                     batch = next(in_batches(self._unsent))
                     await self._stream.write(Calls(calls=batch))
+                    # Calls leave the queue only now, so `unsent` has them if the write fails.
                     for _ in batch:
                         self._unsent.popleft()
                 self._has_unsent.clear()

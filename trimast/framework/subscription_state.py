@@ -23,10 +23,10 @@ class SubscriptionState:
     """The state that a driver carries from one leader to the next.
 
     Attributes:
-        live: the open stream, or None while there is no leader.
-        offers: outstanding offers of the open stream.
-        is_suppressed: whether offers are suppressed; sent to each new leader.
-        asks_for_all: whether a requested reconciliation of all tasks is still incomplete.
+        live: The open stream, or None while there is no leader.
+        offers: Outstanding offers of the open stream.
+        is_suppressed: Whether offers are suppressed; sent to each new leader.
+        asks_for_all: Whether a requested reconciliation of all tasks is still incomplete.
     """
 
     def __init__(

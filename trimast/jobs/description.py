@@ -26,7 +26,7 @@ def new_name(command: str | Sequence[str] | None, image: Any = None) -> str:
     """Generate a job name, with enough random digits to be unique among thousands of jobs.
 
     Raises:
-        BadDescription: the command names no program.
+        BadDescription: The command names no program.
     """
     if not command and image:
         command = [str(image).partition("@")[0].rpartition("/")[2].partition(":")[0] or "image"]

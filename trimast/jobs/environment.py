@@ -25,7 +25,7 @@ def resolve_client_fields(fields: Mapping[str, Any], *, is_local: bool) -> Mappi
     A relative `cwd` starts at the current directory, unless the job brings its own files.
 
     Args:
-        is_local: the cluster is local, so `inherit_environment` may apply.
+        is_local: The cluster is local, so `inherit_environment` may apply.
     """
     client_fields = {"files", "exclude", "clean"}
     rest = {name: value for name, value in fields.items() if name not in client_fields}

@@ -28,7 +28,7 @@ class Progress:
 
     Attributes:
         state: waiting, running, done, failed or cancelled.
-        unreachable: instances on agents that the masters cannot reach. They may be running.
+        unreachable: Instances on agents that the masters cannot reach. They may be running.
     """
 
     state: str
@@ -55,7 +55,7 @@ class Failure:
     """A failed attempt.
 
     Attributes:
-        number: the instance number.
+        number: The instance number.
         exit_code: None if the task did not exit by itself.
     """
 
@@ -207,7 +207,7 @@ class Job:
 
         Args:
             directory: The target directory; by default, the name of the job.
-            pattern: such as `*.npy`; `*` also stands for `/`.
+            pattern: A glob pattern such as `*.npy`; `*` also stands for `/`.
             partial: See `outputs`.
 
         Raises:
@@ -396,16 +396,16 @@ def submit(
     """Submit a job without waiting. Warns with NeverStarts if no agent can ever run it.
 
     Args:
-        command: a string is a shell command; a list is a program and its arguments. Without one,
+        command: A string is a shell command; a list is a program and its arguments. Without one,
             an `image` runs its entrypoint.
         name: The job's name; by default, the program's name and a random suffix.
         masters: gRPC addresses; default: those that the command line would use.
-        fields: as in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
+        fields: As in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
 
     Raises:
-        ValueError: names the invalid field.
-        Conflict: the name belongs to a finished job, or to one that cannot be updated.
-        ClusterError: the cluster cannot be reached, or refuses the job.
+        ValueError: Names the invalid field.
+        Conflict: The name belongs to a finished job, or to one that cannot be updated.
+        ClusterError: The cluster cannot be reached, or refuses the job.
     """
     described = description(command, name=name, **fields)
     submission = connect(masters).submit(described)

@@ -42,12 +42,12 @@ class FoundCluster:
     Attributes:
         masters: gRPC addresses.
         is_local: `trimast up` started it, so its agents see the files of this machine.
-        http: the HTTP addresses of a local cluster, by master id.
+        http: The HTTP addresses of a local cluster, by master id.
         name: "" if the user gave only addresses or an identity directory.
-        directory: the directory of a local cluster.
-        identity: the directory of the certificate; None for a cluster without certificates.
-        is_guess: no cluster is known, so `masters` is the default address.
-        local_http: see `KnownCluster`.
+        directory: The directory of a local cluster.
+        identity: The directory of the certificate; None for a cluster without certificates.
+        is_guess: No cluster is known, so `masters` is the default address.
+        local_http: See `KnownCluster`.
     """
 
     masters: tuple[str, ...]
@@ -71,7 +71,7 @@ def choose_cluster(
 
     Args:
         masters: gRPC addresses. With `name`, they replace the stored addresses of that cluster.
-        directory: the directory of a local cluster, or that of `trimast init` or `trimast join`.
+        directory: The directory of a local cluster, or that of `trimast init` or `trimast join`.
 
     Raises:
         ClusterNotChosen
@@ -162,10 +162,10 @@ def parse_addresses(text: str, where: str) -> tuple[str, ...]:
     """Parse a comma-separated list of `host:port` addresses.
 
     Args:
-        where: the name of the setting, for the error message.
+        where: The name of the setting, for the error message.
 
     Raises:
-        ValueError: an address is invalid, or there is none.
+        ValueError: An address is invalid, or there is none.
     """
     addresses = tuple(filter(None, (part.strip() for part in text.split(","))))
     for address in addresses:

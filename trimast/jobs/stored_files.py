@@ -70,6 +70,7 @@ def read_from_store(
                 if not is_listing:
                     contents = read_verified(store, prefix, stored)
                 consume(location, file, contents)
+                # The checksum is verified at the end, so read whatever `consume` has left.
                 for _ in contents:
                     pass
         except StoreError as error:
@@ -79,10 +80,10 @@ def read_from_store(
         return is_truncated
 
     gaps = Gaps()
-    run = map if url.startswith(FILE_SCHEME) else _POOL.map
+    map_instances = map if url.startswith(FILE_SCHEME) else _POOL.map
     for begin in range(0, len(location.numbers), _BATCH):
         numbers = location.numbers[begin : begin + _BATCH]
-        for number, outcome in zip(numbers, run(read, numbers), strict=True):
+        for number, outcome in zip(numbers, map_instances(read, numbers), strict=True):
             if isinstance(outcome, ObjectLost):
                 gaps.add([number], f"in {url}, {outcome}", is_lost=location.is_decided)
             elif isinstance(outcome, StoreError):
@@ -107,6 +108,7 @@ def copy_rest(
     errors: list[str] = []
 
     def consume(_location: Location, file: JobFile, contents: Iterator[bytes]) -> None:
+        # `position` counts from the start of the output, of which the store may lack a prefix.
         skip = position - file.dropped
         if skip < 0:
             errors.append(TRUNCATED)
@@ -115,6 +117,7 @@ def copy_rest(
             skip -= len(chunk)
 
     gaps = read_from_store(job, location, path, consume, is_listing=False)
+    # Truncation matters only if it reaches beyond `position`, which `consume` has checked.
     gaps.by_reason.pop(TRUNCATED, None)
     return next(iter([*gaps.by_reason, *errors]), None)
 

@@ -53,8 +53,8 @@ class Agent:
     """An agent of a local cluster.
 
     Attributes:
-        id: its name in this cluster. The masters know it by `agent_id`.
-        resources: a resource string, or "" for the whole machine.
+        id: Its name in this cluster. The masters know it by `agent_id`.
+        resources: A resource string, or "" for the whole machine.
     """
 
     id: str
@@ -130,7 +130,7 @@ def load(directory: Path) -> ClusterFile | None:
     """Read the cluster file, or return None if there is none.
 
     Raises:
-        BadClusterFile: the file cannot be read.
+        BadClusterFile: The file cannot be read.
     """
     path = directory / FILE_NAME
     try:
@@ -225,7 +225,7 @@ def with_agents(
     """Return the cluster resized to `count` agents. The remaining agents keep their data.
 
     Args:
-        ports: one for each additional agent.
+        ports: One for each additional agent.
     """
     kept = [replace(agent, resources=resources) for agent in cluster.agents[:count]]
     new = (

@@ -18,9 +18,9 @@ class Failover:
     """The measurements of one failover.
 
     Attributes:
-        killed, leader: ids of the old and the new leader.
-        killed_ms: the wall-clock time of the kill.
-        leader_s, commit_s: the time from the kill until the election, and until the first commit.
+        killed, leader: Ids of the old and the new leader.
+        killed_ms: The wall-clock time of the kill.
+        leader_s, commit_s: The time from the kill until the election, and until the first commit.
     """
 
     killed: str

@@ -78,8 +78,8 @@ async def bring_up(
         allow_users: Unix users besides root and the owner; None keeps the current value.
 
     Raises:
-        WrongState: the cluster is already running, or has a different number of masters.
-        StartFailed: the cluster did not become ready, and was stopped again.
+        WrongState: The cluster is already running, or has a different number of masters.
+        StartFailed: The cluster did not become ready, and was stopped again.
     """
     load(directory)  # Refuses a directory of another format before the lock file is written.
     with _lock(_ensure_directory(directory)):
@@ -100,10 +100,10 @@ def bring_down(directory: Path, *, grace_s: float = GRACE_S, delete: bool = Fals
     """Stop all processes, agents and tasks first, and return how many members were running.
 
     Args:
-        delete: also delete the data and logs, but no other files in the directory.
+        delete: Also delete the data and logs, but no other files in the directory.
 
     Raises:
-        WrongState: there is no cluster.
+        WrongState: There is no cluster.
     """
     cluster = cluster_in(directory)
     with _lock(cluster.directory):
@@ -158,7 +158,7 @@ def kill_member(cluster: ClusterFile, member_id: str) -> Member:
     """Kill a process (kill -9) and wait for it to exit.
 
     Raises:
-        WrongState: no such member, or it is not running.
+        WrongState: No such member, or it is not running.
     """
     member = _member(cluster, member_id)
     if member.process is None or not send(member.process, signal.SIGKILL):
@@ -171,7 +171,7 @@ def start_one(cluster: ClusterFile, member_id: str) -> ClusterFile:
     """Restart a stopped process with its ports and data, without waiting until it is ready.
 
     Raises:
-        WrongState: no such member, or it is running.
+        WrongState: No such member, or it is running.
     """
     member = _member(cluster, member_id)
     if is_alive(member.process):
@@ -183,8 +183,8 @@ async def revive(directory: Path, *, timeout_s: float = START_TIMEOUT_S) -> list
     """Restart all stopped processes, wait until the cluster is ready, and return them.
 
     Raises:
-        WrongState: there is no cluster.
-        StartFailed: it did not become ready; running processes are left running.
+        WrongState: There is no cluster.
+        StartFailed: It did not become ready; running processes are left running.
     """
     cluster = cluster_in(directory)
     with _lock(cluster.directory):
@@ -343,7 +343,7 @@ def free_ports(count: int, random: Random, taken: Iterable[int] = ()) -> list[in
     could not restart.
 
     Raises:
-        NoFreePort: too few ports are free.
+        NoFreePort: Too few ports are free.
     """
     refused = set(taken)
     found: list[int] = []

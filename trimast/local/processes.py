@@ -30,7 +30,7 @@ class ProcessIdentity:
     """Identifies a process even if its pid is reused.
 
     Attributes:
-        start_ticks: start time in clock ticks since boot.
+        start_ticks: Start time in clock ticks since boot.
     """
 
     pid: int

@@ -36,7 +36,7 @@ def start_member(cluster: ClusterFile, member: Member, *more: str) -> ClusterFil
     """Start one process with its ports and data, and save its pid, without waiting for it.
 
     Args:
-        more: extra arguments for this start only.
+        more: Extra arguments for this start only.
     """
     log = log_of(cluster, member)
     log.parent.mkdir(parents=True, exist_ok=True)
@@ -106,7 +106,7 @@ async def wait_until_serving(cluster: ClusterFile, timeout_s: float) -> ClusterF
     """Wait until all masters know the leader and all agents are registered.
 
     Raises:
-        StartFailed: a process exited, or the timeout expired.
+        StartFailed: A process exited, or the timeout expired.
     """
     missing = "all processes to listen"
     finder = LeaderFinder(cluster.master_addresses, random=Random())

@@ -38,8 +38,8 @@ class _Plan(NamedTuple):
     """Describes how to write messages of one type.
 
     Attributes:
-        fields: name and conversion of each field, by number; None if the value needs no conversion.
-        defaults: values of unset fields and empty lists, by name.
+        fields: Name and conversion of each field, by number; None if the value needs no conversion.
+        defaults: Values of unset fields and empty lists, by name.
     """
 
     fields: dict[int, tuple[str, _Convert | None]]

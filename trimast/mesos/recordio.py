@@ -18,7 +18,7 @@ class RecordReader:
     """Splits a stream into records.
 
     Args:
-        bytes_max: longer records are refused.
+        bytes_max: Longer records are refused.
     """
 
     def __init__(self, *, bytes_max: int = RECORD_BYTES_MAX) -> None:

@@ -56,7 +56,7 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
 
     Raises:
         ContentRefused
-        NoLeader: no master leads in time.
+        NoLeader: No master leads in time.
     """
     leader = await finder.find(timeout_s)
     channels = [finder.channel(leader.grpc)]

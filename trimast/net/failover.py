@@ -130,7 +130,7 @@ class Heartbeats:
         """Record a heartbeat, or any other message, of the leader.
 
         Args:
-            interval_s: until the next heartbeat, if the leader has announced a new interval.
+            interval_s: The time until the next heartbeat, if the leader has announced a new one.
         """
         self._last_s = self._now_s()
         if interval_s is not None:

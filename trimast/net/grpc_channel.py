@@ -72,7 +72,7 @@ async def batches(
     """Yield the replies of a streaming call that has no timeout of its own.
 
     Raises:
-        AioRpcError: the master's error, or DEADLINE_EXCEEDED if a batch took too long.
+        AioRpcError: The master's error, or DEADLINE_EXCEEDED if a batch took too long.
     """
     try:
         while (reply := await _next(call, idle_timeout_s)) is not grpc.aio.EOF:

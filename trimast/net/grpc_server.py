@@ -64,7 +64,7 @@ def new_grpc_server(
     The number of calls is limited by an interceptor, not by the server.
 
     Args:
-        connections_max: further connections are closed at once; None for no limit.
+        connections_max: Further connections are closed at once; None for no limit.
     """
     # Each connection takes an open file, so those without a call are closed. A quiet stream is an
     # open call and stays. Clients whose idle connection was closed reconnect with their next call.

@@ -161,10 +161,10 @@ class HttpServer:
 
     Args:
         port: 0 picks a free one that browsers accept; the attribute `port` has it after the start.
-        connections_max: concurrent connections; see `ConnectionGuard`. With `tls`, a quarter of
+        connections_max: Concurrent connections; see `ConnectionGuard`. With `tls`, a quarter of
             them is for clients that have not completed their handshake.
         tls: None for plain HTTP.
-        idle_max_s: timeout between two requests on a connection.
+        idle_max_s: Timeout between two requests on a connection.
     """
 
     def __init__(
@@ -312,8 +312,8 @@ class BodyBudget:
 
     Args:
         bytes_max: The limit of the total size of all unfinished bodies.
-        bodies_max: number of unfinished bodies.
-        body_max_s: timeout for one body.
+        bodies_max: Number of unfinished bodies.
+        body_max_s: Timeout for one body.
     """
 
     def __init__(
@@ -338,7 +338,7 @@ class BodyBudget:
         """Read a whole body.
 
         Raises:
-            BodyRefused: it took too long (408), or the budget was exceeded (503).
+            BodyRefused: It took too long (408), or the budget was exceeded (503).
             HTTPRequestEntityTooLarge
         """
         body = _Body(asyncio.timeout(self._body_max_s))

@@ -279,10 +279,10 @@ class LeaderFinder:
 
         Args:
             timeout_s: None waits without limit.
-            epoch_min: ignore leaders of earlier epochs, which may be deposed without knowing it.
+            epoch_min: Ignore leaders of earlier epochs, which may be deposed without knowing it.
 
         Raises:
-            NoLeader: the timeout passed, or the masters do not serve this user. Contains the
+            NoLeader: The timeout passed, or the masters do not serve this user. Contains the
                 response of each master. Agents retry until the timeout in both cases.
         """
         self._certificate_error = None

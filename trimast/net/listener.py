@@ -17,7 +17,7 @@ def open_listener(what: str, host: str, port: int, backlog: int) -> socket.socke
         what: The purpose of the port, for the error message.
 
     Raises:
-        CannotListen
+        CannotListen: The host cannot be resolved, or the port cannot be bound.
     """
     try:
         family, address = _resolve(host, port)
@@ -52,7 +52,7 @@ def find_address_towards(hosts: Iterable[str]) -> str | None:
         with suppress(OSError):
             family, address = _resolve(host, 1)
             with socket.socket(family, socket.SOCK_DGRAM) as probe:
-                probe.connect(address)  # Sends nothing.
+                probe.connect(address)  # For UDP, this selects a route and sends nothing.
                 return str(probe.getsockname()[0])
     return None
 

@@ -28,9 +28,9 @@ class TlsListener:
     """Accepts connections, and passes on those that begin with a TLS handshake.
 
     Args:
-        name: name of the port in errors and logs, such as "HTTP".
-        serve: performs the handshake. It owns the connection, and closes it on errors.
-        pending_max: limit of unfinished handshakes. Beyond it, the oldest one is disconnected.
+        name: Name of the port in errors and logs, such as "HTTP".
+        serve: Performs the handshake. It owns the connection, and closes it on errors.
+        pending_max: Limit of unfinished handshakes. Beyond it, the oldest one is disconnected.
     """
 
     def __init__(self, name: str, serve: Serve, pending_max: int) -> None:

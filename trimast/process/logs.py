@@ -32,7 +32,7 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
     """Configure logging, also of libraries. Call it once, before the first message.
 
     Args:
-        level: one of LEVELS.
+        level: One of LEVELS.
         to: The output stream; stderr by default. Logging never waits for the real stderr.
     """
     renderer: structlog.typing.Processor = _render_text

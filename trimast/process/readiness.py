@@ -37,6 +37,7 @@ class SystemdNotify:
         self._notify("STOPPING=1")
 
     def stop(self) -> None:
+        """Stop pinging the watchdog."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -134,7 +134,7 @@ def bpf(command: int, attributes: bytes) -> int:
     """See bpf(2). Raises OSError.
 
     Args:
-        attributes: the beginning of a `union bpf_attr`; the kernel takes the rest for zero.
+        attributes: The beginning of a `union bpf_attr`; the kernel takes the rest for zero.
     """
     number = _BPF.get(os.uname().machine)
     if number is None or ctypes.sizeof(ctypes.c_long) != 8:
@@ -156,8 +156,8 @@ def spawn_session(
     It works like vfork: nothing is copied, and other threads do not matter.
 
     Args:
-        files: these become its stdin, stdout, stderr.
-        default_signals: these are not ignored by the program, though we ignore them.
+        files: These become its stdin, stdout, stderr.
+        default_signals: These are not ignored by the program, though we ignore them.
 
     Raises OSError.
     """

@@ -72,6 +72,7 @@ class PodmanOrders:
         kind = self._kind()
         cgroup = f"/{self._root}/{start.cgroup}" if kind == CGROUP_1 else ""
         name = container_name(start.launch, self._owner)
+        # With cgroup v2, podman splits the cgroup that it is started in, so it needs no path.
         is_split = kind == CGROUP_2
         layout = ContainerLayout(
             name,

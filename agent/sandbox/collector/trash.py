@@ -39,6 +39,7 @@ def delete_sandboxes(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -
                 with suppress(OSError):
                     os.unlink(f"{sandbox.path}{note}")
     empty_trash(sandboxes.root)
+    # The path of a sandbox ends with FRAMEWORK/executors/TASK/runs/RUN.
     for executors in {sandbox.path.parents[2] for sandbox in forgotten}:
         with suppress(OSError):  # The framework has other tasks.
             executors.rmdir()
@@ -53,7 +54,8 @@ def empty_trash(root: Path) -> None:
         directory = os.open(trash, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             if names := os.listdir(directory):
-                # After a power failure, no file may be missing from a sandbox that is back.
+                # Make the renames durable first. Otherwise a power failure could move a sandbox
+                # back to its old path after some of its files were deleted.
                 os.fsync(directory)
                 remove_trees([f"{trash}/{name}" for name in names])
         finally:
@@ -63,6 +65,7 @@ def empty_trash(root: Path) -> None:
 
 
 def _try_move(path: Path, target: str) -> bool:
+    """Rename a path, and return whether it is gone. A path that was missing counts as moved."""
     try:
         os.rename(path, target)
     except OSError:
@@ -78,7 +81,10 @@ def remove_trees(paths: list[str]) -> None:
 
 
 def _run_rm(paths: list[str]) -> None:
-    """Run `rm`. In a thread, every system call would wait for the busy event loop's GIL."""
+    """Delete directory trees with `rm`.
+
+    A Python thread would wait for the GIL after every system call while the event loop is busy.
+    """
     if _run(["rm", "-rf", "--", *paths]):
         _run(["chmod", "-R", "u+rwX", "--", *paths])  # A task may leave read-only directories.
         if error := _run(["rm", "-rf", "--", *paths]):

@@ -14,7 +14,7 @@ from trimast.net.origin_checks import allow_cross_origin
 CONTENT_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript"}
 INDEX_FILE: Final = "index.html"
 SESSION_PAGE: Final = "/ui"
-"""The web UI for browsers with a link. Unlike `/`, it does not ask for a password."""
+"""The path that login links open. Unlike `/`, it does not ask for a password."""
 NONCE: Final = "{nonce}"
 
 POLICY: Final = (
@@ -22,7 +22,10 @@ POLICY: Final = (
     "connect-src {connects}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
     "require-trusted-types-for 'script'; trusted-types 'none'"
 )
-"""Scripts need a nonce instead of 'self', because `?jsonp=` turns other responses into scripts."""
+"""The Content-Security-Policy of the web UI.
+
+Scripts need a nonce instead of 'self', because `?jsonp=` turns other responses into scripts.
+"""
 
 
 class WebUi:

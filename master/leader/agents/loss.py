@@ -81,11 +81,11 @@ def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffec
     listening_ms = state.listening_ms(now_ms)
     timeout_ms = state.settings.pong_timeout_ms(len(state.registry.agents))
     effects: list[LeaderEffect] = []
-    for link_id, (asked_ms, asked_listening_ms) in list(agents.unanswered.items()):
+    for link_id, (pinged_ms, pinged_listening_ms) in list(agents.unanswered.items()):
         link = agents.links.get(link_id)
-        if link is None or link.last_message_ms >= asked_ms:
+        if link is None or link.last_message_ms >= pinged_ms:
             del agents.unanswered[link_id]
-        elif listening_ms - asked_listening_ms >= timeout_ms:
+        elif listening_ms - pinged_listening_ms >= timeout_ms:
             reason = f"no message for {now_ms - link.last_message_ms} ms"
             effects += _disconnect(state, link, reason, now_ms)
             effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {reason}"))
@@ -103,6 +103,7 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         exclude_from_shares(state, agent_id)
     messages = 0
     due_ms = now_ms + state.settings.tick_ms
+    # If work is left, the next batch follows soon instead of at the next tick.
     if state.agents.to_exclude:
         due_ms = now_ms + MARKED_AGAIN_MS
     brake.extend_stall_hold(state, now_ms)
@@ -114,11 +115,11 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if brake.holds_stalled(state, agent_id, now_ms):
             skipped += 1
             continue
-        tasks = state.registry.number_holding_on(agent_id)
-        if tasks and (is_held or not brake.try_to_give_up(state, agent_id, now_ms)):
+        task_count = state.registry.number_holding_on(agent_id)
+        if task_count and (is_held or not brake.try_to_give_up(state, agent_id, now_ms)):
             skipped += 1
             continue
-        messages += tasks + len(state.frameworks.stream_of)
+        messages += task_count + len(state.frameworks.stream_of)
         # The first agent always passes, or one with very many tasks would never be marked.
         if effects and (messages > MARKED_TASKS_MAX or len(effects) >= MARKED_AGENTS_MAX):
             due_ms = now_ms + MARKED_AGAIN_MS
@@ -200,12 +201,15 @@ def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
 def _disconnect(
     state: LeaderState, link: AgentLink, reason: str, now_ms: int
 ) -> list[LeaderEffect]:
-    # A large cluster pings rarely, and an agent that was not asked has not been silent.
-    asked_ms, since_ms = state.agents.unanswered.pop(link.link_id, (link.last_message_ms, 0))
-    if link.last_message_ms >= asked_ms:
-        asked_ms = now_ms
+    """Drop a link, withdraw its agent's offers, and set when the agent becomes unreachable."""
+    # A large cluster pings rarely, so an old last message does not mean that the agent has failed.
+    # The timeout counts from the first unanswered ping, or from now if there is none. That time is
+    # moved back towards the last message, but by no more than `agent_ping_ms`.
+    pinged_ms, since_ms = state.agents.unanswered.pop(link.link_id, (link.last_message_ms, 0))
+    if link.last_message_ms >= pinged_ms:
+        pinged_ms = now_ms
         since_ms = state.listening_ms(now_ms)
-    since_ms -= min(state.settings.agent_ping_ms, asked_ms - link.last_message_ms)
+    since_ms -= min(state.settings.agent_ping_ms, pinged_ms - link.last_message_ms)
     lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
     state.agents.disconnect(link.link_id, lost_at_ms)
     state.jobs.lost_since_ms.setdefault(link.agent_id, since_ms)
@@ -223,6 +227,7 @@ def _log_loss(
     is_unreachable: bool = False,
 ) -> list[LeaderEffect]:
     machine = state.registry.pool_machines.get(agent_id)
+    # The loss of a machine that is leaving its pool is expected.
     if machine is not None and machine.stage.is_leaving:
         return []
     tasks = state.registry.number_holding_on(agent_id)
@@ -278,11 +283,11 @@ def remove_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     agent_id = next(iter(state.removing), None)
     if agent_id is None:
         return []
-    left = state.removing[agent_id]
-    keys = [left.popleft() for _ in range(min(len(left), REPORTED_MAX))]
+    unreported = state.removing[agent_id]
+    keys = [unreported.popleft() for _ in range(min(len(unreported), REPORTED_MAX))]
     tasks = [task for key in keys if (task := state.registry.tasks.get(key)) is not None]
     effects: list[LeaderEffect] = [report_task_removed(state, task, now_ms) for task in tasks]
-    if not left:
+    if not unreported:
         del state.removing[agent_id]
         effects.append(propose(state, RemoveAgent(agent_id), now_ms))
     state.reschedule(PeriodicTask.REMOVE_AGENTS, now_ms, is_more=True)

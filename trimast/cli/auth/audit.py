@@ -118,8 +118,8 @@ class AgentReplies(Generic[ReplyT]):
     """The results of querying all agents.
 
     Attributes:
-        replies: the replies, by agent id.
-        errors: why each remaining agent did not reply, by agent id.
+        replies: The replies, by agent id.
+        errors: Why each remaining agent did not reply, by agent id.
     """
 
     replies: Mapping[str, ReplyT]
@@ -199,8 +199,8 @@ class Verdict:
     """The result of a verification, as lines to print.
 
     Attributes:
-        good: checks that passed.
-        bad: unresponsive masters and agents, and evidence of tampering.
+        good: Checks that passed.
+        bad: Unresponsive masters and agents, and evidence of tampering.
     """
 
     good: tuple[str, ...]

@@ -55,9 +55,9 @@ def new_token(
     """Create a join token. The masters store only a digest of its secret.
 
     Args:
-        name: the user that the token is for.
+        name: The user that the token is for.
         secret: None to generate one.
-        fields: further fields of the `Token` of the HTTP API.
+        fields: Further fields of the `Token` of the HTTP API.
     """
     identity = identity_of(masters)
     token = JoinToken(
@@ -89,7 +89,7 @@ def read_secret(path: Path) -> bytes:
     """Read a secret of 32 hexadecimal digits from a file, or from standard input for `-`.
 
     Raises:
-        InvalidUsage: the secret is unreadable or malformed.
+        InvalidUsage: The secret is unreadable or malformed.
     """
     try:
         if str(path) == "-":

@@ -46,7 +46,7 @@ class AgentReservations:
     """The reservations of a user on one agent.
 
     Attributes:
-        unused: the part that no task uses.
+        unused: The part that no task uses.
     """
 
     agent_id: str
@@ -94,8 +94,8 @@ async def release_reservations(
     """Release the reservations that no task uses, and return the rest. Raises Failed.
 
     Args:
-        destroys: also destroy volumes and their data.
-        timeout_s: how long to wait for each response, and for tasks that are being killed.
+        destroys: Also destroy volumes and their data.
+        timeout_s: How long to wait for each response, and for tasks that are being killed.
     """
     deadline_s = time.monotonic() + timeout_s
     async with _open_session(timeout_s) as session:

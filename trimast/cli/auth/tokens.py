@@ -59,6 +59,7 @@ def _uses_option(kind: IdentityKind) -> Callable[[CommandT], CommandT]:
 
 
 def _parse_duration(option: str, text: str) -> int:
+    """Return a positive duration in milliseconds, or raise InvalidUsage."""
     try:
         parsed_ms = duration_ms(text)
     except ValueError as error:
@@ -217,8 +218,8 @@ def revoke(given: str, token_id: str | None, target: Target) -> None:
 
 
 def _find_digest(masters: Masters, token_id: str) -> str:
-    for known in show_access(masters)["tokens"]:
-        digest: str = known.get("digest", "")
+    for token_row in show_access(masters)["tokens"]:
+        digest: str = token_row.get("digest", "")
         if digest[:TOKEN_ID_CHARS] == token_id:
             return digest
     raise Failed(f"--id: there is no token {token_id!r}; see: trimast access")

@@ -102,6 +102,7 @@ def backup(
         if out or data_dir:
             raise click.UsageError("--check cannot be combined with --out or --data-dir")
         key = ("--key-file", key_file or "-")
+        # `exec_module` replaces this process, so it does not return.
         exec_module("trimast.master.recovery", ("inspect", "--backup", *key, "--", str(checked)))
     if out is None:
         raise click.UsageError(
@@ -150,6 +151,7 @@ def replace_recovery_key(masters: Masters) -> None:
 
 
 async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSummary:
+    """Download a backup. It gets the name `out` only once it is verified and on disk."""
     draft = out.with_name(out.name + ".partial")
     try:
         connection = _any_master(masters) if any_master else connect_to_leader(masters)

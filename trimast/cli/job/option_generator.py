@@ -63,6 +63,7 @@ def derive_options(spec: type[Spec] = ClientJobSpec, parent: str = "") -> Iterat
 
 
 def _derive_type(field: Field) -> dict[str, Any]:
+    """Return the arguments of `JobOption` that describe the type of a field."""
     kind, meta = field.alternatives[0]
     metavar = field.doc.metavar
     if kind is bool:
@@ -140,6 +141,7 @@ def _render_fields(name: str) -> str:
 
 def _wrap_item(text: str) -> str:
     """Return a list item. No line begins with a number, which Markdown could take for a list."""
+    # NUL stands in for the spaces at which `textwrap` must not break a line.
     glued = re.sub(r" (?=\d)", "\0", text)
     item = textwrap.fill(f"- {glued}", 120, subsequent_indent="  ", break_on_hyphens=False)
     return item.replace("\0", " ")

@@ -10,8 +10,8 @@ class JobOption(NamedTuple):
     """A row of the generated `JOB_OPTIONS`.
 
     Attributes:
-        parent: the mapping that contains the field, such as "cron"; "" at the top level.
-        bounds: minimum and maximum of an integer or a number.
+        parent: The mapping that contains the field, such as "cron"; "" at the top level.
+        bounds: Minimum and maximum of an integer or a number.
     """
 
     flag: str

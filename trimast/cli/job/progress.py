@@ -29,12 +29,12 @@ class JobWatch:
     """Prints the output of a single-instance job, or a line for each change of any other job.
 
     Args:
-        cancels: cancel the job if the wait is interrupted or stdout is closed.
-        is_quiet: print nothing but the reasons why tasks were stopped.
-        task_input: what to send to the task of a single-instance job.
+        cancels: Cancel the job if the wait is interrupted or stdout is closed.
+        is_quiet: Print nothing but the reasons why tasks were stopped.
+        task_input: What to send to the task of a single-instance job.
 
     Attributes:
-        ended: the job and its instances, once the job has finished.
+        ended: The job and its instances, once the job has finished.
     """
 
     def __init__(

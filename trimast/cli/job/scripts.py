@@ -93,7 +93,7 @@ def describe_directives(command: list[str], options: Mapping[str, bool]) -> str 
     """Return a warning about the `#SBATCH` lines of a script, or None if it has none.
 
     Args:
-        options: those of `trimast submit`; see `list_options`.
+        options: The options of `trimast submit`; see `list_options`.
     """
     script = _script_of(command)
     equivalents = list[str]()

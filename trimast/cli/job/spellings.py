@@ -78,8 +78,8 @@ def translate(
     """Yield the arguments with our own options. Unknown options are left for click to report.
 
     Args:
-        options: see `list_options`.
-        is_interspersed: options may follow the command, unless `--` precedes it.
+        options: See `list_options`.
+        is_interspersed: Options may follow the command, unless `--` precedes it.
 
     Raises:
         NoEquivalent

@@ -36,7 +36,7 @@ class TaskStreams:
         job_index: Tells this job's task from one of an earlier job with the same name.
 
     Attributes:
-        connection_error: why the agent cannot be reached, once that has lasted for a while.
+        connection_error: Why the agent cannot be reached, once that has lasted for a while.
     """
 
     def __init__(

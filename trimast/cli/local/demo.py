@@ -102,9 +102,9 @@ class Tally:
     """A summary of the ledger.
 
     Attributes:
-        begun, ended: how often each task started and finished.
-        words: the sum over all tasks.
-        begun_s: the wall-clock time of each start.
+        begun, ended: How often each task started and finished.
+        words: The sum over all tasks.
+        begun_s: The wall-clock time of each start.
     """
 
     begun: Counter[str]

@@ -100,9 +100,9 @@ class Endpoint:
     """The addresses of a process.
 
     Attributes:
-        advertised: the host at which other machines reach it.
-        bound: the host on which it listens.
-        follows: whether a master may switch to another address if the machine loses this one.
+        advertised: The host at which other machines reach it.
+        bound: The host on which it listens.
+        follows: Whether a master may switch to another address if the machine loses this one.
     """
 
     advertised: str
@@ -120,7 +120,7 @@ class Machine:
     """The files of one process on this machine.
 
     Attributes:
-        directory: the directory of the process, chosen by `machine`.
+        directory: The directory of the process, chosen by `machine`.
         kind: "master" or "agent". A machine may run both.
     """
 
@@ -251,7 +251,7 @@ def choose_endpoint(address: str | None, bind: str | None, towards: Sequence[str
     """Return the endpoint for the options --address and --bind. Raises InvalidUsage.
 
     Args:
-        towards: other machines of the cluster, to detect the address of this one.
+        towards: Other machines of the cluster, to detect the address of this one.
     """
     if address is None:
         if bind and not is_wildcard(bind):

@@ -33,7 +33,7 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
     """Make this machine's master a voter and wait until it is ready, unless it lacks a partner.
 
     Args:
-        replaced: the id of a lost master, which is removed and whose certificate is revoked.
+        replaced: The id of a lost master, which is removed and whose certificate is revoked.
     """
     local = here.master_addresses(endpoint.local)
     joiner = parse_member(name, "/".join(here.master_addresses(endpoint.advertised).values()))

@@ -29,7 +29,7 @@ def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
     """Start the process and return the contents of its ready file. Raises Failed.
 
     Args:
-        until: the field of the ready file to wait for.
+        until: The field of the ready file to wait for.
     """
     machine.ready_file.unlink(missing_ok=True)
     unit = f"trimast-{machine.kind}"

@@ -18,7 +18,7 @@ def read_token(given: str) -> JoinToken:
     """Read the token that `token_argument` names, prompting for it on a terminal.
 
     Raises:
-        InvalidUsage: the token is unreadable or malformed.
+        InvalidUsage: The token is unreadable or malformed.
     """
     if "@" in given:
         text = given

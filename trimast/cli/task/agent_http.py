@@ -66,7 +66,7 @@ def open_from_agent(agent: HttpPeer, path: str, /, **query: str | int) -> Iterat
     """Send a GET request and return the open response. Raises Failed, AgentUnreachable.
 
     Args:
-        path: already URL-quoted.
+        path: The path, which must already be URL-quoted.
     """
     from http.client import HTTPException
     from urllib.error import HTTPError, URLError

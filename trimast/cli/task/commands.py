@@ -212,10 +212,10 @@ def _open_output(
 
     Args:
         name: stdout or stderr.
-        waits: wait for a pending task to start.
+        waits: Wait for a pending task to start.
 
     Raises:
-        Failed: there is no output.
+        Failed: There is no output.
     """
     while True:
         try:
@@ -241,7 +241,7 @@ def _copy(output: TaskOutput, *, until: int | None = None) -> None:
     """Print the available output.
 
     Args:
-        until: position to print at least; stops soon after it.
+        until: Position to print at least; stops soon after it.
     """
     missed = output.missed_bytes
     while (until is None or output.position < until) and (piece := output.read()):

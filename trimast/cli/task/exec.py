@@ -148,13 +148,13 @@ async def use_terminal(
     """Relay the terminal until the agent closes it or the user detaches.
 
     Args:
-        command: the command to run, or None to attach to the running task.
+        command: The command to run, or None to attach to the running task.
 
     Returns:
         The agent's last message.
 
     Raises:
-        Failed: the connection was lost, or the agent refused the request.
+        Failed: The connection was lost, or the agent refused the request.
     """
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise InvalidUsage("stdin and stdout must be a terminal")

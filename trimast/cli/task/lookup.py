@@ -42,7 +42,7 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Row,
     """Return the task's latest launch and its agent. Raises Failed or NotStarted.
 
     Args:
-        task_id: a task id, or a job instance such as `sweep.3`, meaning its latest task.
+        task_id: A task id, or a job instance such as `sweep.3`, meaning its latest task.
     """
     try:
         launches = find_launches(masters, task_id, framework_id)
@@ -96,7 +96,7 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
     """Find the latest attempt of an instance, or the attempt that `text` names.
 
     Raises:
-        NotStarted: the instance has never run.
+        NotStarted: The instance has never run.
     """
     parsed = _INSTANCE.fullmatch(text)
     if parsed is None or int(parsed[2]) >= COUNT_MAX:

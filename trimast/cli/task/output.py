@@ -25,8 +25,8 @@ class Chunk(NamedTuple):
     """A chunk of an output file.
 
     Attributes:
-        file_bytes: the current size of the file.
-        dropped_bytes: the total that rotation has removed from its start.
+        file_bytes: The current size of the file.
+        dropped_bytes: The total that rotation has removed from its start.
     """
 
     data: bytes
@@ -42,11 +42,11 @@ class TaskOutput:
     """A reader of one output file of a task.
 
     Args:
-        fence: identifies the launch, since task ids are reused; 0 for the latest.
-        holds: ask the agent to postpone the rotation, so that no output is missed.
+        fence: Identifies the launch, since task ids are reused; 0 for the latest.
+        holds: Ask the agent to postpone the rotation, so that no output is missed.
 
     Attributes:
-        missed_bytes: output that was rotated away and deleted before it was read.
+        missed_bytes: Output that was rotated away and deleted before it was read.
     """
 
     def __init__(

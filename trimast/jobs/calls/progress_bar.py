@@ -9,8 +9,8 @@ class ProgressBar:
     """A progress bar in a terminal or a notebook. Elsewhere, one line names the job.
 
     Args:
-        name: the name of the job.
-        total: the number of calls.
+        name: The name of the job.
+        total: The number of calls.
         is_shown: False disables the bar.
     """
 

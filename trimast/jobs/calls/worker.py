@@ -406,7 +406,7 @@ def explain_import_error(error: ImportError, paths: list[str]) -> str:
     """Return an error message for a failed import.
 
     Args:
-        paths: the `sys.path` of the submitting program.
+        paths: The `sys.path` of the submitting program.
     """
     for path in paths:
         if path.startswith(("/tmp/", "/var/tmp/")) and not os.path.exists(path):

@@ -36,10 +36,10 @@ class CallQueue:
     """The queue of a framework's calls.
 
     Args:
-        on_accepted: called with each call that a leader has not rejected.
+        on_accepted: Called with each call that a leader has not rejected.
 
     Attributes:
-        has_ended: the leader has accepted TEARDOWN.
+        has_ended: The leader has accepted TEARDOWN.
     """
 
     def __init__(self, on_accepted: Callable[[Call], None] = lambda call: None) -> None:
@@ -165,7 +165,7 @@ class UnconfirmedLaunches:
     """Launches that may or may not have been committed.
 
     Attributes:
-        missing: calls that launch the tasks that the leader does not know.
+        missing: Calls that launch the tasks that the leader does not know.
     """
 
     def __init__(self) -> None:

@@ -56,7 +56,7 @@ class Driver:
     """A scheduler driver that receives events over HTTP.
 
     Args:
-        local: the IP address and port at which the driver reached this process. It accepts events
+        local: The IP address and port at which the driver reached this process. It accepts events
             only from that address.
     """
 
@@ -98,7 +98,7 @@ class DriverApi:
     """The libprocess endpoints that scheduler drivers call.
 
     Args:
-        masters: returns the masters to try, in order.
+        masters: Returns the masters to try, in order.
     """
 
     def __init__(self, masters: Callable[[], Iterable[HttpPeer]]) -> None:
@@ -224,10 +224,10 @@ async def serve_zookeeper(ip: str, port: int, zookeeper_port: int) -> ZooKeeperS
     """Start a ZooKeeper server that names this process as the leader.
 
     Args:
-        ip, port: the IPv4 address and port at which drivers reach this process.
+        ip, port: The IPv4 address and port at which drivers reach this process.
 
     Raises:
-        CannotListen: the ZooKeeper port is unavailable.
+        CannotListen: The ZooKeeper port is unavailable.
     """
     server = ZooKeeperServer(LocalUsers(), Throttle())
     await server.start(ip, zookeeper_port)

@@ -43,8 +43,8 @@ class Framework:
     """Relays calls and events between a client and the current leader.
 
     Args:
-        subscribe: the first call of the client.
-        connect: subscribes to the leader. Raises StreamLost or CallRefused.
+        subscribe: The first call of the client.
+        connect: Subscribes to the leader. Raises StreamLost or CallRefused.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class Framework:
         """Relay until the framework is removed or its client disconnects.
 
         Args:
-            stream: the first stream, if the framework is already subscribed.
+            stream: The first stream, if the framework is already subscribed.
         """
         while not self._is_finished:
             try:

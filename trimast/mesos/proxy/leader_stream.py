@@ -30,7 +30,7 @@ class CallRefused(Exception):
     """The leader rejected the call permanently. The message gives the reason.
 
     Attributes:
-        status: the HTTP status.
+        status: The HTTP status.
     """
 
     def __init__(self, status: int, text: str) -> None:
@@ -83,8 +83,8 @@ class LeaderStream:
         """Send a call and return the HTTP status, 200 or 202.
 
         Raises:
-            StreamLost: it is unknown whether the leader has received the call.
-            CallRefused: the leader rejected the call.
+            StreamLost: It is unknown whether the leader has received the call.
+            CallRefused: The leader rejected the call.
         """
         return (await _post(self._session, self._master, call, self._headers)).status
 
@@ -98,11 +98,11 @@ async def subscribe(
     """Subscribe through the first master that responds.
 
     Args:
-        headers: sent with this call and all later calls.
+        headers: Sent with this call and all later calls.
 
     Raises:
-        StreamLost: no leader responds.
-        CallRefused: the leader rejected the subscription.
+        StreamLost: No leader responds.
+        CallRefused: The leader rejected the subscription.
     """
     failures = []
     for master in masters:

@@ -37,8 +37,8 @@ class V1Api:
     """The proxy's scheduler endpoint.
 
     Args:
-        masters: returns the masters to try, in order.
-        forward: sends other requests to a master unchanged.
+        masters: Returns the masters to try, in order.
+        forward: Sends other requests to a master unchanged.
     """
 
     def __init__(self, masters: Callable[[], Iterable[HttpPeer]], forward: Handler) -> None:
@@ -119,7 +119,7 @@ class V1Client:
     """A framework that receives events in a streaming response.
 
     Args:
-        response: must be prepared before the first event is sent.
+        response: Must be prepared before the first event is sent.
     """
 
     def __init__(self, name: str, response: web.StreamResponse, content_type: str) -> None:
