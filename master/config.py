@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
-from trimast.master.leader.jobs.queue import QueuePolicy
+from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.master.leader.settings import LeaderSettings
 from trimast.model.addresses import (
     check_origins,

@@ -56,7 +56,7 @@ def forget_finished(link: AgentLink, reports: Iterable[StatusUpdate]) -> None:
 def on_hold_released(state: LeaderState, command: ReleaseHold, now_ms: int) -> None:
     update_jobs(state, command.jobs, now_ms)
     if not state.registry.restore.is_held:
-        state.jobs.replaced_at_ms.clear()
+        state.jobs.lost.check_at_ms.clear()
         state.reschedule(PeriodicTask.RESOLVE_DIFFERENCES, now_ms, is_more=True)
 
 

@@ -60,7 +60,7 @@ def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> li
                 break
             effects += rescind(state, [offer], now_ms)
             state.update_shares()
-    state.jobs.is_cluster_changed = True
+    state.jobs.backlog.is_cluster_changed = True
     state.offer_soon(state.allocator.agents, now_ms)
     # They were prefetched under the previous quotas.
     prefetched = (prefetched_tasks(state, name) for name in state.registry.jobs.prefetched)

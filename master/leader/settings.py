@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Final
 
-from trimast.master.leader.jobs.queue import QueuePolicy
+from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.model.backoff import exponential_delay_ms
 
 MS_PER_AGENT: Final = 5

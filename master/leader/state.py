@@ -9,7 +9,7 @@ from trimast.master.leader.allocator.allocator import Allocator
 from trimast.master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
 from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.frameworks.deliveries import Deliveries
-from trimast.master.leader.jobs.queue import JobQueue
+from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.memory import PoolMemory

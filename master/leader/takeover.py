@@ -105,7 +105,7 @@ def _resume_jobs(state: LeaderState, now_ms: int) -> None:
         if job.cancelled or job.has_surplus:
             stop_later(state, name, now_ms)
     for agent in state.registry.inactive_agents():
-        state.jobs.lost_since_ms[agent.agent_id] = now_ms
+        state.jobs.lost.since_ms[agent.agent_id] = now_ms
     for agent in state.registry.agents.values():
         if agent.last_port:
             state.jobs.ports.resume(agent.info, agent.last_port)

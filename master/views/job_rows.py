@@ -335,7 +335,7 @@ def _describe_schedule(state: LeaderState, job: JobRecord) -> Schedule | None:
     runs = filter(None, map(state.registry.jobs.find, reversed(job.schedule.runs)))
     next_run_ms: int | None = None
     if not job.held and not job.cancelled:
-        next_run_ms = state.jobs.next_run_ms.get(job.info.name) or None
+        next_run_ms = state.jobs.cron.next_run_ms.get(job.info.name) or None
     return Schedule(
         next_run_ms,
         [job_row(state.registry, run, state) for run in runs],
@@ -434,7 +434,7 @@ def explanation(state: LeaderState, job: JobRecord, *, with_messages: bool = Tru
     jobs = state.registry.jobs
     name = job.info.name
     if job.schedule is not None:
-        next_run_ms = state.jobs.next_run_ms.get(name, 0)
+        next_run_ms = state.jobs.cron.next_run_ms.get(name, 0)
         lines = list(explain_cron_job(job, job.schedule, next_run_ms))
     else:
         rooms = _all_rooms(state, job.info)
@@ -540,7 +540,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         reserved_agents = tuple(sorted(reservation.agents))
     wake_at_ms: int | None = None
     if job.info.name not in state.jobs.queue:
-        wake_at_ms = state.jobs.wake_at_ms.get(job.info.name)
+        wake_at_ms = state.jobs.waiting.retry_at_ms.get(job.info.name)
     avoided_agents, avoided_until_ms = _avoided_agents(state, job)
     return Queue(
         jobs_ahead=len(ahead),
@@ -548,7 +548,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         waits_for=tuple(pending_dependencies(jobs, job)),
         reserved=reserved_agents,
         next_try_ms=wake_at_ms,
-        update_waits=job.info.name in state.jobs.without_room,
+        update_waits=job.info.name in state.jobs.rollouts.without_room,
         unreachable=state.registry.number_unreachable(job.info.name),
         replaced_at_ms=_replaced_at_ms(state, job),
         limits=tuple(_explain_quotas(state, job.info)),
@@ -580,13 +580,13 @@ def _is_braked(state: LeaderState, job: JobRecord) -> bool:
         return False
     hosts = state.registry.jobs.running_on(job.info.name)
     missing = (agent_id for agent_id in hosts if not state.agents.is_working(agent_id))
-    return any(agent_id not in state.jobs.given_up for agent_id in missing)
+    return any(agent_id not in state.jobs.lost.given_up for agent_id in missing)
 
 
 def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
     """Return the wall-clock time at which the first unreachable instance is replaced."""
     registry = state.registry
-    lost = state.jobs.lost_since_ms
+    lost = state.jobs.lost.since_ms
     since_ms = [
         lost[agent_id]
         for agent_id in registry.jobs.running_on(job.info.name)

@@ -27,8 +27,8 @@ time after the first ones have released the brake."""
 
 def count_unresponsive(state: LeaderState) -> int:
     """Return the number of agents that are missing or stalled, and whose work is awaited."""
-    lost = state.jobs.lost_since_ms
-    given_up = state.jobs.given_up
+    lost = state.jobs.lost.since_ms
+    given_up = state.jobs.lost.given_up
     agents = state.agents
     confirmed = sum(
         1 for agent_id in agents.confirmed_lost if agent_id in lost and agent_id not in given_up
@@ -109,6 +109,6 @@ def try_to_give_up(state: LeaderState, agent_id: AgentId, now_ms: int) -> bool:
 def release(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Give up on all agents that are missing now, because an operator has confirmed their loss."""
     agents = state.agents
-    agents.confirmed_lost |= agents.lost_at_ms.keys() | state.jobs.lost_since_ms.keys()
+    agents.confirmed_lost |= agents.lost_at_ms.keys() | state.jobs.lost.since_ms.keys()
     agents.awaited.clear()
     return report_change(state, now_ms)

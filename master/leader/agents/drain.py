@@ -124,7 +124,7 @@ def _move(
     """Move instances of a service. As in a rolling update, only a few are down at a time."""
     name = job.info.name
     instances = state.registry.jobs.instances[job.info.name]
-    moved = state.jobs.moved.setdefault(name, {})
+    moved = state.jobs.rollouts.moved.setdefault(name, {})
     for number, old_attempt in list(moved.items()):
         instance = instances.get(number)
         if instance is None or (
@@ -148,7 +148,7 @@ def _move(
 def _down_for_update(state: LeaderState, job: JobRecord) -> set[int]:
     """Return the instances that a rolling update or restart is waiting for."""
     name = job.info.name
-    proven = state.jobs.proven.get(name)
+    proven = state.jobs.rollouts.proven_of(name)
     if proven is None:
         return set()
     return {

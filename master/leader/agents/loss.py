@@ -71,7 +71,7 @@ def on_goodbye(state: LeaderState, event: Goodbye, now_ms: int) -> list[LeaderEf
     if link is None:
         return [CloseAgentLink(event.link_id, "the agent has stopped")]
     effects = _disconnect(state, link, "it has stopped, and left its tasks running", now_ms)
-    state.jobs.lost_since_ms[link.agent_id] = state.listening_ms(now_ms) + RESTART_GRACE_MS
+    state.jobs.lost.since_ms[link.agent_id] = state.listening_ms(now_ms) + RESTART_GRACE_MS
     return [*effects, CloseAgentLink(link.link_id, f"{link.agent_id} has stopped")]
 
 
@@ -165,7 +165,7 @@ def on_agent_marked_unreachable(
     effects: list[LeaderEffect] = []
     agent = state.registry.agents.get(agent_id)
     if agent_id not in state.agents.link_of:
-        state.jobs.lost_since_ms.setdefault(agent_id, state.listening_ms(now_ms))
+        state.jobs.lost.since_ms.setdefault(agent_id, state.listening_ms(now_ms))
     exclude_from_shares(state, agent_id)
     if agent is not None:
         reason = state.agents.stalled.get(agent_id, "it has not reconnected in time")
@@ -212,7 +212,7 @@ def _disconnect(
     since_ms -= min(state.settings.agent_ping_ms, pinged_ms - link.last_message_ms)
     lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
     state.agents.disconnect(link.link_id, lost_at_ms)
-    state.jobs.lost_since_ms.setdefault(link.agent_id, since_ms)
+    state.jobs.lost.since_ms.setdefault(link.agent_id, since_ms)
     state.allocator.remove_agent(link.agent_id)
     loss = _log_loss(state, link.agent_id, link.info, reason)
     return [*loss, *withdraw_offers_of_agent(state, link.agent_id)]

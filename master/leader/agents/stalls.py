@@ -40,13 +40,13 @@ def follow_stall(
     effects = _announce(state, link, reason, now_ms)
     if not reason:
         state.agents.forget_absence(agent_id)
-        state.jobs.clear_lost_agent(agent_id)
+        state.jobs.lost.forget(agent_id)
         offer_resources_of(state, agent_id, now_ms)
         return effects
     state.agents.stalled[agent_id] = reason
     # Earlier deadlines stay, or an agent that keeps reconnecting would keep its work forever.
     since_ms = state.listening_ms(now_ms) + COMMON_CAUSE_MS
-    state.jobs.lost_since_ms.setdefault(agent_id, since_ms)
+    state.jobs.lost.since_ms.setdefault(agent_id, since_ms)
     lost_at_ms = state.agent_deadline_ms(since_ms, state.settings.agent_timeout_ms)
     state.agents.lost_at_ms.setdefault(agent_id, lost_at_ms)
     state.allocator.remove_agent(agent_id)

@@ -21,7 +21,7 @@ CHECKED_EVERY_MS: Final = 60_000
 
 def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     calendar_ms = now_ms + state.calendar_offset_ms
-    due = [name for name, check_ms in state.jobs.schedules.items() if check_ms <= now_ms]
+    due = state.jobs.cron.find_due(now_ms)
     state.reschedule(PeriodicTask.RUN_CRON_JOBS, now_ms, is_more=len(due) > CHECKED_MAX)
     effects: list[LeaderEffect] = []
     for name in due[:CHECKED_MAX]:
@@ -32,8 +32,8 @@ def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             budget = budget_for(state, state.registry.access.grant_of(job.owner))
             effects.append(propose(state, run, now_ms, budget=budget))
         wait_ms = CHECKED_EVERY_MS if next_ms is None else next_ms - calendar_ms
-        state.jobs.schedules[name] = now_ms + min(wait_ms, CHECKED_EVERY_MS)
-        state.jobs.next_run_ms[name] = next_ms
+        state.jobs.cron.check_at_ms[name] = now_ms + min(wait_ms, CHECKED_EVERY_MS)
+        state.jobs.cron.next_run_ms[name] = next_ms
     return effects
 
 

@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 
 from trimast.master.leader.agents.usable_resources import usable_free, usable_total
 from trimast.master.leader.allocator.shares import times_within
-from trimast.master.leader.jobs.agent_index import Capacity, EligibleAgents
+from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgents
+from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.ready_agents import update_agent_index
-from trimast.master.leader.jobs.reserved import Purpose
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import AgentRecord, AgentState, Participant, TaskRecord
@@ -149,7 +149,7 @@ class Snapshot:
         self.planned: dict[str, Resources] = {}
         self.may_grow = False
         self._running = state.registry.jobs.running_on(job.name)
-        self._starting = state.jobs.starting_on.get(job.name) or Counter()
+        self._starting = state.jobs.starts.on_agents.get(job.name) or Counter()
         self._failing = state.jobs.failing.of(job.name)
         for agent_id in agent_ids:
             if agent_id in state.registry.agents:
@@ -233,7 +233,7 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     job = snapshot.job
     needed = job.template.resources
     least = wanted if job.is_gang else 1
-    active = number_active(state.registry, job) + len(state.jobs.starting.get(job.name, ()))
+    active = number_active(state.registry, job) + state.jobs.starts.count(job.name)
     count = min(wanted, job.max_parallel - active + snapshot.stopped)
     if count < least:
         return Verdict(0, Obstacle.MAX_PARALLEL)

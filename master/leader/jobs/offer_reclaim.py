@@ -29,7 +29,7 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if not offers:
         jobs.uncompared.clear()
     elif not jobs.uncompared:
-        jobs.uncompared = list(jobs.waiting_since_ms)
+        jobs.uncompared = list(jobs.waiting.since_ms)
     effects: list[LeaderEffect] = []
     checks = 0
     while checks < CHECKS_MAX and jobs.uncompared and not effects:

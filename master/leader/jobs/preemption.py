@@ -21,7 +21,8 @@ from trimast.master.leader.jobs.feasibility import (
     eligible_agents,
     jobs_of,
 )
-from trimast.master.leader.jobs.reserved import Purpose, Reservation
+from trimast.master.leader.jobs.memory.batches import take_batch
+from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
@@ -46,14 +47,16 @@ TASKS_MAX: Final = 2_000
 def preempt_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Try one job per event loop iteration: the first ones of each role, in turn."""
     scheduler = state.jobs
-    if state.settings.preempt and not scheduler.preempting:
-        scheduler.preempting = dict.fromkeys(_find_claimants(state, now_ms))
+    if state.settings.preempt and not scheduler.preemption.claimants:
+        scheduler.preemption.claimants = dict.fromkeys(_find_claimants(state, now_ms))
     effects: list[LeaderEffect] = []
-    for name in scheduler.take(scheduler.preempting, 1):
+    for name in take_batch(scheduler.preemption.claimants, 1):
         job = state.registry.jobs.records.get(name)
         if job is not None and name in scheduler.queue:
             effects = _preempt_for(state, job, now_ms)
-    state.reschedule(PeriodicTask.PREEMPT_INSTANCES, now_ms, is_more=bool(scheduler.preempting))
+    state.reschedule(
+        PeriodicTask.PREEMPT_INSTANCES, now_ms, is_more=bool(scheduler.preemption.claimants)
+    )
     return effects
 
 
@@ -73,7 +76,7 @@ def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
             priority = job.info.priority
             if not is_short and priority - lowest.get(role, priority) < PRIORITY_DISTANCE:
                 break
-            if scheduler.waiting_since_ms[job.info.name] <= since_ms:
+            if scheduler.waiting.since_ms[job.info.name] <= since_ms:
                 yield job.info.name
 
 
@@ -88,7 +91,7 @@ def _preempt_for(state: LeaderState, job: JobRecord, now_ms: int) -> list[Leader
     state.update_shares()
     owed = state.allocator.order.times_owed(info.role, info.template.resources, waiting)
     owed -= _number_promised(state, info, waiting)
-    has_waited = wall_ms - scheduler.waiting_since_ms[info.name] >= PREEMPT_AFTER_MS
+    has_waited = wall_ms - scheduler.waiting.since_ms[info.name] >= PREEMPT_AFTER_MS
     wanted = waiting if has_waited else owed
     if wanted < (waiting if info.is_gang else 1) or not waiting:
         return []
@@ -101,7 +104,7 @@ def _preempt_for(state: LeaderState, job: JobRecord, now_ms: int) -> list[Leader
     reservation = Reservation(Purpose.PREEMPTION, info.role, each, count, plan.agents, now_ms)
     scheduler.reservations.put(info.name, reservation)
     if count == PREEMPTED_FOR_MAX:
-        scheduler.keeps_waiting.add(info.name)
+        scheduler.preemption.unfinished.add(info.name)
     numbers: dict[JobName, list[int]] = {}
     for task in plan.victims:
         numbers.setdefault(task.instance_id.job, []).append(task.instance_id.number)
@@ -115,7 +118,7 @@ def _number_promised(state: LeaderState, job: JobInfo, limit: int) -> int:
     """Return how much of the unmet guarantee, in instances, other preemptions already cover."""
     found = state.jobs.reservations.by_job.values()
     amounts = [
-        e.each.times(e.instances)
+        e.per_instance.times(e.instances)
         for e in found
         if e.purpose is Purpose.PREEMPTION and e.role == job.role
     ]
@@ -163,12 +166,10 @@ class _Plan:
         state = self.snapshot.state
         job = self.snapshot.job
         examined = 0
-        eligible = list(eligible_agents(state, job))
-        # A search that was cut short continues with other agents next time.
-        first = state.jobs.preemption_cursor % max(1, len(eligible))
-        for agent_id in eligible[first:] + eligible[:first]:
+        search = state.jobs.preemption
+        for agent_id in search.rotate(list(eligible_agents(state, job))):
             if examined >= TASKS_MAX:
-                state.jobs.preemption_cursor += len(self._candidates)
+                search.cut_short(len(self._candidates))
                 break
             self.snapshot.add(agent_id)
             tasks = [t for t in state.registry.tasks_of_agent(agent_id) if t.holds_resources]

@@ -2,7 +2,7 @@
 
 The agent starts the next instance as soon as its predecessor exits, so no core idles while the
 masters commit the exit and choose a successor. An instance is prefetched only if it would be chosen
-anyway, and only for the next fraction of a second: see `master/leader/jobs/scheduler.py`.
+anyway, and only for the next fraction of a second: see `memory/pace.py`.
 """
 
 from collections.abc import Iterable, Iterator

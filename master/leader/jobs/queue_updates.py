@@ -10,8 +10,10 @@ from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs.feasibility import Snapshot, find_lasting_obstacle, jobs_of
+from trimast.master.leader.jobs.memory.batches import take_batch
+from trimast.master.leader.jobs.memory.reservations import Purpose
+from trimast.master.leader.jobs.memory.rounds import QuotaLeft
 from trimast.master.leader.jobs.ready_agents import update_agent_index, update_usage_outside
-from trimast.master.leader.jobs.reserved import Purpose
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.dependencies import is_blocked, validate_dependencies
@@ -51,15 +53,15 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
 
 def requeue_soon(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
     """Requeue any number of jobs, in batches."""
-    state.jobs.outdated.update(dict.fromkeys(names))
-    if state.jobs.outdated:
+    state.jobs.backlog.add(names)
+    if state.jobs.backlog.outdated:
         state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
 
 
 def on_services_changed(state: LeaderState, now_ms: int) -> None:
     """Requeue the jobs that services had left no room for."""
-    requeue_soon(state, state.jobs.blocked_by_services, now_ms)
-    state.jobs.blocked_by_services.clear()
+    requeue_soon(state, state.jobs.waiting.blocked_by_services, now_ms)
+    state.jobs.waiting.blocked_by_services.clear()
 
 
 def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
@@ -69,17 +71,17 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
     scheduler.track(name)
     role = scheduler.queue.role_of(name)
     is_wanted = False
-    scheduler.unschedulable.pop(name, None)
+    scheduler.waiting.unschedulable.pop(name, None)
     if job is not None and job.ended_at_ms is None and job.schedule is None:
         running = scheduler.number_running(name)
         scheduler.queue.count_use(job.info, job.owner, running)
         is_wanted = _is_schedulable(state, job, now_ms)
         if is_wanted:
             scheduler.queue.add(job.info, job.owner, job.index, running)
-            scheduler.waiting_since_ms.setdefault(name, state.wall_ms(now_ms))
+            scheduler.waiting.begin_wait(name, state.wall_ms(now_ms))
     if not is_wanted:
         scheduler.queue.remove(name)
-        scheduler.waiting_since_ms.pop(name, None)
+        scheduler.waiting.end_wait(name)
         if role is not None and not scheduler.queue.has_role(role):
             withdraw(state, role, now_ms)
     if name in scheduler.reservations.by_job and not _needs_reservation(state, job):
@@ -92,15 +94,17 @@ def _is_schedulable(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
     name = job.info.name
     if is_blocked(jobs, job):
         if validate_dependencies(jobs, job) is not None and not job.cancelled:
-            scheduler.doomed[name] = None
+            scheduler.backlog.doomed[name] = None
             state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
         return False
     if not scheduler.startable(job, 1, state.wall_ms(now_ms)):
         scheduler.wake_for_retry(job)
         return False
-    scheduler.wake_at_ms.pop(name, None)
-    if name in scheduler.blocked_by_services or find_lasting_obstacle(Snapshot(state, job.info)):
-        scheduler.unschedulable[name] = None
+    scheduler.waiting.retry_at_ms.pop(name, None)
+    if name in scheduler.waiting.blocked_by_services or find_lasting_obstacle(
+        Snapshot(state, job.info)
+    ):
+        scheduler.waiting.unschedulable[name] = None
         return False
     return True
 
@@ -110,7 +114,7 @@ def _needs_reservation(state: LeaderState, job: JobRecord | None) -> bool:
         return False
     name = job.info.name
     reservation = state.jobs.reservations.by_job[name]
-    if reservation.each != job.info.template.resources.amounts:
+    if reservation.per_instance != job.info.template.resources.amounts:
         return False
     if name in state.jobs.queue or reservation.purpose is not Purpose.REPLACEMENT:
         return name in state.jobs.queue
@@ -122,26 +126,23 @@ def _needs_reservation(state: LeaderState, job: JobRecord | None) -> bool:
 
 def wake(state: LeaderState, role: str, now_ms: int) -> None:
     """Give a role a turn in the next allocation."""
-    state.jobs.over_quota.pop(role, None)
-    state.jobs.wake(role)
+    state.jobs.rounds.wake(role)
     state.allocator.wake(jobs_of(role))
     state.offer_soon((), now_ms)
 
 
 def withdraw(state: LeaderState, role: str, now_ms: int) -> None:
     """Take the jobs of a role out of fair sharing, so that others may borrow its guarantee."""
-    state.jobs.over_quota.pop(role, None)
-    state.jobs.rounds.pop(role, None)
+    state.jobs.rounds.forget(role)
     if jobs_of(role) in state.allocator.order:
         state.allocator.remove([jobs_of(role)])
-        if state.jobs.over_quota:
+        if state.jobs.rounds.over_quota:
             state.offer_soon((), now_ms)
 
 
 def wake_for_changes(state: LeaderState, now_ms: int) -> None:
     """Wake the roles that freed resources or quotas may help. Call this before each allocation."""
     scheduler = state.jobs
-    reservations = state.jobs.reservations
     state.update_shares()
     update_agent_index(state)
     _reassess_if_due(state, now_ms)
@@ -151,55 +152,61 @@ def wake_for_changes(state: LeaderState, now_ms: int) -> None:
         scheduler.agents.mark_freed(agent_id)
         if agent_id not in state.allocator.agents:
             update_usage_outside(state, agent_id)
-    has_released = reservations.has_released
-    reservations.has_released = False
-    state.allocator.reconsider(reservations.released)
-    reservations.released.clear()
-    has_freed = has_released or bool(freed) or scheduler.woken_at != scheduler.agents.position
-    scheduler.woken_at = scheduler.agents.position
-    for role in scheduler.queue.roles if has_freed or scheduler.over_quota else ():
-        before = scheduler.over_quota.get(role)
-        if before is None:
+    has_released = scheduler.reservations.has_released
+    state.allocator.reconsider(scheduler.reservations.released)
+    scheduler.reservations.clear_released()
+    rounds = scheduler.rounds
+    has_freed = has_released or bool(freed) or rounds.woken_at != scheduler.agents.position
+    rounds.woken_at = scheduler.agents.position
+    if not has_freed and not rounds.over_quota:
+        return
+    for role in scheduler.queue.roles:
+        quota_before = rounds.over_quota.get(role)
+        if quota_before is None:
             is_helped = has_freed
         else:
-            now = scheduler.over_quota[role] = quota_left(state, role)
-            is_helped = has_released or any(now.get(n, m + 1) > m for n, m in before.items())
+            quota_now = quota_left(state, role)
+            rounds.over_quota[role] = quota_now
+            # Reservations count against quotas too, but `quota_left` does not include them.
+            is_helped = has_released or _has_grown(quota_before, quota_now)
         if is_helped:
-            scheduler.over_quota.pop(role, None)
-            scheduler.wake(role)
+            rounds.wake(role)
             state.allocator.wake(jobs_of(role))
 
 
-def quota_left(state: LeaderState, role: str) -> dict[tuple[bool, str], int]:
+def quota_left(state: LeaderState, role: str) -> QuotaLeft:
     """Return what limits and guarantees allow a role. Its jobs wait for an amount to grow."""
     order = state.allocator.order
     state.update_shares()
-    parts = {True: order.headroom(role, ()), False: order.unguaranteed(jobs_of(role))}
+    parts = {"limit": order.headroom(role, ()), "guarantee": order.unguaranteed(jobs_of(role))}
     return {(kind, name): milli for kind, part in parts.items() for name, milli in part.items()}
+
+
+def _has_grown(before: QuotaLeft, after: QuotaLeft) -> bool:
+    return any(key not in after or after[key] > milli for key, milli in before.items())
 
 
 def _reassess_if_due(state: LeaderState, now_ms: int) -> None:
     """Reassess all waiting jobs after agents or quotas have changed; many jobs only once a tick."""
-    scheduler = state.jobs
-    count = len(scheduler.unschedulable) + len(scheduler.queue)
-    is_too_early = count > REQUEUED_MAX and (scheduler.outdated or now_ms < scheduler.reassess_ms)
-    if scheduler.is_cluster_changed and not is_too_early:
-        scheduler.is_cluster_changed = False
-        scheduler.reassess_ms = now_ms + state.settings.tick_ms
-        scheduler.blocked_by_services.clear()
-        scheduler.outdated |= scheduler.unschedulable
-        scheduler.outdated.update(dict.fromkeys(scheduler.waiting_since_ms))
+    backlog = state.jobs.backlog
+    waiting = state.jobs.waiting
+    if not backlog.is_cluster_changed:
+        return
+    has_many_jobs = len(waiting.unschedulable) + len(state.jobs.queue) > REQUEUED_MAX
+    if has_many_jobs and (backlog.outdated or now_ms < backlog.reassess_ms):
+        return  # The change stays recorded, and `retry_instances` brings it up again.
+    backlog.begin_reassessment(waiting, next_ms=now_ms + state.settings.tick_ms)
 
 
 def _requeue_outdated(state: LeaderState, now_ms: int) -> None:
     scheduler = state.jobs
     scanned_max = scheduler.agents.scanned + SCANNED_MAX
-    for name in list(islice(scheduler.outdated, REQUEUED_MAX)):
+    for name in list(islice(scheduler.backlog.outdated, REQUEUED_MAX)):
         if scheduler.agents.scanned >= scanned_max:
             break
-        del scheduler.outdated[name]
+        del scheduler.backlog.outdated[name]
         update_jobs(state, (name,), now_ms)
-    if scheduler.outdated:
+    if scheduler.backlog.outdated:
         state.reschedule(PeriodicTask.REQUEUE_JOBS, now_ms, is_more=True)
 
 
@@ -212,12 +219,12 @@ def requeue_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if len(scheduler.queue) > queued:  # A dependent job does not wait for the offer interval.
         state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
     effects: list[LeaderEffect] = []
-    for name in scheduler.take(scheduler.doomed, REQUEUED_MAX):
+    for name in take_batch(scheduler.backlog.doomed, REQUEUED_MAX):
         job = jobs.records.get(name)
         if job is not None and (reason := validate_dependencies(jobs, job)) is not None:
             cancel = ControlJob(name, JobAction.CANCEL, reason, is_for_dependency=True)
             effects.append(propose(state, cancel, now_ms))
-    if scheduler.doomed:
+    if scheduler.backlog.doomed:
         state.reschedule(PeriodicTask.REQUEUE_JOBS, now_ms, is_more=True)
     return effects
 
@@ -226,13 +233,13 @@ def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Wake the jobs that wait for time to pass: for a retry, or for an agent that they avoid."""
     state.reschedule(PeriodicTask.RETRY_INSTANCES, now_ms, is_more=False)
     scheduler = state.jobs
-    wall_ms = state.wall_ms(now_ms)
-    due = [name for name, wake_at_ms in scheduler.wake_at_ms.items() if wake_at_ms <= wall_ms]
-    due += scheduler.take(scheduler.backing_off, REQUEUED_MAX)
+    due = scheduler.waiting.take_due(state.wall_ms(now_ms), REQUEUED_MAX)
     update_jobs(state, due[:REQUEUED_MAX], now_ms)
     requeue_soon(state, due[REQUEUED_MAX:], now_ms)
     # Losing an agent or a framework changes quotas without freeing anything.
     update_agent_index(state)
-    if scheduler.over_quota or (scheduler.is_cluster_changed and scheduler.has_waiting):
+    if scheduler.rounds.over_quota or (
+        scheduler.backlog.is_cluster_changed and scheduler.has_waiting
+    ):
         state.offer_soon((), now_ms)
     return []

@@ -1,7 +1,7 @@
 """Follows which agents are ready for tasks."""
 
 from trimast.master.leader.agents.usable_resources import usable_total
-from trimast.master.leader.jobs.agent_index import Capacity
+from trimast.master.leader.jobs.memory.agent_index import Capacity
 from trimast.master.leader.state import LeaderState
 from trimast.model.ids import AgentId
 from trimast.model.resources import NOTHING
@@ -22,7 +22,7 @@ def update_agent_index(state: LeaderState) -> None:
     """Bring the scheduler's index up to date with the agents that are ready for tasks."""
     for changed in (state.allocator.changed, state.ledger.resized):
         for agent_id in changed:
-            state.jobs.is_cluster_changed = True
+            state.jobs.backlog.is_cluster_changed = True
             update_usage_outside(state, agent_id)
             link = state.agents.link_of.get(agent_id)
             agent = state.registry.agents.get(agent_id)

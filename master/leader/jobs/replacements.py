@@ -20,8 +20,8 @@ from trimast.master.leader.jobs.feasibility import (
     unschedulable_reason,
 )
 from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import Placer, find_home
-from trimast.master.leader.jobs.reserved import Purpose, Reservation
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
@@ -186,7 +186,7 @@ def _numbers_down(state: LeaderState, job: JobRecord) -> list[int]:
     """Return the instances that need room for a new attempt, or will shortly."""
     own = state.jobs.reservations.by_job.get(job.info.name)
     replaces = own.replaces if own else {}
-    starting = state.jobs.starting.get(job.info.name, ())
+    starting = state.jobs.starts.numbers.get(job.info.name, ())
     return [
         number
         for number, each in state.registry.jobs.instances.get(job.info.name, {}).items()

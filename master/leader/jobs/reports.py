@@ -46,7 +46,7 @@ def on_instances_reported(
         # Exits go first, because a prefetched task inherits the resources of its predecessor.
         exits_first = sorted(newest.values(), key=lambda update: not update.state.is_terminal)
         report = UpdateInstanceStatuses(tuple(exits_first))
-        correlation_id = state.jobs.wait_for_decision(tuple(committed))
+        correlation_id = state.jobs.reports.begin(tuple(committed))
         effects.append(propose(state, report, now_ms, correlation_id))
     return effects
 
@@ -54,7 +54,7 @@ def on_instances_reported(
 def on_instance_reports_decided(
     state: LeaderState, command: UpdateInstanceStatuses, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
-    reports = state.jobs.reports.pop(event.correlation_id, ())
+    reports = state.jobs.reports.end(event.correlation_id)
     if isinstance(event.outcome, Refused):
         return []  # The log was overloaded. The agent repeats its reports.
     for agent_id, holder, freed in event.outcome.freed_on:
@@ -105,8 +105,9 @@ def _record_result(
     job = state.registry.jobs.records.get(name)
     if update.state is not TaskState.FAILED or job is None:
         return
-    if name in state.jobs.updating and update.message:
-        state.jobs.last_errors[name] = update.message
+    rollout = state.jobs.rollouts.by_job.get(name)
+    if rollout is not None and update.message:
+        rollout.last_error = update.message
     if state.jobs.failing.record_failure(name, update.agent_id, now_ms):
         failing = state.jobs.failing.of(name)
         if all(agent_id in failing for agent_id in eligible_agents(state, job.info)):
@@ -118,14 +119,14 @@ def _record_work_done(state: LeaderState, instance_id: InstanceId, update: Statu
     name = instance_id.job
     number = instance_id.number
     instance = state.registry.jobs.instance(name, number)
-    healthy = state.jobs.updating.get(name)
-    if instance is None or healthy is None:
+    rollout = state.jobs.rollouts.by_job.get(name)
+    if instance is None or rollout is None:
         return
     job = state.registry.jobs.records[name]
     if update.fence < job.restart_before:
         return  # It was stopped for a restart.
-    if update.task_id in healthy or job.info.template.health_check is None:
-        state.jobs.proven[name].add((number, instance.version))
+    if update.task_id in rollout.healthy_since_ms or job.info.template.health_check is None:
+        rollout.proven.add((number, instance.version))
 
 
 def _confirm(

@@ -7,7 +7,6 @@ that waits for its role's quota reserves only that quota.
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import cache
-from itertools import takewhile
 from typing import Final
 
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
@@ -21,14 +20,14 @@ from trimast.master.leader.jobs.feasibility import (
     count_placeable,
     eligible_agents,
 )
+from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import missing_share
 from trimast.master.leader.jobs.queue_updates import update_jobs
-from trimast.master.leader.jobs.reserved import Purpose, Reservation
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import Participant, TaskRecord
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo
 from trimast.model.resources import NOTHING, Resources, total_of
 
@@ -61,7 +60,10 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     holder_of = {reservation.role: name for name, reservation in starving}
     may_take_agents = not any(reservation.agents for _, reservation in starving)
     attempts = 0
-    for name in _starving_jobs(state, now_ms, from_start=may_take_agents):
+    cutoff_ms = state.wall_ms(now_ms) - RESERVE_AFTER_MS
+    for name in scheduler.waiting.take_starving(
+        cutoff_ms, EXAMINED_MAX, from_start=may_take_agents
+    ):
         job = records.get(name)
         own = scheduler.reservations.by_job.get(name)
         if job is None or holder_of.get(job.info.role, name) != name or (own and own.agents):
@@ -73,7 +75,7 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
         attempts += 1
         made = _plan(state, job, services(), now_ms, is_quota=is_quota)
         if made is None:
-            scheduler.restart_wait(name, state.wall_ms(now_ms))  # Let the next job try.
+            scheduler.waiting.restart_wait(name, state.wall_ms(now_ms))  # Let the next job try.
             continue
         scheduler.reservations.put(name, made)
         holder_of[job.info.role] = name
@@ -95,26 +97,15 @@ def _set_aside_hopeless(
     roles = scheduler.queue.roles if order.has_guarantees else ()
     names = [next(scheduler.queue.of(role)) for role in roles if order.is_below_guarantee(role)]
     since_ms = state.wall_ms(now_ms) - wait_ms
-    names = [name for name in names if scheduler.waiting_since_ms[name] <= since_ms]
+    names = [name for name in names if scheduler.waiting.since_ms[name] <= since_ms]
     turn = now_ms // state.settings.tick_ms
     job = state.registry.jobs.records.get(names[turn % len(names)]) if names else None
     if job is not None:
         info = job.info
         later = _once_batch_work_ends(state, info, eligible_agents(state, info), services())
         if assess(later, info.min_started).obstacle is Obstacle.BUSY:
-            scheduler.blocked_by_services[info.name] = None
+            scheduler.waiting.blocked_by_services[info.name] = None
             update_jobs(state, (info.name,), now_ms)
-
-
-def _starving_jobs(state: LeaderState, now_ms: int, *, from_start: bool) -> list[JobName]:
-    """Return the next batch of the jobs that have waited too long, the longest waiting first."""
-    scheduler = state.jobs
-    since_ms = state.wall_ms(now_ms) - RESERVE_AFTER_MS
-    waiting = scheduler.waiting_since_ms
-    if from_start or not scheduler.starving:
-        scheduler.starving = dict.fromkeys(takewhile(lambda n: waiting[n] <= since_ms, waiting))
-    batch = scheduler.take(scheduler.starving, EXAMINED_MAX)
-    return [name for name in batch if name in waiting and waiting[name] <= since_ms]
 
 
 def _plan(

@@ -7,6 +7,7 @@ fails, the service is rolled back. If no new instance fits, nothing is stopped.
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.memory.rollouts import Rollout
 from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.replacements import keep_room_for_replacements, replace_instances
@@ -26,7 +27,7 @@ def on_job_changed(
     if isinstance(event.outcome, Refused):
         return []
     name = command.info.name if isinstance(command, SubmitJob) else command.job
-    state.jobs.blocked_by_services.pop(name, None)
+    state.jobs.waiting.blocked_by_services.pop(name, None)
     update_jobs(state, (name,), now_ms)
     keep_room_for_replacements(state, name, now_ms)
     job = state.registry.jobs.records.get(name)
@@ -39,27 +40,28 @@ def on_job_changed(
 
 def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Advance one rolling update per event loop iteration."""
-    jobs = state.jobs
-    if not jobs.unchecked:
-        jobs.unchecked = list(jobs.updating)
-    name = jobs.unchecked.pop() if jobs.unchecked else None
-    state.reschedule(PeriodicTask.ADVANCE_ROLLING_UPDATES, now_ms, is_more=bool(jobs.unchecked))
-    job = state.registry.jobs.records.get(name) if name in jobs.updating else None
+    rollouts = state.jobs.rollouts
+    name = rollouts.take_unchecked()
+    state.reschedule(PeriodicTask.ADVANCE_ROLLING_UPDATES, now_ms, is_more=bool(rollouts.unchecked))
+    if name is None or name not in rollouts.by_job:
+        return []
+    job = state.registry.jobs.records.get(name)
     if job is None or job.held or job.cancelled or not state.settings.place_jobs:
         return []
     keep_room_for_replacements(state, job.info.name, now_ms)
-    return _next_step(state, job, now_ms)
+    return _next_step(state, job, rollouts.by_job[name], now_ms)
 
 
-def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEffect]:
+def _next_step(
+    state: LeaderState, job: JobRecord, rollout: Rollout, now_ms: int
+) -> list[LeaderEffect]:
     name = job.info.name
     healthy_since_ms: dict[TaskId, int] = {}
-    proven = state.jobs.proven[name]
     old: list[int] = []
     down = 0
     for number, instance in state.registry.jobs.instances.get(name, {}).items():
         if job.is_updating and instance.version == job.version and instance.failures:
-            error = state.jobs.last_errors.get(name, "it has failed")
+            error = rollout.last_error or "it has failed"
             failed = FinishUpdate(name, job.version, f"instance {number}: {error}")
             return [propose(state, failed, now_ms)]
         if number >= job.info.count:
@@ -72,17 +74,20 @@ def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEf
         is_up = instance.has_done_its_work
         if is_instance_up(state, name, number):
             is_up = True
-            since_ms = healthy_since_ms[task_id] = state.jobs.updating[name].get(task_id, now_ms)
+            since_ms = rollout.healthy_since_ms.get(task_id, now_ms)
+            healthy_since_ms[task_id] = since_ms
             if now_ms - since_ms >= job.info.update.healthy_ms:
-                proven.add((number, instance.version))
-        down += not (is_up and (number, job.version) in proven) or instance.outgoing is not None
-    state.jobs.updating[name] = healthy_since_ms
+                rollout.proven.add((number, instance.version))
+        down += (
+            not (is_up and (number, job.version) in rollout.proven) or instance.outgoing is not None
+        )
+    rollout.healthy_since_ms = healthy_since_ms
     if not job.info.count and job.good is not None:
         return []  # The new version is unproven until the service has instances again.
     if not old and not down:
         if job.is_updating:
             return [propose(state, FinishUpdate(name, job.version), now_ms)]
-        state.jobs.end_restart(name)
+        state.jobs.rollouts.end(name)  # The end of a restart needs no command.
         return []
     limit = job.info.update.max_parallel - down
     if limit <= 0:
@@ -92,7 +97,7 @@ def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> list[LeaderEf
     reason = StopReason.UPDATED if job.is_updating else StopReason.RESTARTED
     replaced, effects = replace_instances(state, job, old, limit, reason, now_ms)
     if old and not replaced:
-        state.jobs.without_room.add(name)
+        state.jobs.rollouts.without_room.add(name)
     else:
-        state.jobs.without_room.discard(name)
+        state.jobs.rollouts.without_room.discard(name)
     return effects

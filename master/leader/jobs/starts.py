@@ -22,9 +22,9 @@ from trimast.master.leader.jobs.feasibility import (
     jobs_of,
     unschedulable_reason,
 )
+from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.placement import Placer, find_home
 from trimast.master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
-from trimast.master.leader.jobs.scheduler import Pace, Round
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
@@ -66,9 +66,9 @@ def take_turn(
     scheduler = state.jobs
     checks = 1
     if not scheduler.agents.has_free:
-        scheduler.rounds.pop(role, None)
+        scheduler.rounds.end(role)
         return [], checks
-    current = scheduler.rounds.setdefault(role, Round(now_ms))
+    current = scheduler.rounds.resume(role, now_ms)
     for name in scheduler.queue.of(role):
         # A job may have been removed by a command that was applied, but not announced yet.
         job = state.registry.jobs.records.get(name)
@@ -82,19 +82,19 @@ def take_turn(
         checks += CHECKS_PER_JOB + len(snapshot.rooms)
         if isinstance(result, StartInstances):
             if current.is_outdated and now_ms - current.began_ms > state.settings.tick_ms:
-                scheduler.rounds.pop(role, None)
+                scheduler.rounds.end(role)
             if scheduler.queue.has_role(role):
                 state.allocator.wake(jobs_of(role))
             start_checks = CHECKS_PER_START + count_copied_parts(job.info) // PARTS_PER_CHECK
             return [propose(state, result, now_ms)], checks + start_checks * len(result.numbers)
         current.skipped.add(name)
         current.is_over_quota &= result in _QUOTAS
-    del scheduler.rounds[role]
+    scheduler.rounds.end(role)
     if current.is_outdated:
         state.allocator.wake(jobs_of(role))
     elif current.is_over_quota and current.skipped:
         withdraw(state, role, now_ms)
-        scheduler.over_quota[role] = quota_left(state, role)
+        scheduler.rounds.over_quota[role] = quota_left(state, role)
     return [], checks
 
 
@@ -120,9 +120,9 @@ def try_to_start(
     allowed, obstacle = assess_limits(snapshot, wanted)
     if obstacle is not None:
         return obstacle
-    if wanted > STARTED_MAX and any(len(e.numbers) > STARTED_MAX for e in state.jobs.needed):
+    if wanted > STARTED_MAX and state.jobs.starts.has_larger_than(STARTED_MAX):
         # Large gangs start one at a time, since the log may apply them in one iteration.
-        state.jobs.backing_off[info.name] = None
+        state.jobs.waiting.back_off(info.name)
         return Obstacle.BUSY
     _search(snapshot, allowed)
     for home in filter(None, (find_home(state, info, number) for number in numbers)):
@@ -171,7 +171,7 @@ def _place(
             may_return = state.wall_ms(now_ms) >= avoids_until_ms(state, job, instance)
             agent_id = placer.place_again(instance.avoid, may_return=may_return)
             if agent_id is None:
-                state.jobs.backing_off[job.name] = None
+                state.jobs.waiting.back_off(job.name)
             else:
                 placed.setdefault(agent_id, []).append(number)
                 limit -= 1
@@ -197,7 +197,7 @@ def _probe_failing_agent(snapshot: Snapshot, now_ms: int) -> AgentId | None:
     scheduler = snapshot.state.jobs
     job = snapshot.job
     for agent_id, streak in scheduler.failing.of(job.name).items():
-        scheduler.backing_off[job.name] = None
+        scheduler.waiting.back_off(job.name)
         room = snapshot.rooms.get(agent_id)
         if room is None or streak.next_try_ms > now_ms:
             continue
@@ -252,7 +252,7 @@ def _promise(
 def on_instances_started(
     state: LeaderState, command: StartInstances, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
-    needed = state.jobs.end_start(command)
+    needed = state.jobs.starts.end(command)
     outcome = event.outcome
     tasks = () if isinstance(outcome, Refused) else outcome.tasks
     started: dict[AgentId, list[TaskRecord]] = {}
@@ -263,7 +263,7 @@ def on_instances_started(
         taken = (port for task in kept if on.ports for port in ports_in(task.info.resources))
         used = [port for port in taken if port in on.ports]
         if kept:
-            state.jobs.reexamine_agent(on.agent_id)
+            state.jobs.lost.reexamine(on.agent_id)
             state.ledger.commit_promise(on.agent_id, _times(needed, len(kept), used))
         if len(kept) < len(on.numbers):
             left = _times(needed, len(on.numbers) - len(kept), set(on.ports) - set(used))

@@ -1,8 +1,6 @@
 """Stops instances of jobs: of cancelled and restarted jobs, and on lost or draining agents."""
 
-from collections import deque
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from typing import Final
 
 from trimast.master.leader.agents import brake
@@ -36,7 +34,7 @@ def on_job_action_decided(
 ) -> list[LeaderEffect]:
     if isinstance(event.outcome, Refused):
         if command.is_for_dependency:  # The log may have been overloaded.
-            state.jobs.backing_off[command.job] = None
+            state.jobs.waiting.back_off(command.job)
         return []
     if command.action is JobAction.RETRY:
         requeue_soon(state, dependents_of(state.registry.jobs, command.job), now_ms)
@@ -54,15 +52,14 @@ def restart_instances(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Restart the instances of a job. A service gets a rolling restart, to stay available."""
     job = state.registry.jobs.records.get(name)
     if job is not None and _uses_rolling_restart(job):
-        state.jobs.begin_restart(name)
+        state.jobs.rollouts.begin_restart(name)
     else:
         stop_later(state, name, now_ms)
 
 
 def stop_later(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Schedule all instances of a cancelled or restarted job to be stopped in batches."""
-    state.jobs.stopping[name] = deque(state.registry.jobs.instances.get(name, ()))
-    state.jobs.cancelling.add(name)
+    state.jobs.stops.add(name, state.registry.jobs.instances.get(name, ()))
     state.schedule_by(PeriodicTask.STOP_INSTANCES, now_ms, now_ms)
 
 
@@ -74,16 +71,16 @@ def stop_if_cancelled(state: LeaderState, names: Iterable[JobName], now_ms: int)
     for name in names:
         job = state.registry.jobs.records.get(name)
         is_to_stop = job is not None and bool(job.cancelled) and job.ended_at_ms is None
-        if is_to_stop and name not in state.jobs.cancelling:
+        if is_to_stop and name not in state.jobs.stops.covered:
             stop_later(state, name, now_ms)
 
 
 def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    name = next(iter(state.jobs.stopping), None)
+    name = next(iter(state.jobs.stops.numbers), None)
     if name is None:
         state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=False)
         return []
-    left = state.jobs.stopping[name]
+    left = state.jobs.stops.numbers[name]
     numbers: list[int] = []
     job = state.registry.jobs.records.get(name)
     while left and len(numbers) < STOPPED_MAX:
@@ -91,8 +88,8 @@ def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if job is not None and _should_stop(state, job, number):
             numbers.append(number)
     if not left:
-        del state.jobs.stopping[name]
-    state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=bool(state.jobs.stopping))
+        del state.jobs.stops.numbers[name]
+    state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=bool(state.jobs.stops.numbers))
     if not numbers:
         return []
     reason = StopReason.CANCELLED if job is not None and job.cancelled else StopReason.RESTARTED
@@ -133,9 +130,8 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
         return []
     lost: list[InstanceId] = []
     listening_ms = state.listening_ms(now_ms)
-    replaced_at_ms = state.jobs.replaced_at_ms
-    for agent_id, since_ms in state.jobs.lost_since_ms.items():
-        if agent_id in state.jobs.given_up or replaced_at_ms.get(agent_id, 0) > listening_ms:
+    for agent_id, since_ms in state.jobs.lost.since_ms.items():
+        if not state.jobs.lost.is_check_due(agent_id, listening_ms):
             continue
         if brake.holds_stalled(state, agent_id, now_ms):
             continue
@@ -172,17 +168,16 @@ def _record_given_up(state: LeaderState) -> None:
 
     They may never return, so they are no evidence of a partition.
     """
-    jobs = state.jobs
+    lost = state.jobs.lost
     registry = state.registry
-    jobs.unexamined = jobs.unexamined or dict.fromkeys(jobs.lost_since_ms)
-    for agent_id in list(islice(jobs.unexamined, EXAMINED_MAX)):
-        del jobs.unexamined[agent_id]
+    for agent_id in lost.take_unexamined(EXAMINED_MAX):
         if agent_id not in registry.agents and agent_id not in state.agents.link_of:
-            jobs.clear_lost_agent(agent_id)
+            lost.forget(agent_id)
             state.agents.forget_absence(agent_id)
-        elif agent_id in jobs.lost_since_ms and agent_id not in jobs.given_up:
-            is_needed = any(is_awaited(registry, t) for t in registry.tasks_of_agent(agent_id))
-            jobs.given_up.update(() if is_needed else [agent_id])
+        elif agent_id in lost.since_ms and agent_id not in lost.given_up:
+            tasks = registry.tasks_of_agent(agent_id)
+            if not any(is_awaited(registry, task) for task in tasks):
+                lost.given_up.add(agent_id)
 
 
 def _overdue(
@@ -201,7 +196,7 @@ def _overdue(
             yield task.instance_id
         else:
             next_ms = min(next_ms, now_ms + patience_ms - lost_for_ms)
-    state.jobs.replaced_at_ms[agent_id] = next_ms
+    state.jobs.lost.check_at_ms[agent_id] = next_ms
 
 
 def _should_stop(state: LeaderState, job: JobRecord, number: int) -> bool:
@@ -226,7 +221,7 @@ def needs_restart(state: LeaderState, job: JobRecord, number: int, instance: Ins
 
 def number_to_restart(state: LeaderState, job: JobRecord) -> int:
     """Return how many instances of a service still have to be restarted."""
-    if job.info.name not in state.jobs.restarting:
+    if not state.jobs.rollouts.is_restarting(job.info.name):
         return 0
     instances = state.registry.jobs.instances.get(job.info.name, {})
     return sum(needs_restart(state, job, number, each) for number, each in instances.items())

@@ -5,6 +5,7 @@ from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs.health import is_instance_up
+from trimast.master.leader.jobs.memory.rollouts import SurgePhase
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
@@ -16,27 +17,22 @@ NO_ROOM_MS: Final = 30_000
 
 def advance_surges(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Advance the surges of one service per event loop iteration."""
-    scheduler = state.jobs
+    clocks = state.jobs.surges
     surging = state.registry.jobs.surging
-    if not scheduler.unchecked_surges:
-        scheduler.unchecked_surges = list(surging)
-        scheduler.surges = {
-            name: each for name, each in scheduler.surges.items() if name in surging
-        }
-    name = scheduler.unchecked_surges.pop() if scheduler.unchecked_surges else None
-    state.reschedule(PeriodicTask.ADVANCE_SURGES, now_ms, is_more=bool(scheduler.unchecked_surges))
+    name = clocks.take_unchecked(surging)
+    state.reschedule(PeriodicTask.ADVANCE_SURGES, now_ms, is_more=bool(clocks.unchecked))
     if name is None or name not in surging or not state.settings.place_jobs:
         return []
     job = state.registry.jobs.records[name]
-    before = scheduler.surges.get(name, {})
-    since_ms = scheduler.surges[name] = {}
-    steps: defaultdict[SurgeStep, list[int]] = defaultdict(list)
+    phases: list[SurgePhase] = []
     for number in surging[name]:
         instance = state.registry.jobs.instances[name][number]
-        phase = number, instance.attempt, instance.is_running, is_instance_up(state, name, number)
-        since_ms[phase] = before.get(phase, now_ms)
-        if step := _choose_step(state, job, number, now_ms - since_ms[phase]):
-            steps[step].append(number)
+        is_up = is_instance_up(state, name, number)
+        phases.append(SurgePhase(number, instance.attempt, instance.is_running, is_up))
+    steps: defaultdict[SurgeStep, list[int]] = defaultdict(list)
+    for phase, since_ms in clocks.observe(name, phases, now_ms).items():
+        if step := _choose_step(state, job, phase.number, now_ms - since_ms):
+            steps[step].append(phase.number)
     return [
         propose(state, SurgeInstances(name, tuple(numbers), step), now_ms)
         for step, numbers in steps.items()

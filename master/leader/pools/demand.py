@@ -86,9 +86,9 @@ def measure_demand(state: LeaderState, demand: Demand) -> Iterator[int]:
         if _is_coming(state, machine):
             trial.coming.append(_imagine(state, machine.id, machine.pool, machine.shape))
         yield 1
-    for name in {**scheduler.waiting_since_ms, **scheduler.unschedulable}:
+    for name in {**scheduler.waiting.since_ms, **scheduler.waiting.unschedulable}:
         yield from _place_job(state, trial, name, is_update=False)
-    for name in sorted(scheduler.without_room):
+    for name in sorted(scheduler.rollouts.without_room):
         if name not in demand.since_ms:
             yield from _place_job(state, trial, name, is_update=True)
 

@@ -341,5 +341,5 @@ def check_completion(state: LeaderState, wall_ms: int) -> None:
     require(not unfinished, "progress", f"{unfinished} never start")
     tasks = [key.task_id for key in state.registry.tasks if key.framework_id == JOBS]
     require(not tasks, "progress", f"{tasks} never end")
-    assert not state.jobs.starting
+    assert not state.jobs.starts.numbers
     assert not state.jobs.reservations.by_job

@@ -148,7 +148,7 @@ def test_a_schedule_can_be_changed_held_and_cancelled() -> None:
     cluster.order(NIGHTLY, JobAction.CANCEL)
     assert cluster.state(NIGHTLY) is JobState.CANCELLED
     cluster.wait(2 * CHECKED_EVERY_MS)
-    assert cluster.leader.state.jobs.schedules == {}
+    assert cluster.leader.state.jobs.cron.check_at_ms == {}
 
 
 @pytest.mark.parametrize(

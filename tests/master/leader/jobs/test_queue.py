@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from trimast.master.leader.jobs.queue import JobQueue, QueuePolicy
+from trimast.master.leader.jobs.memory.queue import JobQueue, QueuePolicy
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 

@@ -249,7 +249,7 @@ def test_a_service_is_restarted_one_instance_after_the_other() -> None:
         cluster.settle(HEALTHY_MS + 1_500)
         counts.append(restarted(cluster))
     assert counts == [2, 3, 4, 5, 5]
-    assert not cluster.leader.state.jobs.updating
+    assert not cluster.leader.state.jobs.rollouts.by_job
     assert (cluster.job("web").version, len(cluster.started)) == (1, 10)
 
 

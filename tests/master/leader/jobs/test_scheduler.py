@@ -2,16 +2,14 @@
 
 import pytest
 
-from trimast.master.leader.jobs.scheduler import (
+from trimast.master.leader.jobs.memory.failing_agents import (
     BACKOFF_INITIAL_MS,
     BACKOFF_MAX_MS,
     FAILURES_MAX,
-    INITIAL_PREFETCH_DEPTH,
-    PREFETCH_DEPTH_MAX,
     FailingAgents,
-    Pace,
-    PendingPrefetches,
 )
+from trimast.master.leader.jobs.memory.pace import INITIAL_PREFETCH_DEPTH, PREFETCH_DEPTH_MAX, Pace
+from trimast.master.leader.jobs.memory.proposals import PendingPrefetches
 from trimast.master.registry.jobs.starts import PrefetchInstances, PrefetchQueue
 from trimast.model.ids import AgentId, JobName, TaskId
 

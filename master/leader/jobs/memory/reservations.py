@@ -1,4 +1,4 @@
-"""The resources and quotas that are set aside for jobs. `reservations.py` decides on them."""
+"""The resources and quotas that are set aside for jobs."""
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
@@ -25,7 +25,7 @@ class Reservation:
     """Room for some instances of a job, in its role's quota and optionally on agents.
 
     Attributes:
-        each: The scalar resources of one instance.
+        per_instance: The scalar resources of one instance.
         agents: The number of instances on each agent. It is empty if only the quota is reserved.
         replaces: The attempts that are being stopped, by instance number.
         priority: The priority of the job.
@@ -33,7 +33,7 @@ class Reservation:
 
     purpose: Purpose
     role: str
-    each: Resources
+    per_instance: Resources
     instances: int
     agents: Counter[AgentId]
     made_ms: int
@@ -41,7 +41,10 @@ class Reservation:
     priority: int = 0
 
     def yields_to(self, job: JobInfo) -> bool:
-        """Return whether a job may ignore it. Waiting long outranks no service and no priority."""
+        """Return whether a job may ignore this reservation.
+
+        A long wait does not put a job ahead of services, or of higher priorities in its role.
+        """
         is_above = job.role == self.role and job.priority > self.priority
         return self.purpose is Purpose.STARVATION and (job.is_service or is_above)
 
@@ -49,6 +52,13 @@ class Reservation:
 @dataclass(slots=True)
 class Reservations:
     """All reservations, oldest first.
+
+    Invariants:
+        - A job has at most one reservation.
+        - `by_agent` lists a job exactly for the agents of its reservation, also oldest first.
+        - A reservation has no more instances on agents than it has in total.
+        - Every release is recorded until `clear_released`. It frees nothing in the ledger, so
+          nothing else would wake those who wait for the room.
 
     Attributes:
         released: The agents on which reserved resources have become available to others.
@@ -74,6 +84,17 @@ class Reservations:
                 drop_key(self.by_agent, agent_id, name)
                 self.released[agent_id] = None
 
+    def clear_released(self) -> None:
+        self.has_released = False
+        self.released.clear()
+
+    def with_purpose(self, purpose: Purpose) -> dict[JobName, Reservation]:
+        return {
+            name: reservation
+            for name, reservation in self.by_job.items()
+            if reservation.purpose is purpose
+        }
+
     def consume(self, name: JobName, started: Mapping[AgentId, int]) -> None:
         """Shrink a job's reservation by the instances that it starts, there or elsewhere."""
         reservation = self.by_job.get(name)
@@ -83,6 +104,7 @@ class Reservations:
         if reservation.instances <= 0:
             self.drop(name)
             return
+        # An instance that starts elsewhere gives up the room on the last of the reserved agents.
         left = list((reservation.agents - Counter(started)).elements())[: reservation.instances]
         before = reservation.agents
         reservation.agents = Counter(left)
@@ -94,26 +116,31 @@ class Reservations:
 
     def on(self, agent_id: AgentId, against: JobInfo | None = None) -> Resources:
         """Return the resources of an agent that this job, or any framework, must leave alone."""
-        found = self._binding(self.by_agent.get(agent_id, ()), against)
-        return sum((each.each.times(each.agents[agent_id]) for each in found), NOTHING)
+        reserved = NOTHING
+        for reservation in self._binding(self.by_agent.get(agent_id, ()), against):
+            reserved += reservation.per_instance.times(reservation.agents[agent_id])
+        return reserved
 
     def quota_against(self, against: JobInfo | None = None) -> Iterator[tuple[str, Resources]]:
         """Yield the roles and amounts that count against quotas for this job, or any framework."""
         for reservation in self._binding(self.by_job, against):
-            yield reservation.role, reservation.each.times(reservation.instances)
+            yield reservation.role, reservation.per_instance.times(reservation.instances)
 
     def _binding(self, names: Collection[JobName], job: JobInfo | None) -> Iterator[Reservation]:
         """Yield the reservations that a job must respect.
 
-        Its own outranks later ones. But room that instances were stopped for is never given to a
-        job that has merely waited.
+        A job's reservation outranks later ones, or two jobs could block each other forever. But
+        room that instances were stopped for is never given to a job that has merely waited.
         """
-        own: Reservation | None = None
+        held_for: Purpose | None = None  # It is set once the job's own reservation is passed.
         for name in names:
-            other = self.by_job[name]
+            reservation = self.by_job[name]
             if job is not None and name == job.name:
-                own = other
-            elif job is None or not other.yields_to(job):
-                is_starving = own is not None and own.purpose is Purpose.STARVATION
-                if own is None or (is_starving and other.purpose is not Purpose.STARVATION):
-                    yield other
+                held_for = reservation.purpose
+            elif job is None or not reservation.yields_to(job):
+                is_older = held_for is None
+                is_stronger = (
+                    held_for is Purpose.STARVATION and reservation.purpose is not Purpose.STARVATION
+                )
+                if is_older or is_stronger:
+                    yield reservation

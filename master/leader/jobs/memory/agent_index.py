@@ -37,6 +37,11 @@ class EligibleAgents:
 class AgentIndex:
     """The ready agents by capacity, and in the order in which their resources were freed.
 
+    Invariants:
+        - `_freed` is sorted by position, and has at most one current entry for each agent.
+        - No agent before the cursor of a search fits. Freeing resources moves an agent behind all
+          cursors, so no search misses it.
+
     Attributes:
         groups: The attributes of the agents with each capacity.
         eligible: A cache of the agents that could run each kind of instance. It is cleared when an
@@ -86,8 +91,9 @@ class AgentIndex:
     def mark_freed(self, agent_id: AgentId) -> None:
         if agent_id not in self._capacity_of:
             return
+        # Compacting only when half of the entries are outdated takes amortized constant time.
         if len(self._freed) > 2 * len(self._position_of) + 16:
-            self._freed = [each for each in self._freed if self._is_current(*each)]
+            self._freed = [entry for entry in self._freed if self._is_current(*entry)]
         self._freed.append((self.position, agent_id))
         self._position_of[agent_id] = self.position
         self.position += 1
@@ -103,7 +109,7 @@ class AgentIndex:
                 next search with this key resumes at the first agent that did fit.
         """
         if len(self._cursors) >= CURSORS_MAX:
-            self._cursors.clear()
+            self._cursors.clear()  # A search without a cursor is slower, but finds the same.
         freed = self._freed
         has_found = False
         for at in range(bisect_left(freed, (self._cursors.get(key, 0),)), len(freed)):

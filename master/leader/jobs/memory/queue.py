@@ -31,6 +31,10 @@ _Position = tuple[int, int, JobName]
 class JobQueue:
     """The waiting jobs of each role. A change costs O(log n).
 
+    Invariants:
+        - A queued job has one position, in one sorted list. No list and no role is empty.
+        - A user's current share is the sum of the shares of that user's jobs, queued or not.
+
     Attributes:
         cluster: The total of each resource over all agents, in thousandths.
     """
@@ -62,7 +66,10 @@ class JobQueue:
     def role_of(self, job: JobName) -> str | None:
         """Return the role in which a job is queued, or None if it is not."""
         found = self._position_of.get(job)
-        return None if found is None else found[0]
+        if found is None:
+            return None
+        role, _, _ = found
+        return role
 
     def add(self, job: JobInfo, user: str, index: int, running: int) -> None:
         """Add a job with `running` running instances, or update its position."""
@@ -89,7 +96,8 @@ class JobQueue:
         """Update the user's share with the number of running instances of a job."""
         self.forget_use(job.name)
         if share := running * self._share_of_one(job):
-            key = self._user_of[job.name] = job.role, user
+            key = job.role, user
+            self._user_of[job.name] = key
             self._job_shares[job.name] = share
             self._user_shares[key] = self._user_shares.get(key, 0) + share
 
@@ -124,18 +132,27 @@ class JobQueue:
         first = next(self.of(job.role), None)
         if first in (None, job.name):
             return True
-        one = self._share_of_one(job) if self._is_fair else 0
-        rank = self._job_shares.get(job.name, 0) - one if self._is_fair else self._rank(job, 0)
+        if self._is_fair:
+            freed_share = self._share_of_one(job)
+            rank = self._job_shares.get(job.name, 0) - freed_share
+        else:
+            freed_share = 0
+            rank = self._rank(job, 0)
         place = (rank, index, job.name)
         level = self._level_of(job, user)
-        _, other_level, other_place = self._position_of[first]
-        if level == other_level:
-            return place < other_place
-        shares = [self._share_of(job.role, each[1]) for each in (level, other_level)]
-        return (level[0], shares[0] - one, place) < (other_level[0], shares[1], other_place)
+        _, rival_level, rival_place = self._position_of[first]
+        if level == rival_level:
+            return place < rival_place
+        priority, level_user = level
+        rival_priority, rival_user = rival_level
+        share = self._share_of(job.role, level_user) - freed_share
+        rival_share = self._share_of(job.role, rival_user)
+        return (priority, share, place) < (rival_priority, rival_share, rival_place)
 
     def _level_of(self, job: JobInfo, user: str) -> _Level:
-        return -job.priority, user if self._is_fair else ""
+        if self._is_fair:
+            return -job.priority, user
+        return -job.priority, ""  # The other policies do not tell users apart.
 
     def _share_of(self, role: str, user: str) -> int:
         key = role, user

@@ -1,0 +1,104 @@
+"""The scheduler's commands that the log has not decided yet.
+
+The registry does not show them, so the scheduler must add them to what it reads there. Each `begin`
+is followed by one `end`, whether the command is applied or refused.
+"""
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
+from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.resources import Resources
+
+
+@dataclass(slots=True)
+class PendingStarts:
+    """The instances in proposed `StartInstances` commands.
+
+    Invariants:
+        - An instance is in at most one command.
+        - `numbers` and `on_agents` count the same instances, and omit jobs without any.
+
+    Attributes:
+        numbers: The numbers of these instances, by job.
+        on_agents: The number of each job's proposed instances on each agent.
+    """
+
+    numbers: dict[JobName, set[int]] = field(default_factory=dict)
+    on_agents: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
+    _per_instance: dict[StartInstances, Resources] = field(default_factory=dict)
+    """The resources that were promised. The job may change before the command is decided."""
+
+    def count(self, name: JobName) -> int:
+        return len(self.numbers.get(name, ()))
+
+    def has_larger_than(self, instances: int) -> bool:
+        """Return whether any command starts more than this number of instances."""
+        return any(len(start.numbers) > instances for start in self._per_instance)
+
+    def begin(self, start: StartInstances, per_instance: Resources) -> Counter[AgentId]:
+        """Record a proposed start, and return the number of its instances on each agent."""
+        counts = _count_by_agent(start)
+        self.on_agents.setdefault(start.job, Counter()).update(counts)
+        self.numbers.setdefault(start.job, set()).update(start.numbers)
+        self._per_instance[start] = per_instance
+        return counts
+
+    def end(self, start: StartInstances) -> Resources:
+        """Forget a decided start, and return the resources of one of its instances."""
+        numbers = self.numbers[start.job]
+        numbers.difference_update(start.numbers)
+        self.on_agents[start.job] -= _count_by_agent(start)
+        if not numbers:
+            del self.numbers[start.job]
+            del self.on_agents[start.job]
+        return self._per_instance.pop(start)
+
+
+def _count_by_agent(start: StartInstances) -> Counter[AgentId]:
+    return Counter({assignment.agent_id: len(assignment.numbers) for assignment in start.starts})
+
+
+@dataclass(slots=True)
+class PendingPrefetches:
+    """The instances in proposed `PrefetchInstances` commands.
+
+    Invariants:
+        - An instance is in at most one command, and so is the task that it is queued behind.
+
+    Attributes:
+        extended: The tasks behind which instances are being queued.
+        numbers: The numbers of these instances, by job.
+    """
+
+    extended: set[TaskId] = field(default_factory=set)
+    numbers: dict[JobName, set[int]] = field(default_factory=dict)
+
+    def begin(self, command: PrefetchInstances) -> None:
+        self.extended.update(line.behind for line in command.lines)
+        self.numbers.setdefault(command.job, set()).update(command.numbers)
+
+    def end(self, command: PrefetchInstances) -> None:
+        self.extended.difference_update(line.behind for line in command.lines)
+        self.numbers[command.job].difference_update(command.numbers)
+        if not self.numbers[command.job]:
+            del self.numbers[command.job]
+
+
+@dataclass(slots=True)
+class PendingReports:
+    """The status reports to acknowledge once their `UpdateInstanceStatuses` is committed."""
+
+    _report_ids: dict[int, tuple[bytes, ...]] = field(default_factory=dict)
+    _last_correlation_id: int = 0
+
+    def begin(self, report_ids: tuple[bytes, ...]) -> int:
+        """Remember the reports of a proposal, and return its correlation id."""
+        self._last_correlation_id += 1
+        self._report_ids[self._last_correlation_id] = report_ids
+        return self._last_correlation_id
+
+    def end(self, correlation_id: int) -> tuple[bytes, ...]:
+        """Forget a decided proposal, and return its reports, or () if it is unknown."""
+        return self._report_ids.pop(correlation_id, ())

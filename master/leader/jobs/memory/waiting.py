@@ -1,0 +1,100 @@
+"""Records since when jobs wait, what they wait for, and which ones to examine again."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import takewhile
+
+from trimast.master.leader.jobs.memory.batches import take_batch
+from trimast.model.ids import JobName
+
+
+@dataclass(slots=True)
+class WaitingJobs:
+    """The waiting times of queued jobs, and the jobs that wait outside the queue.
+
+    Invariants, which `requeue` restores after each change of a job:
+        - `since_ms` has exactly the queued jobs, in the order in which their waits began.
+        - No job is both queued and `unschedulable`.
+
+    Attributes:
+        since_ms: The wall-clock time at which each queued job was enqueued, last started an
+            instance, or last failed to get a reservation.
+        unschedulable: The jobs that must wait until agents, quotas or they themselves change.
+        blocked_by_services: The jobs that are unschedulable until an instance of a service exits.
+        retry_at_ms: The wall-clock time of each job's next retry.
+        backing_off: The jobs to requeue at the next tick, because time alone may help them.
+    """
+
+    since_ms: dict[JobName, int] = field(default_factory=dict)
+    unschedulable: dict[JobName, None] = field(default_factory=dict)
+    blocked_by_services: dict[JobName, None] = field(default_factory=dict)
+    retry_at_ms: dict[JobName, int] = field(default_factory=dict)
+    backing_off: dict[JobName, None] = field(default_factory=dict)
+    _starving: dict[JobName, None] = field(default_factory=dict)
+    """The jobs that the current pass of `take_starving` has yet to return."""
+
+    def begin_wait(self, name: JobName, wall_ms: int) -> None:
+        """Record that a job is queued. A wait that has begun already continues."""
+        self.since_ms.setdefault(name, wall_ms)
+
+    def end_wait(self, name: JobName) -> None:
+        self.since_ms.pop(name, None)
+
+    def restart_wait(self, name: JobName, wall_ms: int) -> None:
+        del self.since_ms[name]  # An assignment alone would keep the job's position.
+        self.since_ms[name] = wall_ms
+
+    def back_off(self, name: JobName) -> None:
+        """Examine a job again at the next tick, even if no event wakes it."""
+        self.backing_off[name] = None
+
+    def take_due(self, wall_ms: int, backing_off_max: int) -> list[JobName]:
+        """Return the jobs whose retry is due, followed by a batch of those that back off."""
+        due = [name for name, retry_ms in self.retry_at_ms.items() if retry_ms <= wall_ms]
+        return due + take_batch(self.backing_off, backing_off_max)
+
+    def take_starving(self, cutoff_ms: int, limit: int, *, from_start: bool) -> list[JobName]:
+        """Return the next batch of jobs that have waited since `cutoff_ms`, the oldest first."""
+        since_ms = self.since_ms
+        if from_start or not self._starving:
+            starving = takewhile(lambda name: since_ms[name] <= cutoff_ms, since_ms)
+            self._starving = dict.fromkeys(starving)
+        batch = take_batch(self._starving, limit)
+        # A job may have started an instance, or left the queue, since the pass began.
+        return [name for name in batch if name in since_ms and since_ms[name] <= cutoff_ms]
+
+    def forget(self, name: JobName) -> None:
+        """Forget what a finished job was waiting for."""
+        self.blocked_by_services.pop(name, None)
+        self.retry_at_ms.pop(name, None)
+
+
+@dataclass(slots=True)
+class RequeueBacklog:
+    """The jobs to examine in later batches, because one event may affect thousands.
+
+    Invariants:
+        - An entry is only a hint. The job is looked up and judged again when its batch is due.
+
+    Attributes:
+        outdated: The jobs to requeue.
+        doomed: The jobs to cancel, because a dependency has not succeeded.
+        is_cluster_changed: Whether agents or quotas have changed since jobs were last reassessed.
+        reassess_ms: The earliest time of the next reassessment, if there are many jobs.
+    """
+
+    outdated: dict[JobName, None] = field(default_factory=dict)
+    doomed: dict[JobName, None] = field(default_factory=dict)
+    is_cluster_changed: bool = False
+    reassess_ms: int = 0
+
+    def add(self, names: Iterable[JobName]) -> None:
+        self.outdated.update(dict.fromkeys(names))
+
+    def begin_reassessment(self, waiting: WaitingJobs, next_ms: int) -> None:
+        """Mark all waiting jobs as outdated. A change may also make a queued job unschedulable."""
+        self.is_cluster_changed = False
+        self.reassess_ms = next_ms
+        waiting.blocked_by_services.clear()
+        self.outdated |= waiting.unschedulable
+        self.add(waiting.since_ms)
