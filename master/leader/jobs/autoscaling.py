@@ -37,8 +37,10 @@ def scale_services(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     state.reschedule(PeriodicTask.SCALE_SERVICES, now_ms, is_more=is_due)
     if name is None or not is_due:
         return []
-    history = histories[name] = histories.pop(name)
-    history.due_ms, job = now_ms + INTERVAL_MS, state.registry.jobs.records.get(name)
+    history = histories.pop(name)
+    histories[name] = history  # Move the service to the end of the order.
+    history.due_ms = now_ms + INTERVAL_MS
+    job = state.registry.jobs.records.get(name)
     if job is None or job.info.scale is None or job.held or job.cancelled:
         history.summary = ""
         return []
@@ -54,12 +56,18 @@ def _choose_count(
     count = job.info.count
     request = job.info.template.resources.scalar_milli("cpus")
     if history.count != count:
-        history.changed_ms = None if history.count is None else now_ms - INTERVAL_MS
+        if history.count is not None:
+            # The change is dated to the previous examination, which usually proposed it.
+            history.changed_ms = now_ms - INTERVAL_MS
         history.count = count
         history.desired.append((now_ms, count))  # This also holds the count after a failover.
     while history.desired and history.desired[0][0] <= now_ms - STABLE_MS:
         history.desired.popleft()
-    used = [e.cpu_milli for e in samples_of(state, job.info.name) if e.cpu_milli is not None]
+    used = [
+        sample.cpu_milli
+        for sample in samples_of(state, job.info.name)
+        if sample.cpu_milli is not None
+    ]
     if not used:
         history.desired.append((now_ms, count))
         history.summary = "no instance has reported its CPU use yet"
@@ -70,18 +78,24 @@ def _choose_count(
     needed = sum(used) / request / target
     if use >= SATURATED and use / target > 1 + TOLERANCE:
         needed = max(needed, len(used) * SATURATED_FACTOR)
-    is_close = abs(needed / count - 1) <= TOLERANCE or (needed < count > len(used))
-    desired = count if is_close else scale.clamp(math.ceil(round(needed, 3)))
+    is_close = abs(needed / count - 1) <= TOLERANCE
+    lacks_samples_to_shrink = needed < count and len(used) < count
+    if is_close or lacks_samples_to_shrink:
+        desired = count
+    else:
+        # Rounding first keeps a floating-point error from adding an instance.
+        desired = scale.clamp(math.ceil(round(needed, 3)))
     history.desired.append((now_ms, desired))
     history.summary = f"instances use {use:.0%} of their CPUs, and the target is {target:.0%}"
-    since_ms = STABLE_MS if history.changed_ms is None else now_ms - history.changed_ms
     if desired > count:
         is_urgent = use >= SATURATED or needed >= URGENT_RATIO * count
-        if since_ms >= (SETTLE_MS if is_urgent else STABLE_MS):
+        pause_ms = SETTLE_MS if is_urgent else STABLE_MS
+        if history.changed_ms is None or now_ms - history.changed_ms >= pause_ms:
             return desired
         history.summary += f"; {desired} would be needed, but the count has changed recently"
         return count
-    highest = max(each for _, each in history.desired)
+    # Shrinking only to the highest recent need keeps a short lull from removing instances.
+    highest = max(recent for _, recent in history.desired)
     if desired < count <= highest:
         history.summary += f"; {desired} would be enough, if that lasts for five minutes"
     elif needed > count * (1 + TOLERANCE):

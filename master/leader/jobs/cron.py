@@ -11,6 +11,7 @@ from trimast.master.registry.jobs.cron import RunCronJob, is_past
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.access import OPERATOR_RESERVE_DIVISOR, Grant
+from trimast.model.ids import JobName
 from trimast.model.jobs.cron import last_due_ms, next_due_ms
 
 CHECKED_MAX: Final = 5
@@ -26,13 +27,16 @@ def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
     for name in due[:CHECKED_MAX]:
         job = state.registry.jobs.records.get(name)
-        run, next_ms = _check(job, calendar_ms) if job is not None else (None, None)
-        if run is not None:
-            assert job is not None
-            budget = budget_for(state, state.registry.access.grant_of(job.owner))
-            effects.append(propose(state, run, now_ms, budget=budget))
-        wait_ms = CHECKED_EVERY_MS if next_ms is None else next_ms - calendar_ms
-        state.jobs.cron.check_at_ms[name] = now_ms + min(wait_ms, CHECKED_EVERY_MS)
+        next_ms: int | None = None
+        if job is not None:
+            run, next_ms = _check(job, calendar_ms)
+            if run is not None:
+                budget = budget_for(state, state.registry.access.grant_of(job.owner))
+                effects.append(propose(state, run, now_ms, budget=budget))
+        wait_ms = CHECKED_EVERY_MS
+        if next_ms is not None:
+            wait_ms = min(wait_ms, next_ms - calendar_ms)
+        state.jobs.cron.check_at_ms[name] = now_ms + wait_ms
         state.jobs.cron.next_run_ms[name] = next_ms
     return effects
 
@@ -40,7 +44,9 @@ def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def on_cron_run_decided(state: LeaderState, command: RunCronJob, now_ms: int) -> list[LeaderEffect]:
     """Recheck the cron job, even after a refusal, since the log may have been overloaded."""
     job = state.registry.jobs.records.get(command.job)
-    runs = job.schedule.runs if job is not None and job.schedule is not None else ()
+    runs: tuple[JobName, ...] = ()
+    if job is not None and job.schedule is not None:
+        runs = job.schedule.runs
     update_jobs(state, (command.job, *runs), now_ms)
     stop_if_cancelled(state, runs, now_ms)
     return []

@@ -123,34 +123,8 @@ def explain(
         at = format_clock(queue.next_try_ms)
         yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
     else:
-        yield from (f"  {limit}" for limit in queue.limits)
-        yield from (f"  {line}" for line in queue.pools)
-        if (info.is_gang or info.is_service) and not queue.can_grow:
-            yield from (f"  {line}" for line in explain_too_few_agents(info, rooms))
-        if job.is_updating and running:
-            yield "  waiting instances count as down, so the update may pause until they run"
-        if info.is_gang:
-            yield _explain_gang(info, running, rooms)
-        elif retrying:
-            # Nobody knows which of the instances that a lost agent had prefetched have started.
-            yield (
-                f"  {pluralize(retrying, 'instance')} returned to the queue, after running or "
-                "while waiting on an agent"
-            )
-        if queue.reserved:
-            yield (
-                f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}"
-            )
-        able = {room.agent_id for room in rooms if unschedulable_reason(info, room) is None}
-        is_avoiding = bool(able) and able <= queue.avoided
-        if is_avoiding:
-            yield (
-                f"  {_agents(len(able), _HAVE)} room, but earlier attempts ended there; retries "
-                f"wait for another agent until {format_clock(queue.avoided_until_ms)}"
-            )
-        starts_soon = not queue.limits and not is_avoiding
-        yield from _explain_agents(
-            info, rooms, holder_of, starts_soon=starts_soon, can_grow=queue.can_grow
+        yield from _explain_obstacles(
+            job, rooms, queue, holder_of, running=running, retrying=retrying
         )
     if queue.jobs_ahead and waiting and job.ended_at_ms is None:
         yield (
@@ -159,11 +133,53 @@ def explain(
         )
 
 
+def _explain_obstacles(
+    job: JobRecord,
+    rooms: list[Room],
+    queue: Queue,
+    holder_of: HolderOf,
+    *,
+    running: int,
+    retrying: int,
+) -> Iterator[str]:
+    """Yield the lines for a job that is ready to start instances, and needs only room."""
+    info = job.info
+    yield from (f"  {limit}" for limit in queue.limits)
+    yield from (f"  {line}" for line in queue.pools)
+    if (info.is_gang or info.is_service) and not queue.can_grow:
+        yield from (f"  {line}" for line in explain_too_few_agents(info, rooms))
+    if job.is_updating and running:
+        yield "  waiting instances count as down, so the update may pause until they run"
+    if info.is_gang:
+        yield _explain_gang(info, running, rooms)
+    elif retrying:
+        # Nobody knows which of the instances that a lost agent had prefetched have started.
+        yield (
+            f"  {pluralize(retrying, 'instance')} returned to the queue, after running or "
+            "while waiting on an agent"
+        )
+    if queue.reserved:
+        yield (f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}")
+    able = {room.agent_id for room in rooms if unschedulable_reason(info, room) is None}
+    is_avoiding = bool(able) and able <= queue.avoided
+    if is_avoiding:
+        yield (
+            f"  {_agents(len(able), _HAVE)} room, but earlier attempts ended there; retries "
+            f"wait for another agent until {format_clock(queue.avoided_until_ms)}"
+        )
+    starts_soon = not queue.limits and not is_avoiding
+    yield from _explain_agents(
+        info, rooms, holder_of, starts_soon=starts_soon, can_grow=queue.can_grow
+    )
+
+
 def explain_unschedulable(job: JobInfo, rooms: list[Room]) -> list[str]:
     """Explain why no agent can ever run the job. Return [] if one can or there are none."""
-    if not _are_permanent(_group_by_reason(job, rooms)):
-        return list(explain_too_few_agents(job, rooms)) if job.is_gang else []
-    return [line.strip() for line in _explain_agents(job, rooms)]
+    if _are_permanent(_group_by_reason(job, rooms)):
+        return [line.strip() for line in _explain_agents(job, rooms)]
+    if job.is_gang:
+        return list(explain_too_few_agents(job, rooms))
+    return []
 
 
 def explain_too_few_agents(job: JobInfo, rooms: list[Room]) -> Iterator[str]:
@@ -171,9 +187,10 @@ def explain_too_few_agents(job: JobInfo, rooms: list[Room]) -> Iterator[str]:
     able = [room for room in rooms if not _are_permanent([unschedulable_reason(job, room)])]
     most = sum(count_fitting(job, room.total, job.max_per_agent or job.count) for room in able)
     if able and most < job.count:
+        blocked = "it" if job.is_gang else "the others"
         yield (
             f"the agents can run only {most} of its {job.count} instances at a time, so "
-            f"{'it' if job.is_gang else 'the others'} cannot start unless more are added"
+            f"{blocked} cannot start unless more are added"
         )
 
 
@@ -193,7 +210,9 @@ def _are_permanent(reasons: Iterable[UnschedulableReason | None]) -> bool:
 
 
 def format_clock(wall_ms: int) -> str:
-    return f"{datetime.fromtimestamp(-(-wall_ms // 1000), UTC):%H:%M:%S} UTC"
+    """Return the time of day, rounded up to a second."""
+    seconds = (wall_ms + 999) // 1000
+    return f"{datetime.fromtimestamp(seconds, UTC):%H:%M:%S} UTC"
 
 
 def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
@@ -287,17 +306,23 @@ _TEXTS = {
 
 def pluralize(number: int, noun: str) -> str:
     """Return the number with its noun, such as "1 agent" or "2 agents"."""
-    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+    if number == 1:
+        return f"{number} {noun}"
+    return f"{number} {noun}s"
 
 
 def _agents(number: int, verb: tuple[str, str]) -> str:
     """Return the number of agents, followed by the singular or plural form of the verb."""
     singular, plural = verb
-    return f"{pluralize(number, 'agent')} {singular if number == 1 else plural}"
+    form = singular if number == 1 else plural
+    return f"{pluralize(number, 'agent')} {form}"
 
 
 def _listed(names: Sequence[str]) -> str:
-    return ", ".join(names[:NAMED_MAX]) + (", …" if len(names) > NAMED_MAX else "")
+    text = ", ".join(names[:NAMED_MAX])
+    if len(names) > NAMED_MAX:
+        text += ", …"
+    return text
 
 
 def _detail(job: JobInfo, reason: UnschedulableReason, room: Room, holder_of: HolderOf) -> str:
@@ -306,18 +331,21 @@ def _detail(job: JobInfo, reason: UnschedulableReason, room: Room, holder_of: Ho
         short = (name for name, milli in needed if room.free.scalar_milli(name) < milli)
         holder = holder_of(room.agent_id, next(short, ""))
         missing = _missing(job, room.free, "free")
-        return (
-            f"{room.agent_id} ({missing}; {holder})" if holder else f"{room.agent_id} ({missing})"
-        )
+        if holder:
+            return f"{room.agent_id} ({missing}; {holder})"
+        return f"{room.agent_id} ({missing})"
     if reason is UnschedulableReason.TOO_SMALL:
-        owners = {
-            f"{each.role} by {each.principal}" if each.principal else each.role
-            for each in kinds_in(room.total)
-            if each.role
-        }
-        rest = f"; the rest is reserved for {_listed(sorted(owners))}" if owners else ""
+        owners: set[str] = set()
+        for kind in kinds_in(room.total):
+            if kind.role and kind.principal:
+                owners.add(f"{kind.role} by {kind.principal}")
+            elif kind.role:
+                owners.add(kind.role)
+        rest = ""
+        if owners:
+            rest += f"; the rest is reserved for {_listed(sorted(owners))}"
         if room.agent.broken_gpus:
-            rest += f"; broken GPUs: {_listed([each.gpu for each in room.agent.broken_gpus])}"
+            rest += f"; broken GPUs: {_listed([broken.gpu for broken in room.agent.broken_gpus])}"
         return f"{room.agent_id} ({_missing(job, room.total, 'total')}{rest})"
     return room.agent_id
 
@@ -329,8 +357,9 @@ def _missing(job: JobInfo, found: Resources, which: str) -> str:
     short = [f"{name}:{milli_text(has)}" for name, has, milli in amounts if has < milli]
     static = {name: spans for name, spans in job.template.resources.ranges if name == PORTS}
     if not found.covers(Resources.of(ranges=static)):
-        remedy = "; add it to the agent's --ports" if which == "total" else ""
-        return f"a static port is not {'among its ports' if remedy else which}{remedy}"
+        if which == "total":
+            return "a static port is not among its ports; add it to the agent's --ports"
+        return f"a static port is not {which}"
     if number_of_ports(found) < job.ports:
         short.append(f"{PORTS}:{number_of_ports(found)}")
     return f"{', '.join(short) or 'ranges or sets'} {which}"

@@ -124,7 +124,8 @@ class Room:
         """Add free resources. Reservations of other jobs are served first."""
         if self.owed is not NOTHING:
             paid = resources.common(self.owed)
-            self.owed, self.withheld = self.owed - paid, self.withheld + paid
+            self.owed -= paid
+            self.withheld += paid
             resources -= paid
         self.free += resources
 
@@ -160,7 +161,7 @@ class Snapshot:
         state = self.state
         link = state.agents.active_link(agent_id)
         free = usable_free(state, agent_id)
-        room = self.rooms[agent_id] = Room(
+        room = Room(
             state.registry.agents[agent_id],
             usable_total(state, agent_id),
             free,
@@ -172,15 +173,18 @@ class Snapshot:
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
         )
+        self.rooms[agent_id] = room
         if agent_id in state.jobs.reservations.by_agent:
-            room.free, room.owed = NOTHING, state.jobs.reservations.on(agent_id, self.job)
+            room.free = NOTHING
+            room.owed = state.jobs.reservations.on(agent_id, self.job)
             room.add_free(free)
         return room
 
     def copy(self, agent_id: AgentId) -> "Snapshot":
         """Return a snapshot in which the tasks of one agent can be released on trial."""
         other = copy.copy(self)
-        other.released, other.rooms = dict(self.released), dict(self.rooms)
+        other.released = dict(self.released)
+        other.rooms = dict(self.rooms)
         if agent_id in self.rooms:
             other.rooms[agent_id] = copy.copy(self.rooms[agent_id])
         return other
@@ -191,12 +195,15 @@ class Snapshot:
     def release(self, task: TaskRecord) -> None:
         """Assume that a task which holds resources has terminated."""
         is_own = task.framework_id == JOBS and task.instance_id.job == self.job.name
-        self.stopped += is_own
+        if is_own:
+            self.stopped += 1
+        # The tasks of a lost agent no longer count against quotas.
         if self.state.ledger.accounts[task.agent_id].lost is None:
             self.release_quota(task.participant, task.info.resources)
         if (room := self.rooms.get(task.agent_id)) is not None:
             room.add_free(task.info.resources)
-            room.running -= is_own
+            if is_own:
+                room.running -= 1
 
     def rescind(self, offer: Offer) -> None:
         """Assume that an offer is rescinded."""
@@ -222,8 +229,10 @@ def assess(snapshot: Snapshot, wanted: int) -> Verdict:
         if fitting >= allowed:
             break
         fitting += count_placeable(job, room, allowed - fitting)
-    if fitting >= (wanted if job.is_gang else 1):
+    least = wanted if job.is_gang else 1
+    if fitting >= least:
         return Verdict(fitting)
+    # A lasting obstacle comes first, because removing any other would not help.
     return Verdict(0, find_lasting_obstacle(snapshot) or obstacle or Obstacle.BUSY)
 
 
@@ -249,10 +258,15 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
         if snapshot.may_grow:
             return Verdict(count)
         unguaranteed = times_within(needed, order.unguaranteed(jobs_of(job.role)), count)
-    own = state.jobs.reservations.by_job.get(job.name)
-    kept = own.instances if own is not None and own.purpose is Purpose.REPLACEMENT else 0
-    count = min(count, max(unguaranteed, kept))
-    return Verdict(count) if count >= least else Verdict(0, Obstacle.GUARANTEES)
+    reservation = state.jobs.reservations.by_job.get(job.name)
+    replacements = 0
+    if reservation is not None and reservation.purpose is Purpose.REPLACEMENT:
+        # These were stopped on the promise of a restart, which no guarantee of others may break.
+        replacements = reservation.instances
+    count = min(count, max(unguaranteed, replacements))
+    if count < least:
+        return Verdict(0, Obstacle.GUARANTEES)
+    return Verdict(count)
 
 
 def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
@@ -265,25 +279,29 @@ def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     if times_within(job.template.resources, limits, least) < least:
         return Obstacle.QUOTA_TOO_SMALL
     eligible = _eligible_agents(state, job)
-    if sum(min(each, most) * len(agent_ids) for each, agent_ids in eligible) < least:
+    if sum(min(per_agent, most) * len(agent_ids) for per_agent, agent_ids in eligible) < least:
         return Obstacle.NO_AGENT
+    # Running instances are no obstacle if they stop first, as those of a gang always do.
     if job.max_per_agent is None or job.is_gang or snapshot.stopped:
         return None
-    is_below = (snapshot.running_on(each) < most for each in eligible_agents(state, job))
-    return None if any(is_below) else Obstacle.MAX_PER_AGENT
+    is_below = (snapshot.running_on(agent_id) < most for agent_id in eligible_agents(state, job))
+    if any(is_below):
+        return None
+    return Obstacle.MAX_PER_AGENT
 
 
 def count_possible(state: LeaderState, job: JobInfo, without: Container[AgentId]) -> int:
     """Return how many instances the ready agents, except for some, could run if they were idle."""
-    return sum(
-        min(each, job.max_per_agent or each) * sum(name not in without for name in agent_ids)
-        for each, agent_ids in _eligible_agents(state, job)
-    )
+    possible = 0
+    for per_agent, agent_ids in _eligible_agents(state, job):
+        remaining = sum(1 for agent_id in agent_ids if agent_id not in without)
+        possible += min(per_agent, job.max_per_agent or per_agent) * remaining
+    return possible
 
 
 def eligible_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
     """Yield the ready agents that could run an instance if they were idle."""
-    return (each for _, agent_ids in _eligible_agents(state, job) for each in agent_ids)
+    return (agent_id for _, agent_ids in _eligible_agents(state, job) for agent_id in agent_ids)
 
 
 def candidate_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
@@ -308,13 +326,15 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
     update_agent_index(state)
     index = state.jobs.agents
     volumes = tuple(host_volumes_of(job.template))
+    # The key must have everything that the loop below reads from the job.
     key = job.template.resources, job.ports, job.constraints, needs_bridge(job), volumes
     found = index.eligible.get(key)
     unseen: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = {}
     if found is None:
         if len(index.eligible) >= _ELIGIBLE_CACHED_MAX:
             index.clear_eligible()
-        found = index.eligible[key] = EligibleAgents(len(index.added))
+        found = EligibleAgents(len(index.added))
+        index.eligible[key] = found
         unseen = index.groups
     for agent_id, capacity in index.added[found.seen :]:
         unseen.setdefault(capacity, {})[agent_id] = index.groups[capacity][agent_id]
@@ -322,9 +342,9 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
     index.scanned += len(unseen)
     for capacity, agents in unseen.items():
         if _validate_capacity(job, capacity) is None:
-            each = count_fitting(job, capacity.total, _UNLIMITED)
+            per_agent = count_fitting(job, capacity.total, _UNLIMITED)
             index.scanned += len(agents)
-            _, agent_ids = found.groups.setdefault(capacity, (each, []))
+            _, agent_ids = found.groups.setdefault(capacity, (per_agent, []))
             agent_ids += (name for name in agents if job.accepts(agents[name]))
     return list(found.groups.values())
 
@@ -332,6 +352,7 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
 def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None:
     """Return the reason why the agent cannot run another instance, or None if it can."""
     agent = room.agent
+    # Permanent reasons come first, so that a passing one never suggests that waiting helps.
     if not job.accepts(agent.info.attributes):
         return UnschedulableReason.CONSTRAINT
     if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
@@ -351,7 +372,9 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None
     if is_enough(job, room.free):
         return None
     is_reserved = room.withheld is not NOTHING and is_enough(job, room.free + room.withheld)
-    return UnschedulableReason.RESERVED if is_reserved else UnschedulableReason.BUSY
+    if is_reserved:
+        return UnschedulableReason.RESERVED
+    return UnschedulableReason.BUSY
 
 
 def count_placeable(job: JobInfo, room: Room, limit: int) -> int:
@@ -370,7 +393,9 @@ def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason 
         roots = (f"{root.rstrip('/')}/" for root in capacity.volume_roots)
         if not f"{volume.host_path}/".startswith(tuple(roots)):
             return UnschedulableReason.NO_VOLUME
-    return None if is_enough(job, capacity.total) else UnschedulableReason.TOO_SMALL
+    if not is_enough(job, capacity.total):
+        return UnschedulableReason.TOO_SMALL
+    return None
 
 
 def needs_bridge(job: JobInfo) -> bool:

@@ -24,21 +24,26 @@ OFFERS_MAX: Final = 200
 
 def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Rescind unused offers that a waiting job can use, examining the newest jobs first."""
-    jobs = state.jobs
-    offers = unanswered_offers(state, now_ms, PATIENCE_MS, OFFERS_MAX) if jobs.queue else []
+    scheduler = state.jobs
+    offers: list[Offer] = []
+    if scheduler.queue:
+        offers = unanswered_offers(state, now_ms, PATIENCE_MS, OFFERS_MAX)
     if not offers:
-        jobs.uncompared.clear()
-    elif not jobs.uncompared:
-        jobs.uncompared = list(jobs.waiting.since_ms)
+        scheduler.uncompared.clear()
+    elif not scheduler.uncompared:
+        scheduler.uncompared = list(scheduler.waiting.since_ms)
     effects: list[LeaderEffect] = []
     checks = 0
-    while checks < CHECKS_MAX and jobs.uncompared and not effects:
-        job = state.registry.jobs.records.get(jobs.uncompared.pop())
+    # The first success ends the loop, because some of `offers` are then no longer open.
+    while checks < CHECKS_MAX and scheduler.uncompared and not effects:
+        job = state.registry.jobs.records.get(scheduler.uncompared.pop())
         checks += CHECKS_PER_JOB
-        if job is not None and job.info.name in jobs.queue:
+        if job is not None and job.info.name in scheduler.queue:
             checks += len(offers)
             effects = _start_on_offers(state, job, offers, now_ms)
-    wait_ms = RECLAIM_OFFERS_AFTER_MS if jobs.uncompared or effects else state.settings.tick_ms
+    wait_ms = state.settings.tick_ms
+    if scheduler.uncompared or effects:
+        wait_ms = RECLAIM_OFFERS_AFTER_MS
     state.schedule_by(PeriodicTask.RECLAIM_OFFERS, now_ms + wait_ms, now_ms)
     return effects
 
@@ -47,19 +52,27 @@ def _start_on_offers(
     state: LeaderState, job: JobRecord, offers: list[Offer], now_ms: int
 ) -> list[LeaderEffect]:
     info = job.info
-    free = candidate_agents(state, info) if info.is_gang else ()
-    snapshot = Snapshot(state, info, dict.fromkeys((*(each.agent_id for each in offers), *free)))
+    agent_ids = [offer.agent_id for offer in offers]
+    if info.is_gang:
+        agent_ids += candidate_agents(state, info)  # It may need offered and free room together.
+    snapshot = Snapshot(state, info, dict.fromkeys(agent_ids))
     for offer in offers:
         snapshot.rescind(offer)
     wanted = len(state.jobs.startable(job, STARTED_MAX, state.wall_ms(now_ms)))
-    count = assess(snapshot, wanted).instances if wanted else 0
-    agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count) if count else {}
+    if not wanted:
+        return []
+    count = assess(snapshot, wanted).instances
+    if not count:
+        return []
+    # A trial placement shows which offers are needed. It must not advance the real port picker.
+    agents = Placer(info, snapshot.rooms.values(), PortPicker()).place(count)
     taken = [offer for offer in offers if offer.agent_id in agents]
     if not taken:
         return []
     effects = rescind_unanswered(state, taken, now_ms)
+    # Index the freed resources and take them at once, before an allocation offers them again.
     wake_for_changes(state, now_ms)
     start = try_to_start(Snapshot(state, info), job, count, now_ms)
-    return (
-        [*effects, propose(state, start, now_ms)] if isinstance(start, StartInstances) else effects
-    )
+    if isinstance(start, StartInstances):
+        effects.append(propose(state, start, now_ms))
+    return effects

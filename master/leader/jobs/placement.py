@@ -5,9 +5,9 @@ from heapq import heapify, heappop, heappush
 from typing import Final
 
 from trimast.master.leader.jobs.feasibility import Room, count_placeable, unschedulable_reason
-from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import StopReason
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo, has_writable_volume
@@ -52,12 +52,14 @@ class Placer:
 
     def place_on(self, agent_id: AgentId) -> bool:
         """Place one instance on this agent, and return False if it has no room."""
-        found = next((each for each in self._fitting if each[1].agent_id == agent_id), None)
-        if found is not None:
-            self._fitting.remove(found)
-            heapify(self._fitting)
-            self._take(found[1], 1)
-        return found is not None
+        for entry in self._fitting:
+            _, room = entry
+            if room.agent_id == agent_id:
+                self._fitting.remove(entry)
+                heapify(self._fitting)
+                self._take(room, 1)
+                return True
+        return False
 
     def place_again(self, avoid: Sequence[AgentId], *, may_return: bool) -> AgentId | None:
         """Choose an agent for an instance that has left the agents in `avoid`, oldest first.
@@ -68,16 +70,18 @@ class Placer:
         avoided: list[tuple[Score, Room]] = []
         while self._fitting and self._fitting[0][1].agent_id in avoid:
             avoided.append(heappop(self._fitting))
-        avoided.sort(key=lambda each: avoid.index(each[1].agent_id), reverse=True)
-        best = heappop(self._fitting) if self._fitting else None
-        if best is None and may_return and avoided:
-            best = avoided.pop()
-        for other in avoided:
-            heappush(self._fitting, other)
+        avoided.sort(key=lambda entry: avoid.index(entry[1].agent_id), reverse=True)
+        best: Room | None = None
+        if self._fitting:
+            _, best = heappop(self._fitting)
+        elif may_return and avoided:
+            _, best = avoided.pop()
+        for entry in avoided:
+            heappush(self._fitting, entry)  # Other instances need not avoid these agents.
         if best is None:
             return None
-        self._take(best[1], 1)
-        return best[1].agent_id
+        self._take(best, 1)
+        return best.agent_id
 
     def _take(self, room: Room, count: int) -> None:
         room.free -= self._job.template.resources.times(count)
@@ -90,21 +94,22 @@ class Placer:
             heappush(self._fitting, (score(self._job.strategy, room), room))
 
 
-def find_home(state: LeaderState, job: JobInfo, number: int) -> AgentId | None:
+def find_home(registry: RegistryState, job: JobInfo, number: int) -> AgentId | None:
     """Return the agent with the data of an instance that has a writable volume, or None.
 
     The instance returns there if there is room, unless a user has moved it.
     """
     if not has_writable_volume(job.template):
         return None
-    registry = state.registry
     instance = registry.jobs.instance(job.name, number)
     latest = registry.jobs.attempts.latest(job.name, number)
     if instance is not None and instance.is_running:
-        is_moved = instance.stopping is StopReason.MOVED
-        return None if is_moved else registry.task_of_instance(job.name, number).agent_id
-    is_known = latest is not None and latest.agent_id in registry.agents
-    return latest.agent_id if latest and is_known and latest.reason not in _LEFT else None
+        if instance.stopping is StopReason.MOVED:
+            return None
+        return registry.task_of_instance(job.name, number).agent_id
+    if latest is None or latest.agent_id not in registry.agents or latest.reason in _LEFT:
+        return None
+    return latest.agent_id
 
 
 _LEFT: Final = (EndReason.MOVED, EndReason.NEVER_STARTED)
@@ -115,6 +120,7 @@ _WHOLE: Final = 1 << 20
 
 
 def score(placement: Strategy, room: Room) -> Score:
+    """Return the rank of an agent for the next instance. The lowest is the best."""
     free = scarcest_free(room.total, room.free)
     match placement:
         case Strategy.PACK:
@@ -129,12 +135,11 @@ def missing_share(job: JobInfo, room: Room) -> int:
     """Return the largest resource shortfall for one instance, as a fraction of the total."""
     free = dict(room.free.scalars)
     total = dict(room.total.scalars)
-    missing = ((milli - free.get(name, 0), total.get(name, 1)) for name, milli in _wanted(job))
-    return max((_WHOLE * lacks // whole for lacks, whole in missing), default=0)
-
-
-def _wanted(job: JobInfo) -> tuple[tuple[str, int], ...]:
-    return job.template.resources.scalars
+    shortfalls = (
+        _WHOLE * (milli - free.get(name, 0)) // total.get(name, 1)
+        for name, milli in job.template.resources.scalars
+    )
+    return max(shortfalls, default=0)
 
 
 def scarcest_free(total: Resources, free: Resources) -> int:

@@ -10,6 +10,7 @@ from copy import copy
 from itertools import islice
 from typing import Final
 
+from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs.feasibility import (
     Obstacle,
@@ -22,7 +23,7 @@ from trimast.master.leader.jobs.feasibility import (
     jobs_of,
 )
 from trimast.master.leader.jobs.memory.batches import take_batch
-from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
+from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation, Reservations
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
@@ -33,6 +34,7 @@ from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import NOTHING, Resources
 
 PREEMPT_AFTER_MS: Final = 60_000
+"""The delay before a job preempts lower priorities in its own role."""
 OWED_AFTER_MS: Final = 5_000
 """The delay before preemption for a role that is below its guarantee."""
 PRIORITY_DISTANCE: Final = 10
@@ -65,8 +67,10 @@ def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
     scheduler = state.jobs
     jobs = state.registry.jobs
     order = state.allocator.order
+    if not scheduler.queue:
+        return
     lowest: dict[str, int] = {}
-    for job in filter(None, map(jobs.records.get, jobs.running if scheduler.queue else ())):
+    for job in filter(None, map(jobs.records.get, jobs.running)):
         lowest[job.info.role] = min(job.info.priority, lowest.get(job.info.role, job.info.priority))
     since_ms = state.wall_ms(now_ms) - OWED_AFTER_MS
     for role in scheduler.queue.roles:
@@ -75,7 +79,7 @@ def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
         for job in filter(None, map(jobs.records.get, names)):
             priority = job.info.priority
             if not is_short and priority - lowest.get(role, priority) < PRIORITY_DISTANCE:
-                break
+                break  # The queue is ordered by priority, so later jobs have no victims either.
             if scheduler.waiting.since_ms[job.info.name] <= since_ms:
                 yield job.info.name
 
@@ -84,24 +88,34 @@ def _preempt_for(state: LeaderState, job: JobRecord, now_ms: int) -> list[Leader
     info = job.info
     scheduler = state.jobs
     wall_ms = state.wall_ms(now_ms)
-    own = scheduler.reservations.by_job.get(info.name)
-    if own is not None and own.purpose is not Purpose.STARVATION:
-        return []
+    current = scheduler.reservations.by_job.get(info.name)
+    if current is not None and current.purpose is not Purpose.STARVATION:
+        return []  # Instances were stopped for the job already. It must use that room first.
     waiting = len(scheduler.startable(job, PREEMPTED_FOR_MAX, wall_ms))
     state.update_shares()
-    owed = state.allocator.order.times_owed(info.role, info.template.resources, waiting)
-    owed -= _number_promised(state, info, waiting)
+    order = state.allocator.order
+    owed = order.times_owed(info.role, info.template.resources, waiting)
+    owed -= _number_promised(order, scheduler.reservations, info, waiting)
     has_waited = wall_ms - scheduler.waiting.since_ms[info.name] >= PREEMPT_AFTER_MS
     wanted = waiting if has_waited else owed
-    if wanted < (waiting if info.is_gang else 1) or not waiting:
+    least = waiting if info.is_gang else 1
+    if not waiting or wanted < least:
         return []
     plan = _Plan(Snapshot(state, info), owed, has_waited=has_waited)
     plan.make_room(wanted)
+    # Nothing is stopped unless the job can then start. Room for part of a gang is useless.
     if not plan.victims or not assess(plan.snapshot, wanted).instances:
         return []
-    each = info.template.resources.amounts
+    # Victims exit one by one. Without a reservation, others would take the room piecemeal.
     count = plan.agents.total()
-    reservation = Reservation(Purpose.PREEMPTION, info.role, each, count, plan.agents, now_ms)
+    reservation = Reservation(
+        purpose=Purpose.PREEMPTION,
+        role=info.role,
+        per_instance=info.template.resources.amounts,
+        instances=count,
+        agents=plan.agents,
+        made_ms=now_ms,
+    )
     scheduler.reservations.put(info.name, reservation)
     if count == PREEMPTED_FOR_MAX:
         scheduler.preemption.unfinished.add(info.name)
@@ -114,17 +128,15 @@ def _preempt_for(state: LeaderState, job: JobRecord, now_ms: int) -> list[Leader
     ]
 
 
-def _number_promised(state: LeaderState, job: JobInfo, limit: int) -> int:
+def _number_promised(order: RoleTree, reservations: Reservations, job: JobInfo, limit: int) -> int:
     """Return how much of the unmet guarantee, in instances, other preemptions already cover."""
-    found = state.jobs.reservations.by_job.values()
     amounts = [
-        e.per_instance.times(e.instances)
-        for e in found
-        if e.purpose is Purpose.PREEMPTION and e.role == job.role
+        reservation.per_instance.times(reservation.instances)
+        for reservation in reservations.with_purpose(Purpose.PREEMPTION).values()
+        if reservation.role == job.role
     ]
     if not amounts:
         return 0
-    order = state.allocator.order
     needed = job.template.resources
     with order.assuming(used={jobs_of(job.role): sum(amounts, NOTHING)}):
         left = order.times_owed(job.role, needed, limit)
@@ -152,12 +164,18 @@ class _Plan:
         self._taken: dict[str, Resources] = {}
         self._candidates: dict[AgentId, list[TaskRecord]] = {}
         self._own_role: list[TaskRecord] = []
-        self._gone: set[int] = set()
+        self._victim_ids: set[int] = set()
 
     def make_room(self, wanted: int) -> None:
         self._collect_candidates()
-        priorities = sorted({self._rank(t)[0] for each in self._candidates.values() for t in each})
-        for priority in (None, *priorities) if priorities else ():
+        priorities = {
+            self._priority_of(task) for tasks in self._candidates.values() for task in tasks
+        }
+        if not priorities:
+            return
+        # The pass with None uses the room that needs no victims. After that, each priority is
+        # tried on all agents before a higher one is touched.
+        for priority in (None, *sorted(priorities)):
             for agent_id in self._agents_by_victim():
                 while self.agents.total() < wanted and self._add_instance(agent_id, priority):
                     pass
@@ -172,14 +190,17 @@ class _Plan:
                 search.cut_short(len(self._candidates))
                 break
             self.snapshot.add(agent_id)
-            tasks = [t for t in state.registry.tasks_of_agent(agent_id) if t.holds_resources]
+            tasks = [
+                task for task in state.registry.tasks_of_agent(agent_id) if task.holds_resources
+            ]
             examined += 1 + len(tasks)
             for task in tasks:
+                # A task that is being killed frees its resources anyway.
                 if task.kill is not None:
                     self.snapshot.release(task)
             self._candidates[agent_id] = sorted(filter(self._may_stop, tasks), key=self._rank)
         found = (task for tasks in self._candidates.values() for task in tasks)
-        self._own_role = sorted((each for each in found if each.role == job.role), key=self._rank)
+        self._own_role = sorted((task for task in found if task.role == job.role), key=self._rank)
 
     def _may_stop(self, task: TaskRecord) -> bool:
         registry = self.snapshot.state.registry
@@ -189,18 +210,28 @@ class _Plan:
         if registry.jobs.is_outgoing(task.instance_id):
             return False  # It ends with its surge.
         other = registry.jobs.records.get(task.instance_id.job)
-        if other is None or task.role != job.role:
-            return other is not None and self._owed > 0
+        if other is None:
+            return False
+        if task.role != job.role:
+            return self._owed > 0  # Priorities give no right to the resources of another role.
         return self._has_waited and other.info.priority <= job.priority - PRIORITY_DISTANCE
 
+    def _priority_of(self, task: TaskRecord) -> int:
+        return self.snapshot.state.registry.jobs.records[task.instance_id.job].info.priority
+
     def _rank(self, task: TaskRecord) -> tuple[int, bool, int, str]:
+        """Order victims. An `at_most_once` instance cannot run again, and a new one loses least."""
         other = self.snapshot.state.registry.jobs.records[task.instance_id.job].info
         return other.priority, other.is_at_most_once, -task.fence, task.info.task_id
 
     def _agents_by_victim(self) -> list[AgentId]:
+        """Return the agents without candidates, then the others by their cheapest victim."""
+
         def key(agent_id: AgentId) -> tuple[object, ...]:
             tasks = self._candidates[agent_id]
-            return (1, self._rank(tasks[0])) if tasks else (0, agent_id)
+            if not tasks:
+                return 0, agent_id
+            return 1, self._rank(tasks[0])
 
         return sorted(self._candidates, key=key)
 
@@ -221,15 +252,19 @@ class _Plan:
         if count_placeable(job, trial, count) < count:
             return False
         chosen = self._without_needless(snapshot.rooms[agent_id], chosen, count)
-        more = (t for t in self._choose(self._own_role, priority, taken) if t not in chosen)
+        # The quota may still be in the way. Victims of the same role free it on any agent.
+        same_role = self._choose(self._own_role, priority, taken)
+        extra_victims = (task for task in same_role if task not in chosen)
         while (obstacle := self._find_quota_obstacle(chosen)) is not None:
-            task_or_none = None if obstacle is Obstacle.MAX_PARALLEL else next(more, None)
-            if task_or_none is None:
+            if obstacle is Obstacle.MAX_PARALLEL:
+                return False  # Stopping other jobs cannot help.
+            victim = next(extra_victims, None)
+            if victim is None:
                 return False
-            chosen.append(task_or_none)
+            chosen.append(victim)
         for task in chosen:
             snapshot.release(task)
-            self._gone.add(id(task))
+            self._victim_ids.add(id(task))
             self._taken[task.role] = (
                 self._taken.get(task.role, NOTHING) + task.info.resources.amounts
             )
@@ -244,19 +279,20 @@ class _Plan:
         order = self.snapshot.state.allocator.order
         role = self.snapshot.job.role
         for task in tasks:
-            if priority is None or self._rank(task)[0] > priority:
+            if priority is None or self._priority_of(task) > priority:
                 return
-            if id(task) in self._gone:
+            if id(task) in self._victim_ids:
                 continue
-            less = taken.get(task.role, NOTHING) + task.info.resources.amounts
+            role_loss = taken.get(task.role, NOTHING) + task.info.resources.amounts
             is_owed = self.agents.total() < self._owed
-            if task.role == role or (is_owed and order.can_spare(task.role, less, role)):
+            if task.role == role or (is_owed and order.can_spare(task.role, role_loss, role)):
                 yield task
 
     def _without_needless(
         self, room: Room, tasks: list[TaskRecord], count: int
     ) -> list[TaskRecord]:
         """Spare the tasks without which there is room anyway, the most important ones first."""
+        # The last task is needed, since it was chosen only because the others were not enough.
         for spared in tasks[-2::-1]:
             trial = copy(room)
             others = [task for task in tasks if task is not spared]
@@ -274,4 +310,6 @@ class _Plan:
         for task in stopped:
             trial.release_quota(task.participant, task.info.resources)
         verdict = assess_limits(trial, count)
-        return None if verdict.instances == count else verdict.obstacle or Obstacle.QUOTA
+        if verdict.instances == count:
+            return None
+        return verdict.obstacle or Obstacle.QUOTA

@@ -31,6 +31,7 @@ from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
 from trimast.model.refusal import Refused
 
 WAIT_MAX_MS: Final = 2_000
+"""A prefetched task that has not started after this time is revoked."""
 RIVALS_MAX: Final = 20
 """A role with more waiting jobs than this is assumed to have one that fits."""
 REVOKED_MAX: Final = 500
@@ -107,13 +108,15 @@ def _plan_prefetch(
     missing = _missing(state, job, running, length, now_ms)
     numbers = state.jobs.next_numbers(job, sum(missing.values()), state.wall_ms(now_ms))
     queues: dict[TaskId, list[int]] = {}
+    # Deal the instances out in turn, so that the queues stay even if there are too few.
     while numbers:
-        for behind in [each for each, count in missing.items() if count][: len(numbers)]:
+        unfilled = [behind for behind, count in missing.items() if count]
+        for behind in unfilled[: len(numbers)]:
             queues.setdefault(behind, []).append(numbers.pop(0))
             missing[behind] -= 1
     if not queues:
         return None
-    placed = tuple(PrefetchQueue(behind, tuple(each)) for behind, each in queues.items())
+    placed = tuple(PrefetchQueue(behind, tuple(queued)) for behind, queued in queues.items())
     command = PrefetchInstances(
         name, placed, job.info.role, limits_on(state.registry, job.info.role)
     )
@@ -129,18 +132,18 @@ def _missing(
     is_next: dict[AgentId, bool] = {}
     for task in running:
         last = task.info.task_id
-        number = 0
+        queued = 0
         while last in state.registry.next_of:
             last = state.registry.next_of[last]
-            number = number + 1
+            queued += 1
         # Refill several at a time, to save messages.
-        if number > length // 2 or number == length or last in state.jobs.prefetches.extended:
+        if queued > length // 2 or queued == length or last in state.jobs.prefetches.extended:
             continue
         agent_id = task.agent_id
         if agent_id not in is_next:
             is_next[agent_id] = _is_next(state, job, task, now_ms)
         if is_next[agent_id]:
-            missing[last] = length - number
+            missing[last] = length - queued
     return missing
 
 
@@ -148,22 +151,32 @@ def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) 
     """Return whether the job would get the resources of its running task back if that exited."""
     info = job.info
     agent_id = task.agent_id
+    # One failure is enough: a broken agent would fail a whole queue before any backoff.
     if agent_id in state.jobs.failing.streaks.get(info.name, {}):
         return False
-    if not _could_follow(state, info, task) or not state.jobs.queue.is_next(
-        info, job.owner, job.index
-    ):
+    if not _could_follow(state, info, task):
+        return False
+    if not state.jobs.queue.is_next(info, job.owner, job.index):
         return False
 
     def has_fitting_job(role: str) -> bool:
         names = list(islice(state.jobs.queue.of(role), RIVALS_MAX + 1))
+        if len(names) > RIVALS_MAX:
+            return True
         rivals = filter(None, map(state.registry.jobs.records.get, names))
-        return len(names) > RIVALS_MAX or any(_could_follow(state, e.info, task) for e in rivals)
+        return any(_could_follow(state, rival.info, task) for rival in rivals)
 
     state.update_shares()
-    offered = {holder_of(each): each.resources.amounts for each in state.ledger.offers_of(agent_id)}
+    offered = {
+        holder_of(offer): offer.resources.amounts for offer in state.ledger.offers_of(agent_id)
+    }
     return state.allocator.is_next(
-        jobs_of(info.role), agent_id, info.template.resources, has_fitting_job, now_ms, offered
+        jobs_of(info.role),
+        agent_id,
+        info.template.resources,
+        has_fitting_job=has_fitting_job,
+        now_ms=now_ms,
+        offered=offered,
     )
 
 

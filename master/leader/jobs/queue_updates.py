@@ -14,6 +14,7 @@ from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.memory.rounds import QuotaLeft
 from trimast.master.leader.jobs.ready_agents import update_agent_index, update_usage_outside
+from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.dependencies import is_blocked, validate_dependencies
@@ -74,6 +75,7 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
     scheduler.waiting.unschedulable.pop(name, None)
     if job is not None and job.ended_at_ms is None and job.schedule is None:
         running = scheduler.number_running(name)
+        # Running instances count toward the user's share, whether or not others wait.
         scheduler.queue.count_use(job.info, job.owner, running)
         is_wanted = _is_schedulable(state, job, now_ms)
         if is_wanted:
@@ -84,7 +86,7 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
         scheduler.waiting.end_wait(name)
         if role is not None and not scheduler.queue.has_role(role):
             withdraw(state, role, now_ms)
-    if name in scheduler.reservations.by_job and not _needs_reservation(state, job):
+    if name in scheduler.reservations.by_job and not _needs_reservation(scheduler, job):
         scheduler.reservations.drop(name)
 
 
@@ -101,27 +103,32 @@ def _is_schedulable(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
         scheduler.wake_for_retry(job)
         return False
     scheduler.waiting.retry_at_ms.pop(name, None)
-    if name in scheduler.waiting.blocked_by_services or find_lasting_obstacle(
-        Snapshot(state, job.info)
-    ):
+    is_set_aside = name in scheduler.waiting.blocked_by_services
+    if is_set_aside or find_lasting_obstacle(Snapshot(state, job.info)):
         scheduler.waiting.unschedulable[name] = None
         return False
     return True
 
 
-def _needs_reservation(state: LeaderState, job: JobRecord | None) -> bool:
+def _needs_reservation(scheduler: JobScheduler, job: JobRecord | None) -> bool:
     if job is None or job.held or job.cancelled:
         return False
     name = job.info.name
-    reservation = state.jobs.reservations.by_job[name]
+    reservation = scheduler.reservations.by_job[name]
     if reservation.per_instance != job.info.template.resources.amounts:
-        return False
-    if name in state.jobs.queue or reservation.purpose is not Purpose.REPLACEMENT:
-        return name in state.jobs.queue
-    if state.jobs.is_down_in_update(name):  # A rollback may need the room.
+        return False  # The room was planned for another version of the job.
+    if name in scheduler.queue:
         return True
-    found = ((state.registry.jobs.instance(name, n), a) for n, a in reservation.replaces.items())
-    return any(each and each.is_running and each.attempt == attempt for each, attempt in found)
+    if reservation.purpose is not Purpose.REPLACEMENT:
+        return False
+    if scheduler.is_down_in_update(name):  # A rollback may need the room.
+        return True
+    # A replacement is not queued while the attempt that it replaces still holds its place.
+    for number, attempt in reservation.replaces.items():
+        instance = scheduler.jobs.instance(name, number)
+        if instance is not None and instance.is_running and instance.attempt == attempt:
+            return True
+    return False
 
 
 def wake(state: LeaderState, role: str, now_ms: int) -> None:
@@ -136,6 +143,7 @@ def withdraw(state: LeaderState, role: str, now_ms: int) -> None:
     state.jobs.rounds.forget(role)
     if jobs_of(role) in state.allocator.order:
         state.allocator.remove([jobs_of(role)])
+        # Roles that wait for a quota may now borrow the guarantee.
         if state.jobs.rounds.over_quota:
             state.offer_soon((), now_ms)
 
@@ -221,6 +229,7 @@ def requeue_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
     for name in take_batch(scheduler.backlog.doomed, REQUEUED_MAX):
         job = jobs.records.get(name)
+        # The dependency may have been retried since the job was found doomed.
         if job is not None and (reason := validate_dependencies(jobs, job)) is not None:
             cancel = ControlJob(name, JobAction.CANCEL, reason, is_for_dependency=True)
             effects.append(propose(state, cancel, now_ms))

@@ -10,7 +10,7 @@ from trimast.model.resources import NOTHING
 def update_usage_outside(state: LeaderState, agent_id: AgentId) -> None:
     """Keep tasks on an agent that takes no new ones from counting against free resources."""
     if not state.allocator.order.has_guarantees:
-        return  # Only they depend on it. `apply_role_changes` catches up.
+        return  # Only guarantees depend on this usage. `apply_role_changes` catches up.
     account = state.ledger.accounts.get(agent_id)
     if account is None or account.lost is not None or agent_id in state.allocator.agents:
         state.allocator.order.set_outside(agent_id, NOTHING)

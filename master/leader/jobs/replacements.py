@@ -6,7 +6,7 @@ Rolling updates, rolling restarts, drains and moves all use this.
 from collections import Counter
 from collections.abc import Sequence
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import rescind
@@ -22,6 +22,7 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.health import is_instance_up
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import Placer, find_home
+from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
@@ -31,6 +32,13 @@ from trimast.model.ports import PortPicker
 
 TRIED_MAX: Final = 50
 """The most instances without room for a replacement to examine in one call."""
+
+
+class _Option(NamedTuple):
+    """Some instances to replace, either by a surge or by stopping them first."""
+
+    numbers: Sequence[int]
+    surges: bool
 
 
 def replace_instances(
@@ -47,30 +55,57 @@ def replace_instances(
     Offers are rescinded only if there is no other room. A gang is replaced as a whole.
     """
     name = job.info.name
-    plans = [(numbers, False)]
-    if job.info.update.surges:
-        outgoing = {n: task for n in numbers if (task := outgoing_task(state.registry, name, n))}
-        healthy = [n for n in numbers if n not in outgoing and is_instance_up(state, name, n)]
-        # Stopping these costs no availability. The others wait until their surge is over.
-        spare = {n for n, task in outgoing.items() if task.kill is None}
-        spare.update(set(numbers).difference(healthy, outgoing))
-        plans = [([n for n in numbers if n in spare], False), (healthy, True), (healthy, False)]
-    for candidates, surges in (plan for plan in plans if plan[0]):
-        for takes_offers in (False, True) if state.ledger.open_offers else (False,):
+    offer_choices = [False]
+    if state.ledger.open_offers:
+        offer_choices.append(True)
+    for candidates, surges in _list_options(state, job, numbers):
+        if not candidates:
+            continue
+        for takes_offers in offer_choices:
             chosen, agents = find_replaceable(
                 state, job, candidates, limit, takes_offers=takes_offers, surges=surges
             )
-            if chosen:
-                reserve_replacements(state, job, chosen, agents, now_ms)
-                offers = [offer for each in agents for offer in state.ledger.offers_of(each)]
-                effects = rescind(state, offers, now_ms) if takes_offers else []
-                command = (
-                    SurgeInstances(name, tuple(chosen), SurgeStep.BEGIN, reason)
-                    if surges
-                    else StopInstances(name, tuple(chosen), reason)
-                )
-                return chosen, [*effects, propose(state, command, now_ms)]
+            if not chosen:
+                continue
+            reserve_replacements(state, job, chosen, agents, now_ms)
+            effects: list[LeaderEffect] = []
+            if takes_offers:
+                offers = [
+                    offer for agent_id in agents for offer in state.ledger.offers_of(agent_id)
+                ]
+                effects += rescind(state, offers, now_ms)
+            command: SurgeInstances | StopInstances
+            if surges:
+                command = SurgeInstances(name, tuple(chosen), SurgeStep.BEGIN, reason)
+            else:
+                command = StopInstances(name, tuple(chosen), reason)
+            effects.append(propose(state, command, now_ms))
+            return chosen, effects
     return [], []
+
+
+def _list_options(state: LeaderState, job: JobRecord, numbers: Sequence[int]) -> list[_Option]:
+    """Return the ways to replace instances, those that cost the least availability first."""
+    if not job.info.update.surges:
+        return [_Option(numbers, surges=False)]
+    name = job.info.name
+    healthy: list[int] = []
+    dispensable: list[int] = []
+    for number in numbers:
+        outgoing = outgoing_task(state.registry, name, number)
+        if outgoing is not None:
+            # The outgoing attempt serves until it is killed. After that, the surge must end first.
+            if outgoing.kill is None:
+                dispensable.append(number)
+        elif is_instance_up(state, name, number):
+            healthy.append(number)
+        else:
+            dispensable.append(number)
+    return [
+        _Option(dispensable, surges=False),
+        _Option(healthy, surges=True),
+        _Option(healthy, surges=False),
+    ]
 
 
 def find_replaceable(
@@ -90,37 +125,46 @@ def find_replaceable(
     info = job.info
     registry = state.registry
     instances = registry.jobs.instances.get(info.name, {})
-    pending = {n: None for n in _numbers_down(state, job) if n not in numbers}
+    # Instances that are down already have the first claim on any room.
+    pending = {number: None for number in _numbers_down(state.jobs, job) if number not in numbers}
     if info.is_gang:
-        pending = dict.fromkeys(n for n in instances if n not in numbers[:1])
+        # Stopping one instance stops the whole gang, so all others count as down.
+        pending = dict.fromkeys(number for number in instances if number not in numbers[:1])
         numbers = numbers[:1]
         limit = 1
     snapshot = Snapshot(state, info, eligible_agents(state, info))
     for agent_id, room in snapshot.rooms.items():
-        room.is_failing &= not info.is_gang
-        for offer in state.ledger.offers_of(agent_id) if takes_offers else ():
-            room.add_free(offer.resources)
+        if info.is_gang:
+            room.is_failing = False  # A gang uses failing agents as a last resort.
+        if takes_offers:
+            for offer in state.ledger.offers_of(agent_id):
+                room.add_free(offer.resources)
     for number in pending:
         if instances[number].is_running:
             snapshot.release(registry.task_of_instance(info.name, number))
     chosen: list[int] = []
     fitting = sum(count_placeable(info, room, info.count) for room in snapshot.rooms.values())
     for position, number in enumerate(numbers):
-        if len(chosen) == limit or position - len(chosen) == TRIED_MAX:
+        rejected = position - len(chosen)
+        if len(chosen) == limit or rejected == TRIED_MAX:
             break
         task = registry.task_of_instance(info.name, number)
         trial = snapshot.copy(task.agent_id)
         if not surges:
             trial.release(task)
+        # A stop changes only one agent, so the others need not be counted again.
         gained = _count_on(trial, task.agent_id) - _count_on(snapshot, task.agent_id)
         wanted = info.count if info.is_gang else len(pending) + len(chosen) + 1
-        if fitting + gained >= wanted == assess_limits(trial, wanted).instances:
+        if fitting + gained >= wanted and assess_limits(trial, wanted).instances == wanted:
             snapshot = trial
-            fitting = fitting + gained
+            fitting += gained
             chosen.append(number)
-    count = assess(snapshot, info.count if info.is_gang else len(pending) + len(chosen)).instances
+    wanted = info.count if info.is_gang else len(pending) + len(chosen)
+    count = assess(snapshot, wanted).instances
     placer = Placer(info, snapshot.rooms.values(), PortPicker())
-    homes = filter(None, (find_home(state, info, number) for number in (*pending, *chosen)))
+    homes = filter(
+        None, (find_home(state.registry, info, number) for number in (*pending, *chosen))
+    )
     agents = Counter(islice(filter(placer.place_on, homes), count))
     return chosen, agents + Counter(placer.place(count - agents.total()))
 
@@ -129,19 +173,27 @@ def can_move(state: LeaderState, job: JobRecord, number: int) -> bool:
     """Return whether another agent can take a running instance: at once for a service."""
     info = job.info
     task = state.registry.task_of_instance(job.info.name, number)
-    others = [each for each in eligible_agents(state, info) if each != task.agent_id]
+    others = [agent_id for agent_id in eligible_agents(state, info) if agent_id != task.agent_id]
     snapshot = Snapshot(state, info, others)
-    if info.is_gang or not info.is_service:
-        reasons = {unschedulable_reason(info, room) for room in snapshot.rooms.values()}
-        has_room = bool(others if info.is_gang else reasons - {UnschedulableReason.MAX_PER_AGENT})
-    else:
-        for offer in (offer for each in others for offer in state.ledger.offers_of(each)):
-            snapshot.rescind(offer)
+    if info.is_gang:
+        has_room = bool(others)
+    elif info.is_service:
+        for agent_id in others:
+            for offer in state.ledger.offers_of(agent_id):
+                snapshot.rescind(offer)
         snapshot.release(task)
-        has_room = bool(assess(snapshot, 1).instances)
-    if not (has_room and info.is_service):
-        return has_room
-    return bool(find_replaceable(state, job, [number], 1, takes_offers=True)[0])
+        has_room = assess(snapshot, 1).instances > 0
+    else:
+        # A batch instance can wait, so a busy agent is good enough.
+        reasons = {unschedulable_reason(info, room) for room in snapshot.rooms.values()}
+        has_room = bool(reasons - {UnschedulableReason.MAX_PER_AGENT})
+    if not has_room:
+        return False
+    if not info.is_service:
+        return True
+    # Instances of the service that are down already may need the same room.
+    chosen, _ = find_replaceable(state, job, [number], 1, takes_offers=True)
+    return bool(chosen)
 
 
 def reserve_replacements(
@@ -150,15 +202,19 @@ def reserve_replacements(
     """Reserve what `find_replaceable` has found, so that no other job takes it in between."""
     info = job.info
     instances = state.registry.jobs.instances[job.info.name]
-    stopped = instances if info.is_gang else (*_numbers_down(state, job), *numbers)
+    # This replaces the job's earlier reservation, so it must cover those instances too.
+    if info.is_gang:
+        stopped = list(instances)
+    else:
+        stopped = [*_numbers_down(state.jobs, job), *numbers]
     reservation = Reservation(
-        Purpose.REPLACEMENT,
-        info.role,
-        info.template.resources.amounts,
-        agents.total(),
-        agents,
-        now_ms,
-        {number: instances[number].attempt for number in stopped},
+        purpose=Purpose.REPLACEMENT,
+        role=info.role,
+        per_instance=info.template.resources.amounts,
+        instances=agents.total(),
+        agents=agents,
+        made_ms=now_ms,
+        replaces={number: instances[number].attempt for number in stopped},
     )
     state.jobs.reservations.put(info.name, reservation)
 
@@ -172,30 +228,36 @@ def keep_room_for_replacements(state: LeaderState, name: JobName, now_ms: int) -
     jobs = state.registry.jobs
     if job is None or not job.info.is_service or job.held or job.cancelled:
         return
-    down = _numbers_down(state, job)
+    down = _numbers_down(state.jobs, job)
     reasons = {jobs.instances[name][number].stopping for number in down}
-    own = state.jobs.reservations.by_job.get(name)
+    reservation = state.jobs.reservations.by_job.get(name)
+    # The room of a preempted instance belongs to the job that preempted it.
     is_needed = reasons - {None, StopReason.PREEMPTED} or state.jobs.is_down_in_update(name)
-    if down and is_needed and (own is None or own.instances < len(down)):
+    if down and is_needed and (reservation is None or reservation.instances < len(down)):
         _, agents = find_replaceable(state, job, (), 0, takes_offers=False)
         if agents:
             reserve_replacements(state, job, [], agents, now_ms)
 
 
-def _numbers_down(state: LeaderState, job: JobRecord) -> list[int]:
+def _numbers_down(scheduler: JobScheduler, job: JobRecord) -> list[int]:
     """Return the instances that need room for a new attempt, or will shortly."""
-    own = state.jobs.reservations.by_job.get(job.info.name)
-    replaces = own.replaces if own else {}
-    starting = state.jobs.starts.numbers.get(job.info.name, ())
-    return [
-        number
-        for number, each in state.registry.jobs.instances.get(job.info.name, {}).items()
-        if number < job.info.count
-        and number not in starting
-        and (not each.is_running or each.stopping or replaces.get(number) == each.attempt)
-    ]
+    name = job.info.name
+    reservation = scheduler.reservations.by_job.get(name)
+    replaces = reservation.replaces if reservation else {}
+    starting = scheduler.starts.numbers.get(name, ())
+    down: list[int] = []
+    for number, instance in scheduler.jobs.instances.get(name, {}).items():
+        if number >= job.info.count or number in starting:
+            continue
+        # Until the stop is committed, only the reservation knows of it.
+        is_stop_proposed = replaces.get(number) == instance.attempt
+        if not instance.is_running or instance.stopping or is_stop_proposed:
+            down.append(number)
+    return down
 
 
 def _count_on(snapshot: Snapshot, agent_id: AgentId) -> int:
     room = snapshot.rooms.get(agent_id)
-    return 0 if room is None else count_placeable(snapshot.job, room, snapshot.job.count)
+    if room is None:
+        return 0
+    return count_placeable(snapshot.job, room, snapshot.job.count)

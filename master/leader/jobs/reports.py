@@ -11,6 +11,7 @@ from trimast.master.leader.jobs.feasibility import eligible_agents
 from trimast.master.leader.jobs.prefetch import prefetch_behind
 from trimast.master.leader.jobs.queue_updates import on_services_changed, update_jobs
 from trimast.master.leader.jobs.replacements import keep_room_for_replacements
+from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
@@ -38,7 +39,9 @@ def on_instances_reported(
             if len(update.message) > MESSAGE_CHARS_MAX:
                 update = replace(update, message=update.message[:MESSAGE_CHARS_MAX])
             newest[update.task_id, update.fence] = update
-        (committed if is_known else outdated).append(update.uuid)
+            committed.append(update.uuid)
+        else:
+            outdated.append(update.uuid)
     effects: list[LeaderEffect] = []
     if outdated:
         effects.append(SendOrder(link_id, ReportsTaken(tuple(outdated))))
@@ -61,10 +64,10 @@ def on_instance_reports_decided(
         state.ledger.release(agent_id, holder, freed)
     state.offer_soon({agent_id for agent_id, _, _ in event.outcome.freed_on}, now_ms)
     ids = {update.task_id: InstanceId.parse(update.task_id) for update in command.updates}
-    names = {each.job for each in ids.values()}
+    names = {instance_id.job for instance_id in ids.values()}
     for update in event.outcome.reports:
         _record_result(state, ids[update.task_id], update, now_ms)
-    _record_pace(state, ids, event.outcome, now_ms)
+    _record_pace(state.jobs, ids, event.outcome, now_ms)
     update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
     if event.outcome.freed_on:
@@ -83,14 +86,15 @@ def _on_services_exited(state: LeaderState, names: Iterable[JobName], now_ms: in
 
 
 def _record_pace(
-    state: LeaderState, ids: Mapping[TaskId, InstanceId], outcome: Applied, now_ms: int
+    scheduler: JobScheduler, ids: Mapping[TaskId, InstanceId], outcome: Applied, now_ms: int
 ) -> None:
-    done = (each.task_id for each in outcome.reports if each.state is TaskState.FINISHED)
+    done = (update.task_id for update in outcome.reports if update.state is TaskState.FINISHED)
     followed = Counter(task.instance_id.job for task in outcome.began)
     for name, number in Counter(ids[task_id].job for task_id in done).items():
-        pace = state.jobs.paces.get(name)
+        pace = scheduler.paces.get(name)
         if pace is not None:
-            running = state.registry.jobs.number_running(name) + number - followed[name]
+            # Count what ran before the command: the finished instances, not their successors.
+            running = scheduler.jobs.number_running(name) + number - followed[name]
             pace.record_finished(number, running, now_ms)
 
 
@@ -110,6 +114,7 @@ def _record_result(
         rollout.last_error = update.message
     if state.jobs.failing.record_failure(name, update.agent_id, now_ms):
         failing = state.jobs.failing.of(name)
+        # If every agent fails the job, the job is to blame, and avoiding agents cannot help.
         if all(agent_id in failing for agent_id in eligible_agents(state, job.info)):
             state.jobs.failing.faulty_jobs.add(name)
 
@@ -135,4 +140,6 @@ def _confirm(
     """Acknowledge the reports of a command, which all come from one agent."""
     agent_id: AgentId = next(iter(updates)).agent_id
     link = state.agents.link_of.get(agent_id)
-    return [SendOrder(link.link_id, ReportsTaken(reports))] if link is not None and reports else []
+    if link is None or not reports:
+        return []
+    return [SendOrder(link.link_id, ReportsTaken(reports))]

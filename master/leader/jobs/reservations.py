@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import cache
 from typing import Final
 
+from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.jobs import preemption
@@ -27,7 +28,8 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import Participant, TaskRecord
-from trimast.model.ids import AgentId
+from trimast.master.registry.state import RegistryState
+from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.resources import NOTHING, Resources, total_of
 
@@ -36,8 +38,9 @@ RESERVE_AFTER_MS: Final = 300_000
 RESERVED_MAX: Final = 200
 """The most instances in one reservation."""
 EXAMINED_MAX: Final = 200
+"""The most starving jobs to examine in one event loop iteration."""
 ATTEMPTS_MAX: Final = 2
-"""The most starving jobs to examine, and to compare with all agents, in one iteration."""
+"""The most starving jobs to compare with all agents in one event loop iteration."""
 STOP_WITHIN_MS: Final = 5_000
 """A replacement whose stop has not been committed after this time loses its reservation."""
 
@@ -47,97 +50,153 @@ _ServiceUsage = dict[AgentId, list[TaskRecord]]
 def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Drop the reservations that cannot help any more, and make new ones."""
     state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=False)
-    scheduler = state.jobs
-    records = state.registry.jobs.records
-    services = cache(lambda: _service_usage(state))
-    for name, reservation in list(scheduler.reservations.by_job.items()):
-        job = records.get(name)
-        if job is None or not _can_help(state, job.info, reservation, services(), now_ms):
-            scheduler.reservations.drop(name)
-    starving = [
-        e for e in scheduler.reservations.by_job.items() if e[1].purpose is Purpose.STARVATION
-    ]
-    holder_of = {reservation.role: name for name, reservation in starving}
-    may_take_agents = not any(reservation.agents for _, reservation in starving)
-    attempts = 0
-    cutoff_ms = state.wall_ms(now_ms) - RESERVE_AFTER_MS
-    for name in scheduler.waiting.take_starving(
-        cutoff_ms, EXAMINED_MAX, from_start=may_take_agents
-    ):
-        job = records.get(name)
-        own = scheduler.reservations.by_job.get(name)
-        if job is None or holder_of.get(job.info.role, name) != name or (own and own.agents):
-            continue
-        least = job.info.min_started
-        is_quota = assess_limits(Snapshot(state, job.info), least).obstacle is Obstacle.QUOTA
-        if (own is not None if is_quota else not may_take_agents) or attempts == ATTEMPTS_MAX:
-            continue
-        attempts += 1
-        made = _plan(state, job, services(), now_ms, is_quota=is_quota)
-        if made is None:
-            scheduler.waiting.restart_wait(name, state.wall_ms(now_ms))  # Let the next job try.
-            continue
-        scheduler.reservations.put(name, made)
-        holder_of[job.info.role] = name
-        may_take_agents = may_take_agents and is_quota
-        update_jobs(state, (name,), now_ms)
+    # This walks over all running jobs, so it is computed only on demand, and only once.
+    services = cache(lambda: _service_usage(state.registry))
+    _drop_useless(state, services, now_ms)
+    _reserve_for_starving(state, services, now_ms)
     _set_aside_hopeless(state, services, now_ms)
-    if scheduler.reservations.has_released:
+    if state.jobs.reservations.has_released:
         state.offer_soon((), now_ms)
     return []
+
+
+def _drop_useless(state: LeaderState, services: Callable[[], _ServiceUsage], now_ms: int) -> None:
+    reservations = state.jobs.reservations
+    for name, reservation in list(reservations.by_job.items()):
+        job = state.registry.jobs.records.get(name)
+        if job is None or not _can_help(state, job.info, reservation, services(), now_ms):
+            reservations.drop(name)
+
+
+def _reserve_for_starving(
+    state: LeaderState, services: Callable[[], _ServiceUsage], now_ms: int
+) -> None:
+    """Reserve room for jobs that have waited too long, the longest waiting first."""
+    reservations = state.jobs.reservations
+    waiting = state.jobs.waiting
+    existing = reservations.with_purpose(Purpose.STARVATION)
+    holder_of_role = {reservation.role: name for name, reservation in existing.items()}
+    # Reserved resources idle until enough of them are free, so only one job may hold agents.
+    may_take_agents = not any(reservation.agents for reservation in existing.values())
+    # If agents can be taken, the oldest job has the first claim. Otherwise the pass continues,
+    # so that it reaches younger jobs that need only a quota.
+    cutoff_ms = state.wall_ms(now_ms) - RESERVE_AFTER_MS
+    starving = waiting.take_starving(cutoff_ms, EXAMINED_MAX, from_start=may_take_agents)
+    attempts = 0
+    for name in starving:
+        job = state.registry.jobs.records.get(name)
+        if job is None:
+            continue
+        if holder_of_role.get(job.info.role, name) != name:
+            continue  # Another job has the role's only reservation.
+        current = reservations.by_job.get(name)
+        if current is not None and current.agents:
+            continue
+        verdict = assess_limits(Snapshot(state, job.info), job.info.min_started)
+        waits_for_quota = verdict.obstacle is Obstacle.QUOTA
+        if waits_for_quota:
+            # Agents would idle in vain until the quota is free, so only the quota is reserved.
+            may_reserve = current is None
+        else:
+            # This also adds agents for a job whose reserved quota has become free.
+            may_reserve = may_take_agents
+        if not may_reserve or attempts == ATTEMPTS_MAX:
+            continue
+        attempts += 1
+        planned = _plan(state, job, services(), now_ms, is_quota_only=waits_for_quota)
+        if planned is None:
+            # As the oldest job, it would otherwise use up an attempt in every pass.
+            waiting.restart_wait(name, state.wall_ms(now_ms))
+            continue
+        reservations.put(name, planned)
+        holder_of_role[job.info.role] = name
+        if not waits_for_quota:
+            may_take_agents = False
+        update_jobs(state, (name,), now_ms)
 
 
 def _set_aside_hopeless(
     state: LeaderState, services: Callable[[], _ServiceUsage], now_ms: int
 ) -> None:
     """Dequeue jobs that services leave no room for, so that their role's guarantee can be lent."""
-    scheduler = state.jobs
+    names = _find_idle_claims(state, now_ms)
+    if not names:
+        return
+    # The job is compared with all agents, so each tick examines only one, in rotation.
+    tick = now_ms // state.settings.tick_ms
+    job = state.registry.jobs.records.get(names[tick % len(names)])
+    if job is None:
+        return
+    info = job.info
+    best_case = _once_batch_work_ends(state, info, eligible_agents(state, info), services())
+    if assess(best_case, info.min_started).obstacle is Obstacle.BUSY:
+        state.jobs.waiting.blocked_by_services[info.name] = None
+        update_jobs(state, (info.name,), now_ms)
+
+
+def _find_idle_claims(state: LeaderState, now_ms: int) -> list[JobName]:
+    """Return the first job of each role that is below its guarantee, if it has waited in vain."""
     order = state.allocator.order
-    wait_ms = preemption.OWED_AFTER_MS + preemption.PREEMPT_AFTER_MS * state.settings.preempt
-    roles = scheduler.queue.roles if order.has_guarantees else ()
-    names = [next(scheduler.queue.of(role)) for role in roles if order.is_below_guarantee(role)]
-    since_ms = state.wall_ms(now_ms) - wait_ms
-    names = [name for name in names if scheduler.waiting.since_ms[name] <= since_ms]
-    turn = now_ms // state.settings.tick_ms
-    job = state.registry.jobs.records.get(names[turn % len(names)]) if names else None
-    if job is not None:
-        info = job.info
-        later = _once_batch_work_ends(state, info, eligible_agents(state, info), services())
-        if assess(later, info.min_started).obstacle is Obstacle.BUSY:
-            scheduler.waiting.blocked_by_services[info.name] = None
-            update_jobs(state, (info.name,), now_ms)
+    if not order.has_guarantees:
+        return []
+    patience_ms = preemption.OWED_AFTER_MS
+    if state.settings.preempt:
+        # Preemption may stop services too, but only for a job that is still queued.
+        patience_ms += preemption.PREEMPT_AFTER_MS
+    cutoff_ms = state.wall_ms(now_ms) - patience_ms
+    queue = state.jobs.queue
+    first_jobs = [next(queue.of(role)) for role in queue.roles if order.is_below_guarantee(role)]
+    return [name for name in first_jobs if state.jobs.waiting.since_ms[name] <= cutoff_ms]
 
 
 def _plan(
-    state: LeaderState, job: JobRecord, services: _ServiceUsage, now_ms: int, *, is_quota: bool
+    state: LeaderState, job: JobRecord, services: _ServiceUsage, now_ms: int, *, is_quota_only: bool
 ) -> Reservation | None:
-    """Reserve as few agents as possible, preferring those that are closest to having room."""
+    """Return a reservation, or None if the job has its share or waiting would not make room."""
     info = job.info
-    wanted = len(state.jobs.startable(job, _fair_count(state, info), state.wall_ms(now_ms)))
-    now = Snapshot(state, info, eligible_agents(state, info))
-    agent_ids = sorted(now.rooms, key=lambda each: (missing_share(info, now.rooms[each]), each))
-    later = _once_batch_work_ends(state, info, agent_ids, services)
-    count = assess(later, wanted).instances if wanted else 0
+    limit = _fair_count(state.allocator.order, info, state.jobs.number_running(info.name))
+    wanted = len(state.jobs.startable(job, limit, state.wall_ms(now_ms)))
+    # Durations are unknown. The agents that lack the least are a guess at which have room first.
+    rooms = Snapshot(state, info, eligible_agents(state, info)).rooms
+    agent_ids = sorted(rooms, key=lambda agent_id: (missing_share(info, rooms[agent_id]), agent_id))
+    if not wanted:
+        return None
+    best_case = _once_batch_work_ends(state, info, agent_ids, services)
+    count = assess(best_case, wanted).instances
     if not count:
         return None
     agents = Counter[AgentId]()
-    for room in () if is_quota else later.rooms.values():
-        if fitting := count_placeable(info, room, count - agents.total()):
-            agents[room.agent_id] = fitting
-        if agents.total() == count:
-            break
-    each = info.template.resources.amounts
+    if not is_quota_only:
+        agents = _fill_agents(best_case, count)
     return Reservation(
-        Purpose.STARVATION, info.role, each, count, agents, now_ms, priority=info.priority
+        purpose=Purpose.STARVATION,
+        role=info.role,
+        per_instance=info.template.resources.amounts,
+        instances=count,
+        agents=agents,
+        made_ms=now_ms,
+        priority=info.priority,
     )
 
 
-def _fair_count(state: LeaderState, job: JobInfo) -> int:
+def _fill_agents(snapshot: Snapshot, count: int) -> Counter[AgentId]:
+    """Fill the agents in order with `count` instances, so that few agents are reserved."""
+    agents = Counter[AgentId]()
+    for room in snapshot.rooms.values():
+        if fitting := count_placeable(snapshot.job, room, count - agents.total()):
+            agents[room.agent_id] = fitting
+        if agents.total() == count:
+            break
+    return agents
+
+
+def _fair_count(order: RoleTree, job: JobInfo, running: int) -> int:
     """Return how many more instances fit into an equal share, but at least one if none runs."""
-    order = state.allocator.order
-    each = max(1, dominant_share(job.template.resources.scalars, order.cluster))
-    fair = max(1, WHOLE_CLUSTER // max(2, len(order)) // each)
-    return min(fair - state.jobs.number_running(job.name), RESERVED_MAX)
+    instance_share = max(1, dominant_share(job.template.resources.scalars, order.cluster))
+    # A starving job has a rival, even if both are in the only role.
+    equal_share = WHOLE_CLUSTER // max(2, len(order))
+    fair_count = max(1, equal_share // instance_share)
+    return min(fair_count - running, RESERVED_MAX)
 
 
 def _can_help(
@@ -145,49 +204,67 @@ def _can_help(
 ) -> bool:
     """Return whether the job will be able to start on what is reserved for it."""
     if any(agent_id not in state.allocator.agents for agent_id in reservation.agents):
-        return False
+        return False  # An agent takes no tasks any more. A new plan can choose another.
     if job.name not in state.jobs.queue:
-        instances = (state.registry.jobs.instance(job.name, each) for each in reservation.replaces)
-        is_stopping = any(each is not None and each.stopping is not None for each in instances)
-        is_recent = now_ms - reservation.made_ms < STOP_WITHIN_MS
-        return is_stopping or is_recent or state.jobs.is_down_in_update(job.name)
-    later = _once_batch_work_ends(state, job, reservation.agents, services)
-    least = job.min_started
-    return bool((assess if reservation.agents else assess_limits)(later, least).instances)
+        # Only a replacement holds room outside the queue, for instances that are about to wait.
+        instances = (
+            state.registry.jobs.instance(job.name, number) for number in reservation.replaces
+        )
+        is_stopping = any(
+            instance is not None and instance.stopping is not None for instance in instances
+        )
+        may_stop_soon = now_ms - reservation.made_ms < STOP_WITHIN_MS
+        return is_stopping or may_stop_soon or state.jobs.is_down_in_update(job.name)
+    # A service may have taken the room meanwhile: see `Reservation.yields_to`.
+    best_case = _once_batch_work_ends(state, job, reservation.agents, services)
+    if reservation.agents:
+        return assess(best_case, job.min_started).instances > 0
+    return assess_limits(best_case, job.min_started).instances > 0
 
 
 def _once_batch_work_ends(
     state: LeaderState, job: JobInfo, agent_ids: Iterable[AgentId], services: _ServiceUsage
 ) -> Snapshot:
-    """Return a snapshot in which only services are left."""
+    """Return a snapshot in which only services are left, which is the most that waiting achieves.
+
+    This is an approximation: it assumes that the tasks of frameworks finish too.
+    """
     snapshot = Snapshot(state, job, agent_ids)
     for agent_id, room in snapshot.rooms.items():
         staying = services.get(agent_id, ())
-        used = total_of(each.info.resources.amounts for each in staying)
+        used = total_of(task.info.resources.amounts for task in staying)
         room.free = room.total - room.total.common(used)
-        room.is_failing = False
-        room.running = sum(each.instance_id.job == job.name for each in staying)
+        room.is_failing = False  # A backoff also passes with time.
+        room.running = sum(1 for task in staying if task.instance_id.job == job.name)
     snapshot.stopped = state.jobs.number_running(job.name)
     if state.allocator.order.has_quotas:
-        lasting: dict[Participant, Resources] = {}
-        for task in (task for staying in services.values() for task in staying):
-            holder = task.participant
-            lasting[holder] = lasting.get(holder, NOTHING) + task.info.resources.amounts
-        for framework_id, by_role in state.ledger.held.items():
-            for role, held in by_role.items():
-                holder = Participant(framework_id, role)
-                snapshot.release_quota(holder, held - held.common(lasting.get(holder, NOTHING)))
+        _release_batch_quota(snapshot, services)
     return snapshot
 
 
-def _service_usage(state: LeaderState) -> _ServiceUsage:
+def _release_batch_quota(snapshot: Snapshot, services: _ServiceUsage) -> None:
+    """Assume that nothing but services counts against quotas."""
+    lasting: dict[Participant, Resources] = {}
+    for tasks in services.values():
+        for task in tasks:
+            holder = task.participant
+            lasting[holder] = lasting.get(holder, NOTHING) + task.info.resources.amounts
+    for framework_id, by_role in snapshot.state.ledger.held.items():
+        for role, held in by_role.items():
+            holder = Participant(framework_id, role)
+            kept = held.common(lasting.get(holder, NOTHING))
+            snapshot.release_quota(holder, held - kept)
+
+
+def _service_usage(registry: RegistryState) -> _ServiceUsage:
     """Return the tasks of services that are meant to stay, which may be of an earlier version."""
-    registry = state.registry
     usage = _ServiceUsage()
-    for job in filter(None, map(registry.jobs.records.get, registry.jobs.running)):
-        if job.info.is_service and not job.cancelled:
-            for number, each in registry.jobs.instances.get(job.info.name, {}).items():
-                if each.is_running and each.stopping is None:
-                    task = registry.task_of_instance(job.info.name, number)
-                    usage.setdefault(task.agent_id, []).append(task)
+    for name in registry.jobs.running:
+        job = registry.jobs.records.get(name)
+        if job is None or not job.info.is_service or job.cancelled:
+            continue
+        for number, instance in registry.jobs.instances.get(name, {}).items():
+            if instance.is_running and instance.stopping is None:
+                task = registry.task_of_instance(name, number)
+                usage.setdefault(task.agent_id, []).append(task)
     return usage

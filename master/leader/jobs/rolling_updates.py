@@ -26,7 +26,11 @@ def on_job_changed(
 ) -> list[LeaderEffect]:
     if isinstance(event.outcome, Refused):
         return []
-    name = command.info.name if isinstance(command, SubmitJob) else command.job
+    if isinstance(command, SubmitJob):
+        name = command.info.name
+    else:
+        name = command.job
+    # The changed job may fit where the previous one did not.
     state.jobs.waiting.blocked_by_services.pop(name, None)
     update_jobs(state, (name,), now_ms)
     keep_room_for_replacements(state, name, now_ms)
@@ -78,9 +82,12 @@ def _next_step(
             healthy_since_ms[task_id] = since_ms
             if now_ms - since_ms >= job.info.update.healthy_ms:
                 rollout.proven.add((number, instance.version))
-        down += (
-            not (is_up and (number, job.version) in rollout.proven) or instance.outgoing is not None
-        )
+        # An instance counts against `max_parallel` until it is proven and its surge is over, so
+        # that a version which fails late does not replace all instances first.
+        is_proven = is_up and (number, job.version) in rollout.proven
+        if not is_proven or instance.outgoing is not None:
+            down += 1
+    # Tasks that are not up now drop out, so their healthy time starts again.
     rollout.healthy_since_ms = healthy_since_ms
     if not job.info.count and job.good is not None:
         return []  # The new version is unproven until the service has instances again.
@@ -95,7 +102,9 @@ def _next_step(
     # Replace unhealthy instances first, since that costs no availability.
     old.sort(key=lambda number: (is_instance_up(state, name, number), number))
     reason = StopReason.UPDATED if job.is_updating else StopReason.RESTARTED
-    replaced, effects = replace_instances(state, job, old, limit, reason, now_ms)
+    replaced, effects = replace_instances(
+        state, job, old, limit=limit, reason=reason, now_ms=now_ms
+    )
     if old and not replaced:
         state.jobs.rollouts.without_room.add(name)
     else:

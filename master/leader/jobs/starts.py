@@ -8,6 +8,8 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from trimast.master.leader.agents.run_orders import run_task
+from trimast.master.leader.allocator.ledger import OfferLedger
+from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
@@ -78,9 +80,11 @@ def take_turn(
             state.allocator.wake(jobs_of(role))
             return [], checks
         snapshot = Snapshot(state, job.info)
-        result = try_to_start(snapshot, job, _quantum(state, job.info), now_ms)
+        result = try_to_start(snapshot, job, _quantum(state.allocator.order, job.info), now_ms)
         checks += CHECKS_PER_JOB + len(snapshot.rooms)
         if isinstance(result, StartInstances):
+            # While later jobs keep starting, the round does not end. Restart it after a tick, so
+            # that the skipped jobs get their precedence back.
             if current.is_outdated and now_ms - current.began_ms > state.settings.tick_ms:
                 scheduler.rounds.end(role)
             if scheduler.queue.has_role(role):
@@ -88,19 +92,20 @@ def take_turn(
             start_checks = CHECKS_PER_START + count_copied_parts(job.info) // PARTS_PER_CHECK
             return [propose(state, result, now_ms)], checks + start_checks * len(result.numbers)
         current.skipped.add(name)
-        current.is_over_quota &= result in _QUOTAS
+        if result not in _QUOTAS:
+            current.is_over_quota = False
     scheduler.rounds.end(role)
     if current.is_outdated:
         state.allocator.wake(jobs_of(role))
     elif current.is_over_quota and current.skipped:
+        # Free resources cannot help the role, so it sleeps until a quota grows.
         withdraw(state, role, now_ms)
         scheduler.rounds.over_quota[role] = quota_left(state, role)
     return [], checks
 
 
-def _quantum(state: LeaderState, job: JobInfo) -> int:
+def _quantum(order: RoleTree, job: JobInfo) -> int:
     """Return how many instances a job may start before the order of roles is decided again."""
-    order = state.allocator.order
     if len(order) == 1:
         return STARTED_MAX
     share = max(1, dominant_share(job.template.resources.scalars, order.cluster))
@@ -125,7 +130,8 @@ def try_to_start(
         state.jobs.waiting.back_off(info.name)
         return Obstacle.BUSY
     _search(snapshot, allowed)
-    for home in filter(None, (find_home(state, info, number) for number in numbers)):
+    # The sample may have missed the agents that hold the data of these instances.
+    for home in filter(None, (find_home(state.registry, info, number) for number in numbers)):
         snapshot.add(home)
     if not snapshot.rooms:
         return Obstacle.BUSY
@@ -136,7 +142,9 @@ def try_to_start(
             # A retry that waits for another agent must not take the slot of a new instance.
             numbers = state.jobs.next_numbers(job, STARTED_MAX, state.wall_ms(now_ms))
         placed = _place(snapshot, numbers, allowed, now_ms)
-    return _promise(snapshot, job, placed, now_ms) if placed else Obstacle.BUSY
+    if not placed:
+        return Obstacle.BUSY
+    return _promise(snapshot, job, placed, now_ms)
 
 
 def _search(snapshot: Snapshot, count: int) -> None:
@@ -145,8 +153,10 @@ def _search(snapshot: Snapshot, count: int) -> None:
     missing = max(SAMPLE, count)
     for agent_id in candidate_agents(snapshot.state, job):
         room = snapshot.add(agent_id)
+        # A job that spreads keeps searching for agents that run none of its instances.
         is_crowded = job.strategy is Strategy.SPREAD and room.running > 0
-        missing -= not is_crowded and unschedulable_reason(job, room) is None
+        if not is_crowded and unschedulable_reason(job, room) is None:
+            missing -= 1
         if not missing:
             break
 
@@ -161,7 +171,7 @@ def _place(
     placer = Placer(job, snapshot.rooms.values(), state.jobs.ports)
     for number in numbers:
         instance = state.registry.jobs.instance(job.name, number)
-        home = find_home(state, job, number)
+        home = find_home(state.registry, job, number)
         if home is not None and limit > 0 and placer.place_on(home):
             placed.setdefault(home, []).append(number)
             limit -= 1
@@ -176,9 +186,11 @@ def _place(
                 placed.setdefault(agent_id, []).append(number)
                 limit -= 1
     del new[limit:]
+    # Only a success clears a failing agent, so it must get an instance now and then.
     is_probing = bool(new) or not placed
     if is_probing and (agent_id := _probe_failing_agent(snapshot, now_ms)) is not None:
-        placed.setdefault(agent_id, []).append(new.pop(0) if new else numbers[0])
+        probe = new.pop(0) if new else numbers[0]
+        placed.setdefault(agent_id, []).append(probe)
     for agent_id, count in placer.place(len(new)).items():
         placed.setdefault(agent_id, []).extend(new[:count])
         del new[:count]
@@ -187,9 +199,11 @@ def _place(
 
 def avoids_until_ms(state: LeaderState, job: JobInfo, instance: Instance) -> int:
     """Return the wall-clock time from which an instance may run on an agent that it avoids."""
-    has_others = any(each not in instance.avoid for each in eligible_agents(state, job))
-    is_avoiding = instance.avoid and has_others and not job.is_service
-    return instance.not_before_ms + AVOID_MS if is_avoiding else 0
+    has_others = any(agent_id not in instance.avoid for agent_id in eligible_agents(state, job))
+    # Waiting is pointless without another agent, and would cost a service its availability.
+    if not instance.avoid or not has_others or job.is_service:
+        return 0
+    return instance.not_before_ms + AVOID_MS
 
 
 def _probe_failing_agent(snapshot: Snapshot, now_ms: int) -> AgentId | None:
@@ -223,7 +237,9 @@ def _place_gang(snapshot: Snapshot, numbers: list[int]) -> dict[AgentId, list[in
         if assess(snapshot, len(numbers)).instances:
             counts = Placer(job, rooms, state.jobs.ports).place(len(numbers))
             left = iter(numbers)
-            return {each: [next(left) for _ in range(count)] for each, count in counts.items()}
+            return {
+                agent_id: [next(left) for _ in range(count)] for agent_id, count in counts.items()
+            }
     return {}
 
 
@@ -235,10 +251,14 @@ def _promise(
     info = job.info
     starts: list[AgentAssignment] = []
     for agent_id, started in placed.items():
-        on = AgentAssignment(agent_id, tuple(started), tuple(snapshot.rooms[agent_id].ports))
-        needed = _times(info.template.resources, len(started), on.ports)
+        assignment = AgentAssignment(
+            agent_id, tuple(started), tuple(snapshot.rooms[agent_id].ports)
+        )
+        needed = _times(info.template.resources, len(started), assignment.ports)
         state.ledger.promise(agent_id, jobs_of(info.role), needed)
-        starts.append(on)
+        starts.append(assignment)
+    # The command carries the version and the limits that it was planned with, so that it is refused
+    # if they change before it is applied.
     limits = limits_on(state.registry, info.role)
     start = StartInstances(info.name, tuple(starts), job.version, info.role, limits)
     state.jobs.begin_start(info, start)
@@ -258,18 +278,15 @@ def on_instances_started(
     started: dict[AgentId, list[TaskRecord]] = {}
     for task in tasks:
         started.setdefault(task.agent_id, []).append(task)
-    for on in command.starts:
-        kept = started.get(on.agent_id, [])
-        taken = (port for task in kept if on.ports for port in ports_in(task.info.resources))
-        used = [port for port in taken if port in on.ports]
+    # The log may have started only some instances. Every promise is either committed or cancelled,
+    # or its resources would stay held forever.
+    for assignment in command.starts:
+        kept = started.get(assignment.agent_id, [])
         if kept:
-            state.jobs.lost.reexamine(on.agent_id)
-            state.ledger.commit_promise(on.agent_id, _times(needed, len(kept), used))
-        if len(kept) < len(on.numbers):
-            left = _times(needed, len(on.numbers) - len(kept), set(on.ports) - set(used))
-            state.ledger.cancel_promise(on.agent_id, jobs_of(command.role), left)
+            state.jobs.lost.reexamine(assignment.agent_id)
+        _settle_promise(state.ledger, command.role, assignment, needed, kept)
     if len(tasks) < len(command.numbers):
-        state.offer_soon([on.agent_id for on in command.starts], now_ms)
+        state.offer_soon([assignment.agent_id for assignment in command.starts], now_ms)
     state.jobs.paces.setdefault(command.job, Pace(now_ms))
     update_jobs(state, (command.job,), now_ms)
     effects: list[LeaderEffect] = []
@@ -280,6 +297,28 @@ def on_instances_started(
     return effects
 
 
+def _settle_promise(
+    ledger: OfferLedger,
+    role: str,
+    assignment: AgentAssignment,
+    needed: Resources,
+    started: list[TaskRecord],
+) -> None:
+    """Commit the resources of the tasks that started on an agent, and free the rest."""
+    used_ports: list[int] = []
+    if assignment.ports:
+        ports = (port for task in started for port in ports_in(task.info.resources))
+        used_ports = [port for port in ports if port in assignment.ports]
+    if started:
+        ledger.commit_promise(assignment.agent_id, _times(needed, len(started), used_ports))
+    unstarted = len(assignment.numbers) - len(started)
+    if unstarted > 0:
+        unused = _times(needed, unstarted, set(assignment.ports) - set(used_ports))
+        ledger.cancel_promise(assignment.agent_id, jobs_of(role), unused)
+
+
 def _times(needed: Resources, count: int, ports: Collection[int]) -> Resources:
     """Return the resources of `count` instances with these ports."""
-    return needed.times(count) + as_resources(ports) if ports else needed.times(count)
+    if ports:
+        return needed.times(count) + as_resources(ports)
+    return needed.times(count)

@@ -27,6 +27,7 @@ STOPPED_MAX: Final = 500
 """The most instances to stop in one event loop iteration."""
 EXAMINED_MAX: Final = 500
 """The most unresponsive agents to examine in one event loop iteration."""
+_NEVER_MS: Final = 1 << 40
 
 
 def on_job_action_decided(
@@ -92,7 +93,9 @@ def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=bool(state.jobs.stops.numbers))
     if not numbers:
         return []
-    reason = StopReason.CANCELLED if job is not None and job.cancelled else StopReason.RESTARTED
+    reason = StopReason.RESTARTED
+    if job is not None and job.cancelled:
+        reason = StopReason.CANCELLED
     return [propose(state, StopInstances(name, tuple(numbers), reason), now_ms)]
 
 
@@ -125,6 +128,7 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     two concurrent attempts for a while.
     """
     state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=False)
+    # This comes first, because agents that are given up no longer engage the brake.
     _record_given_up(state)
     if brake.is_engaged(state):
         return []
@@ -150,16 +154,15 @@ def stop_attempts(
 ) -> list[LeaderEffect]:
     """Stop running attempts. For an outgoing one, its replacement is not affected."""
     numbers: dict[tuple[JobName, bool], list[int]] = {}
-    for each in attempts:
-        numbers.setdefault((each.job, state.registry.jobs.is_outgoing(each)), []).append(
-            each.number
-        )
-    commands: list[Command] = [
-        SurgeInstances(name, tuple(found), SurgeStep.RETIRE)
-        if is_outgoing
-        else StopInstances(name, tuple(found), reason)
-        for (name, is_outgoing), found in numbers.items()
-    ]
+    for attempt in attempts:
+        is_outgoing = state.registry.jobs.is_outgoing(attempt)
+        numbers.setdefault((attempt.job, is_outgoing), []).append(attempt.number)
+    commands: list[Command] = []
+    for (name, is_outgoing), stopped in numbers.items():
+        if is_outgoing:
+            commands.append(SurgeInstances(name, tuple(stopped), SurgeStep.RETIRE))
+        else:
+            commands.append(StopInstances(name, tuple(stopped), reason))
     return [propose(state, command, now_ms) for command in commands]
 
 
@@ -184,7 +187,7 @@ def _overdue(
     state: LeaderState, agent_id: AgentId, lost_for_ms: int, now_ms: int
 ) -> Iterator[InstanceId]:
     """Yield the instances to replace now, and record when to check the others."""
-    next_ms = now_ms + (1 << 40)
+    next_ms = now_ms + _NEVER_MS
     for task in state.registry.tasks_of_agent(agent_id):
         if task.framework_id != JOBS or not is_awaited(state.registry, task):
             continue
@@ -192,7 +195,7 @@ def _overdue(
         if patience_ms is None or state.registry.restore.protects(task):
             continue
         if lost_for_ms >= patience_ms:
-            next_ms = now_ms  # Until this is decided.
+            next_ms = now_ms  # Keep checking, since the stop may be held back or refused.
             yield task.instance_id
         else:
             next_ms = min(next_ms, now_ms + patience_ms - lost_for_ms)
@@ -201,6 +204,7 @@ def _overdue(
 
 def _should_stop(state: LeaderState, job: JobRecord, number: int) -> bool:
     instance = state.registry.jobs.instance(job.info.name, number)
+    # An instance that is stopping may still have an outgoing attempt that must stop too.
     if instance is None or (instance.stopping is not None and instance.outgoing is None):
         return False
     if job.cancelled or number >= job.info.count:
@@ -209,6 +213,7 @@ def _should_stop(state: LeaderState, job: JobRecord, number: int) -> bool:
 
 
 def _uses_rolling_restart(job: JobRecord) -> bool:
+    # The instances of a gang can only start together.
     return job.info.is_service and not job.info.is_gang
 
 
@@ -224,4 +229,6 @@ def number_to_restart(state: LeaderState, job: JobRecord) -> int:
     if not state.jobs.rollouts.is_restarting(job.info.name):
         return 0
     instances = state.registry.jobs.instances.get(job.info.name, {})
-    return sum(needs_restart(state, job, number, each) for number, each in instances.items())
+    return sum(
+        1 for number, instance in instances.items() if needs_restart(state, job, number, instance)
+    )

@@ -45,14 +45,20 @@ def _choose_step(state: LeaderState, job: JobRecord, number: int, for_ms: int) -
     instance = state.registry.jobs.instances[name][number]
     task = outgoing_task(state.registry, name, number)
     if task is None or task.kill is not None:
-        is_exiting = task is not None and state.agents.is_working(task.agent_id)
-        return None if is_exiting else SurgeStep.RETIRE
+        if task is not None and state.agents.is_working(task.agent_id):
+            return None  # The outgoing attempt is exiting, and its agent will report that.
+        return SurgeStep.RETIRE
     if state.registry.restore.protects(task):
         return None
     if is_instance_up(state, name, number):
         if not state.agents.is_working(state.registry.task_of_instance(name, number).agent_id):
             return None  # Its health is unknown.
         # Meanwhile, load balancers learn the new address, and the old one finishes its requests.
-        return SurgeStep.RETIRE if for_ms >= job.info.update.healthy_ms else None
+        if for_ms < job.info.update.healthy_ms:
+            return None
+        return SurgeStep.RETIRE
     is_stuck = not (instance.is_running or instance.failures) and for_ms >= NO_ROOM_MS
-    return SurgeStep.REVERT if is_stuck and state.agents.is_working(task.agent_id) else None
+    # Returning to the outgoing attempt helps only if that is known to run.
+    if is_stuck and state.agents.is_working(task.agent_id):
+        return SurgeStep.REVERT
+    return None
